@@ -36,8 +36,8 @@ impl AgentClock {
     /// Sleeps until `deadline`, or forever if it is `None`.
     pub(crate) async fn sleep_until_deadline(self, deadline: Option<Now>) {
         match deadline {
-            // Sleep one extra millisecond: `now()` rounds down, and must not be before the deadline
-            // on wake-up.
+            // `now()` rounds down to whole milliseconds. Sleep one millisecond longer, so that
+            // `now()` has reached the deadline when the caller wakes up.
             Some(deadline) => {
                 let offset = deadline.since(Now::default()) + std::time::Duration::from_millis(1);
                 sleep_until(self.started + offset).await;

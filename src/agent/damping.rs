@@ -15,8 +15,8 @@ pub(crate) struct FlapDamper {
 }
 
 impl FlapDamper {
-    /// Records a result, and returns `true` if the check must stay critical despite a non-critical
-    /// result. Failures always take effect immediately.
+    /// Records a check result. Returns `true` if the result is not critical, but the check is
+    /// flapping and must be reported as critical until it has been stable for `hold`.
     pub(crate) fn record_and_detect_flapping(
         &mut self,
         status: HealthStatus,

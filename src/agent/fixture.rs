@@ -199,7 +199,11 @@ impl Proposer for FakeCluster {
         Box::pin(async { Ok(()) })
     }
 
-    fn change_raft_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
+    fn change_raft_peers<'a>(
+        &'a self,
+        _: &'a Principal,
+        change: PeerChange,
+    ) -> ProposeFuture<'a, ()> {
         let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
     }

@@ -35,9 +35,10 @@ pub struct Agent {
     /// Sends requests to the task that owns the `LocalView`.
     requests: mpsc::Sender<ActionRequest>,
     local: Arc<ArcSwap<LocalView>>,
-    /// The generation number of the published `LocalView`.
+    /// The sequence number of the latest `LocalView` that must be synced to the catalog.
     generation: watch::Receiver<Generation>,
-    /// How far the catalog has caught up with the `LocalView`.
+    /// The sequence numbers of the latest `LocalView`s that the catalog sync task has tried to sync
+    /// and has synced successfully.
     progress: watch::Receiver<SyncProgress>,
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
@@ -63,8 +64,8 @@ impl LocalViewWatcher {
     }
 }
 
-/// Sends the request to leave the cluster to the catalog sync task. The request is a channel on
-/// which that task returns the result.
+/// The channel on which `leave` asks the catalog sync task to deregister this node. The value sent
+/// is a second channel, on which that task returns the result.
 type LeaveSender = oneshot::Sender<oneshot::Sender<Result<(), String>>>;
 
 impl Agent {
@@ -198,7 +199,11 @@ impl Agent {
     ) -> Result<(), AgentError> {
         let existing_checks =
             if replace_checks { ExistingChecks::Drop } else { ExistingChecks::Keep };
-        self.execute_and_await_sync(AgentAction::RegisterService(Box::new(definition), existing_checks)).await
+        self.execute_and_await_sync(AgentAction::RegisterService(
+            Box::new(definition),
+            existing_checks,
+        ))
+        .await
     }
 
     /// Deregisters a service and its checks.
@@ -261,10 +266,13 @@ impl Agent {
         self.execute_and_await_sync(AgentAction::NodeMaintenance(reason)).await
     }
 
-    /// Handles a local or remote user event. If its filters match this agent, stores the event or
-    /// starts the remote job that it announces. Must be called on a Tokio runtime.
+    /// Handles a user event that was fired on this or another agent. If its filters match this
+    /// agent, stores the event or starts the `lictor exec` job that it announces. Must be called on
+    /// a Tokio runtime.
     pub fn handle_user_event(&self, event: UserEvent) {
-        if let EventOutcome::RemoteJob(event) = self.events.store_event_and_notify(event, &self.local()) {
+        if let EventOutcome::RemoteJob(event) =
+            self.events.store_event_and_notify(event, &self.local())
+        {
             self.remote_jobs.spawn_announced_job(&event);
         }
     }
@@ -318,8 +326,8 @@ impl Agent {
         self.tasks.wait().await;
     }
 
-    /// Sends an action to the agent task, then waits up to `CATALOG_WAIT_MAX` for an attempt to
-    /// sync it to the catalog.
+    /// Sends an action to the agent task and awaits its result. Then waits up to `CATALOG_WAIT_MAX`
+    /// until the sync task has tried to write the change to the catalog.
     async fn execute_and_await_sync(&self, action: AgentAction) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
         self.requests
@@ -342,6 +350,7 @@ fn shutting_down_error() -> AgentError {
     AgentError::Storage("the agent is shutting down".to_owned())
 }
 
-/// How long a call waits for its change to reach the catalog. A commit takes milliseconds, so a
-/// longer wait means that the cluster is unhealthy, and the caller should not stay blocked.
+/// How long a registration or other local change waits to be synced to the catalog before it
+/// returns anyway. A Raft commit takes milliseconds, so a longer wait means that the cluster is
+/// unhealthy.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -131,8 +131,8 @@ pub struct AgentOptions {
     pub flap_hold: Duration,
     /// Whether this agent runs `lictor exec` jobs (`disable_remote_exec = false`).
     pub runs_remote_jobs: bool,
-    /// Random seed for staggering first check runs and for sync jitter. The same seed gives the
-    /// same timing.
+    /// Seed for the random delays that spread out the first runs of checks and the catalog syncs.
+    /// The same seed gives the same timing.
     pub seed: u64,
 }
 
@@ -145,7 +145,8 @@ pub struct CheckConcurrency {
 }
 
 impl CheckConcurrency {
-    /// The highest concurrency, used if the process's limit on open files allows it.
+    /// The highest limits on concurrently running checks. They apply if the process may open enough
+    /// files.
     pub const MAX: Self =
         Self { scripts_max: SCRIPTS_RUNNING_MAX, sockets_max: NETWORK_PROBES_RUNNING_MAX };
 }

@@ -55,7 +55,10 @@ impl RunningProgram {
     }
 
     /// Waits until the program writes output or exits. This method is cancel safe.
-    pub(crate) async fn wait_for_output_or_exit(&mut self, buffer: &mut [u8]) -> io::Result<ProgramEvent> {
+    pub(crate) async fn wait_for_output_or_exit(
+        &mut self,
+        buffer: &mut [u8],
+    ) -> io::Result<ProgramEvent> {
         let status = loop {
             if let Some(status) = self.status {
                 break status;
@@ -73,8 +76,8 @@ impl RunningProgram {
                 }
             }
         };
-        // Drain the pipe without blocking and up to a limit, because a daemon forked by the program
-        // may keep writing forever.
+        // The program has exited. Read its remaining output without blocking and up to a limit,
+        // because a daemon that it forked may keep writing to the pipe forever.
         if self.is_pipe_open && self.drained < DRAINED_BYTES_MAX {
             match self.pipe.try_read(buffer) {
                 Ok(0) | Err(_) => self.is_pipe_open = false,

@@ -24,7 +24,8 @@ pub(crate) struct CheckTracker {
     schedule: CheckSchedule,
     /// The expiry times of TTL checks, earliest first.
     ttl_deadlines: BTreeSet<(Now, CheckId)>,
-    /// The checks as of the last `reconcile`, for computing a diff.
+    /// The local checks as of the last `reconcile_with_local_view`. The next call compares against
+    /// them to find the checks that changed.
     tracked: OrdMap<CheckId, Arc<LocalCheck>>,
 }
 
@@ -165,7 +166,12 @@ impl CheckTracker {
 
     /// Resumes a TTL check after a restart. Its last status stays valid for `remaining`, but at
     /// most for a full TTL. `None` means that the check had already expired.
-    pub(crate) fn resume_ttl_after_restart(&mut self, id: &CheckId, remaining: Option<Duration>, now: Now) {
+    pub(crate) fn resume_ttl_after_restart(
+        &mut self,
+        id: &CheckId,
+        remaining: Option<Duration>,
+        now: Now,
+    ) {
         let Some(full_deadline) = self.checks.get(id).and_then(|run| run.ttl_deadline) else {
             return;
         };
@@ -201,8 +207,8 @@ impl CheckTracker {
         }
     }
 
-    /// Records a result, and returns `true` if the check is flapping and must stay critical despite
-    /// a non-critical result.
+    /// Records a check result. Returns `true` if the result is not critical, but the check is
+    /// flapping and must be reported as critical until it has been stable for `hold`.
     pub(crate) fn record_and_detect_flapping(
         &mut self,
         id: &CheckId,
@@ -213,8 +219,9 @@ impl CheckTracker {
         let Some(run) = self.checks.get_mut(id) else { return false };
         let is_held = run.damper.record_and_detect_flapping(status, hold, now);
         if is_held {
-            // The check passes and is only kept critical because it flaps, so restart the
-            // `deregister_critical_service_after` timer.
+            // The check is reported as critical only because it flaps; its latest run did not fail.
+            // Restart the `deregister_critical_service_after` timer, so that a working service is
+            // not deregistered.
             run.critical_since = Some(now);
         }
         is_held

@@ -24,8 +24,8 @@ pub(crate) enum ApiError {
     /// The caller's token lacks a permission (403).
     #[error("Permission denied")]
     Denied,
-    /// Like `Denied`, but names the missing permission. Used if that reveals nothing hidden from
-    /// the caller (403).
+    /// Like `Denied`, but the message names the missing permission and the resource. Used only if
+    /// the caller already knows the resource's name (403).
     #[error("Permission denied: token lacks permission '{permission}'{on}")]
     MissingPermission {
         /// The missing permission, in the form that `lictor acl why` accepts, e.g. `key:write`.
@@ -67,13 +67,13 @@ pub(crate) enum ApiError {
     /// The requested datacenter is unknown or unreachable (500).
     #[error("No path to datacenter")]
     NoPathToDatacenter,
-    /// A write or a read barrier failed.
+    /// A write through Raft failed, or a consistent read could not be confirmed with the leader.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The request could not be forwarded to a server.
     #[error(transparent)]
     Relay(#[from] RelayError),
-    /// The catalog rejected the command.
+    /// The catalog's state machine rejected the write as invalid.
     #[error("{0}")]
     Rejected(Rejection),
     #[error(transparent)]

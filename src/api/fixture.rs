@@ -45,11 +45,12 @@ use crate::{
 };
 use lictor_agent::{Agent, AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
 
-/// Acts as the leader: applies and publishes commands one at a time.
+/// Replaces Raft in tests: applies each command directly to an in-memory catalog and makes the new
+/// view visible to readers.
 struct FakeProposer {
     state: Mutex<(Catalog, ViewPublisher)>,
     cluster: ClusterStatus,
-    /// The principal of each write, in order.
+    /// The caller identity (token) with which each write was proposed, in order.
     principals: Arc<Mutex<Vec<Principal>>>,
 }
 
@@ -121,7 +122,8 @@ impl Proposer for FakeProposer {
 struct StubBackend {
     /// The gossip members. If empty, `members()` panics, which lets a test simulate a handler bug.
     members: Vec<Member>,
-    /// Receives fired events directly, since there is no gossip pool.
+    /// The local agent. Fired user events are delivered straight to it, since tests have no gossip
+    /// pool.
     agent: Agent,
 }
 
@@ -209,7 +211,7 @@ pub struct TestApi {
     /// Reads the catalog directly, bypassing the API.
     pub reader: ViewReader,
     pub rules: Arc<ArcSwap<HttpRules>>,
-    /// The principal of each write, in order.
+    /// The caller identity (token) with which each write was proposed, in order.
     pub principals: Arc<Mutex<Vec<Principal>>>,
     pub stop: CancellationToken,
 }
@@ -218,7 +220,8 @@ pub fn test_api(pretty: bool, leader: Option<u64>) -> TestApi {
     test_api_with_acls(pretty, leader, Arc::new(AclsDisabled), &[])
 }
 
-/// Builds a server with the given token resolver and gossip members.
+/// Builds the API of a server that resolves ACL tokens with `tokens` and reports `members` as its
+/// gossip members.
 pub fn test_api_with_acls(
     pretty: bool,
     leader: Option<u64>,
@@ -229,7 +232,8 @@ pub fn test_api_with_acls(
     test_api_with_cluster_status(&cluster, tokens, members, |options| options.pretty = pretty)
 }
 
-/// Builds a server with the given cluster status and customized options.
+/// Builds the API of a server whose Raft state is `cluster`. `configure` can adjust the API
+/// options.
 pub fn test_api_with_cluster_status(
     cluster: &ClusterStatus,
     tokens: Arc<dyn TokenResolver>,

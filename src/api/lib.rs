@@ -103,17 +103,19 @@ pub use self::serve::HttpRules;
 /// The result of an [`AgentBackend`] operation. The error is a human-readable message.
 pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
 
-/// Resolves to each pool member's report on a keyring operation.
+/// Resolves to the result of a keyring operation on each member of the gossip pool.
 pub type KeyringFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberKeyringReport>> + Send + 'a>>;
 
-/// Resolves to the explanation of a DNS answer, or to `None` if this agent would forward the DNS
-/// query to a server, which must then provide the explanation. The error is a human-readable
-/// message.
+/// Resolves to a step-by-step explanation of how a DNS query is answered, or to a human-readable
+/// error.
+///
+/// `None` means that this agent would forward the DNS query to a lictor server, so the request for
+/// an explanation must be forwarded too.
 pub type ExplainFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Option<DnsExplanation>, String>> + Send + 'a>>;
 
-/// Resolves to data merged from this agent and the servers, plus the names of the servers that did
-/// not respond.
+/// The result of querying this agent and all servers: their merged data, and the names of the
+/// servers that did not respond.
 pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
 
 /// The operations that the API needs from the running agent.
@@ -126,7 +128,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn leave_cluster(&self) -> BackendFuture<'_>;
     /// Returns the members of the LAN gossip pool, always including this node.
     fn members(&self) -> Vec<Member>;
-    /// Returns the servers of all datacenters, under their WAN pool names.
+    /// Returns the members of the WAN gossip pool, i.e. the servers of all datacenters, named
+    /// `NODE.DATACENTER`.
     fn wan_members(&self) -> Vec<Member>;
     /// Lists or changes the gossip keys on all members of a pool.
     fn run_keyring_operation(&self, is_wan: bool, operation: KeyringOperation)
@@ -135,8 +138,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn join_gossip_pool(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
     /// Marks a failed member as left. If `is_pruned`, also removes it from the member list.
     fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_>;
-    /// Makes this new server stop waiting for the servers of an earlier cluster to return, so that
-    /// a new cluster can be bootstrapped (`lictor operator start-over`).
+    /// Handles `lictor operator start-over`: if this server is waiting for the servers of an
+    /// earlier Raft cluster to return, it stops waiting, so that a new cluster can be bootstrapped.
     fn abandon_previous_cluster(&self) -> BackendFuture<'_>;
     /// Fires a user event on all agents, including this one.
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
@@ -161,8 +164,9 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn dns_settings(&self) -> DnsSettings;
     /// Returns the recent changes to checks, services, nodes and members.
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog>;
-    /// Collects from this agent and the servers the ACL rules that tokens needed but did not have.
-    /// `client` is the API caller, whose permissions each server checks before it responds.
+    /// Collects, from this agent and all servers, the ACL rules that requests needed but their
+    /// tokens lacked. `client` identifies the API caller, so that each server can check its
+    /// permissions.
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
     /// Returns host information as JSON, for `/v1/agent/host`.
     fn host_info(&self) -> serde_json::Value;
@@ -191,7 +195,7 @@ pub struct LogSubscription {
     pub guard: Box<dyn Send + Sync>,
 }
 
-/// The period that a metrics snapshot covers.
+/// The time period over which the values in a `MetricsSnapshot` are aggregated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsWindow {
     /// The last complete ten-second interval, as shown in Consul's JSON format.
@@ -244,7 +248,8 @@ pub struct ApiOptions {
     pub is_server: bool,
     /// Whether all JSON responses are indented (`-dev`).
     pub pretty: bool,
-    /// Whether responses indicate that addresses in other datacenters are translated.
+    /// The `translate_wan_addrs` setting: whether nodes in other datacenters are reported with
+    /// their WAN addresses.
     pub translate_wan_addrs: bool,
     pub kv_value_bytes_max: usize,
     /// Maximum size of a transaction's request body.
@@ -254,17 +259,19 @@ pub struct ApiOptions {
     /// Maximum wait time of a blocking query.
     pub wait_max: Duration,
     pub session_ttl_min: Duration,
-    /// Catalog reads without a consistency mode are served locally if the last leader contact is at
-    /// most this old (`discovery_max_stale`). If `None`, they always consult the leader.
+    /// The `discovery_max_stale` setting. A catalog read that requests no consistency mode is
+    /// served from local state if the leader was last contacted within this time. If `None`, such
+    /// reads always consult the leader.
     pub discovery_stale_max: Option<Duration>,
-    /// Whether this node publishes its network coordinate.
+    /// Whether this node stores its network coordinate (for round-trip time estimates) in the
+    /// catalog.
     pub coordinates_enabled: bool,
     /// Whether metrics are available in Prometheus format.
     pub prometheus_enabled: bool,
     /// Whether this agent records the ACL rules that requests needed but their tokens did not have
     /// (`acl.log_missing_rules`).
     pub logs_missing_rules: bool,
-    /// The DNS domain under which services are published.
+    /// The domain for which the DNS server answers service and node lookups, e.g. `consul`.
     pub domain: String,
     pub ui: UiSettings,
 }
@@ -284,7 +291,7 @@ pub struct ApiServices {
     /// Forwards the requests that a client agent cannot serve itself to a server. `None` on a
     /// server.
     pub relay: Option<Arc<dyn Relay>>,
-    /// Lists the known datacenters and provides relays to them. Only servers have one.
+    /// Lists the known datacenters and forwards requests to them. `None` on a client agent.
     pub datacenters: Option<Arc<dyn DatacenterDirectory>>,
 }
 
@@ -297,7 +304,8 @@ pub struct HttpCaller {
     pub agent: Option<Arc<RelayingAgent>>,
 }
 
-/// Marks a response that streams until the client disconnects.
+/// A response extension that marks an endless stream, such as `/v1/agent/monitor`, which lasts
+/// until the client disconnects.
 #[derive(Clone, Copy)]
 pub struct EndlessStream;
 
@@ -310,7 +318,7 @@ struct ApiInner {
     services: ApiServices,
     /// Limits the number of concurrent snapshot requests.
     snapshot_limiter: SnapshotLimiter,
-    /// Login verifiers of the auth methods.
+    /// The cached bearer token verifier of each auth method, for `/v1/acl/login`.
     verifiers: VerifierCache,
 }
 
@@ -318,7 +326,8 @@ impl Api {
     /// Returns all datacenters: the local one first, then by distance. Without a WAN pool, returns
     /// only the local datacenter with its Raft peers.
     fn datacenters(&self) -> Vec<DatacenterServers> {
-        let directory = self.services.datacenters.as_ref().map(|directory| directory.list_datacenters());
+        let directory =
+            self.services.datacenters.as_ref().map(|directory| directory.list_datacenters());
         directory
             .filter(|datacenters| {
                 datacenters.iter().any(|datacenter| !datacenter.servers.is_empty())

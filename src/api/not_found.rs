@@ -6,9 +6,9 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::request::unread_body;
 
-/// Responds with 404, but redirects `//v1//status/…` to `/v1/status/…`. Clients append paths to
-/// base URLs that end in a slash, and Consul accepts that. Writes get a 308, which preserves the
-/// method.
+/// Responds with 404, unless the path is an API path with repeated slashes: `//v1//status/…` is
+/// redirected to `/v1/status/…`, as in Consul. Clients send such paths if their base URL ends in a
+/// slash. Methods other than GET get a 308, so that the client does not switch to GET.
 pub(crate) async fn handle_unknown_path(request: Request) -> Response {
     let path = request.uri().path();
     let collapsed = collapse_slashes(path);
@@ -22,7 +22,11 @@ pub(crate) async fn handle_unknown_path(request: Request) -> Response {
 }
 
 /// Redirects to `path`, preserving the query string.
-pub(crate) async fn redirect_keeping_query(request: Request, status: StatusCode, path: String) -> Response {
+pub(crate) async fn redirect_keeping_query(
+    request: Request,
+    status: StatusCode,
+    path: String,
+) -> Response {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let location = [(header::LOCATION, path + &query)];
     drain_body_and_respond(request, (status, location).into_response()).await

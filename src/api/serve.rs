@@ -20,8 +20,8 @@ use lictor_state::cluster::ReadConsistency;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::relay::{
-    Relay, RelayingAgent, build_forwarded_request_head, describe_agent_for_forwarding, prepare_cross_datacenter_forward,
-    relay_request,
+    Relay, RelayingAgent, build_forwarded_request_head, describe_agent_for_forwarding,
+    prepare_cross_datacenter_forward, relay_request,
 };
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
@@ -75,10 +75,11 @@ impl HttpRules {
     }
 }
 
-/// Serves a request, with any method, whose path matches a route.
+/// Serves a request whose path matches a route, whatever its method.
 ///
-/// All checks run before the future is created, so that thousands of blocked futures do not keep
-/// their request heads and read buffers alive.
+/// The access checks run synchronously, so that the returned future need not own the request head.
+/// Otherwise thousands of waiting blocking queries would each keep a connection's read buffer in
+/// memory.
 pub(crate) fn serve_request(
     api: &Api,
     route: &Route,
@@ -101,7 +102,8 @@ pub(crate) fn serve_request(
             // Leave a forwarded request out of the metrics, because the forwarding agent has
             // already counted it.
             let is_counted = caller.agent.is_none();
-            let timer = is_counted.then(|| route.timers.start_request_timer(&head.method, route.path));
+            let timer =
+                is_counted.then(|| route.timers.start_request_timer(&head.method, route.path));
             let counter =
                 is_counted.then(|| CatalogRequestCounter::start(&api.options.node, route.path));
             let start_handler = || forward_or_call_handler(api, route, &head, caller, body);
@@ -128,8 +130,9 @@ pub(crate) fn serve_request(
             cross_site::add_preflight_headers(&head, response.headers_mut());
         }
         if is_relayed {
-            // Skip compression and the response memory budget: the server that produced this
-            // response has already compressed it, and buffers what the client has not read.
+            // This response was forwarded from a server, which has already compressed it and
+            // buffers whatever the client has not read. So skip compression and the memory limit
+            // for unread responses.
             return response;
         }
         budget::reserve_response_memory(
@@ -159,8 +162,11 @@ fn forward_or_call_handler(
         return Box::pin(relayed.map(IntoResponse::into_response));
     }
     if let Some((datacenter_relay, agent)) = remote_datacenter_relay(api, route, head, &caller) {
-        let relayed =
-            relay_request(datacenter_relay, build_forwarded_request_head(&agent, caller.client, head), body);
+        let relayed = relay_request(
+            datacenter_relay,
+            build_forwarded_request_head(&agent, caller.client, head),
+            body,
+        );
         return Box::pin(relayed.map(IntoResponse::into_response));
     }
     let (route, tokens) = (route.path, &api.services.tokens);
@@ -196,15 +202,17 @@ fn forward_or_call_handler(
     }
 }
 
-/// Catches up with the leader (read barrier), then parses the request and resolves its token again.
-/// Used if the token is unknown, since another server may have just created it.
+/// Waits until this server has caught up with the Raft leader, then parses the request and resolves
+/// its token again. Used if the token is unknown, since it may have just been created and not yet
+/// replicated here.
 async fn catch_up_and_parse_call(
     api: &Api,
     route: &'static str,
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
-    // Without a leader, fall back to local state.
+    // If catching up fails, e.g. because there is no leader, resolve the token against the possibly
+    // stale local state.
     let _ = api.services.proposer.read_barrier(ReadConsistency::Lease).await;
     ApiCall::new(api, route, head, caller)
 }
@@ -248,7 +256,8 @@ async fn serve_blocking_query(
     let ApiServices { reader, tokens, .. } = &api.services;
     let mut acl_changed_at = None;
     loop {
-        // Register before resolving the token, so that no change between the two is missed.
+        // Subscribe to ACL changes before resolving the token, so that no change between the two is
+        // missed.
         let mut acls = reader.register_waiter(vec![Topic::Acl]);
         let mut remote_change = tokens.watch_remote_tokens();
         let mut call = match resolve_token_and_parse_call(api, route, head, caller.clone()).await {
@@ -275,7 +284,8 @@ async fn serve_blocking_query(
             }
         };
         tokio::select! {
-            // Prefer a finished response: it was authorized when it was built.
+            // If the response is ready and the permissions have changed at the same time, send the
+            // response: it was built with the permissions that were valid then.
             biased;
             response = handler(api.clone(), call, Body::empty()) => return response,
             () = changed => acl_changed_at = Some(reader.load().revision()),
@@ -314,7 +324,12 @@ fn remote_datacenter_relay(
     caller: &HttpCaller,
 ) -> Option<(Arc<dyn Relay>, RelayingAgent)> {
     let name = requested_datacenter(route, head)?;
-    prepare_cross_datacenter_forward(api, caller.agent.as_deref(), caller.effective_http_rules(api), &name)
+    prepare_cross_datacenter_forward(
+        api,
+        caller.agent.as_deref(),
+        caller.effective_http_rules(api),
+        &name,
+    )
 }
 
 impl HttpCaller {
@@ -330,7 +345,8 @@ impl HttpCaller {
 
 /// Rejects a forwarded request for an endpoint that only concerns the local agent.
 fn reject_forwarded_agent_request(route: &Route, caller: &HttpCaller) -> Option<ApiError> {
-    // Event and DNS endpoints are exempt, because they also serve other datacenters.
+    // `/v1/event` and `/v1/dns` requests may be forwarded, because `?dc` can direct them to another
+    // datacenter.
     let is_local_only = route.is_served_by_every_agent() && !route.accepts_dc_param();
     let is_forbidden = caller.agent.is_some() && is_local_only;
     is_forbidden.then_some(ApiError::Forbidden("Each agent answers this endpoint itself"))

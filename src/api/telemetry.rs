@@ -72,20 +72,21 @@ pub(crate) fn count_service_lookup(
     service: Option<&Arc<ServiceEntry>>,
     counter: &ApiCall,
 ) {
-    let label =
-        service.map_or_else(|| limit_label_cardinality(name), |service| service.name.as_str().to_owned());
+    let label = service
+        .map_or_else(|| limit_label_cardinality(name), |service| service.name.as_str().to_owned());
     let label = Label::new("service", label);
     let count = |suffix: &str, labels: Vec<Label>| {
         metrics::counter!(format!("consul.{table}.service.{suffix}"), labels).increment(1);
     };
     count("query", vec![label.clone()]);
-    // Of several `tag` parameters, record the one that sorts last, which is the only one that
-    // Consul's metrics output shows.
+    // If the request has several `tag` parameters, label the metric with the alphabetically last
+    // one, as Consul's metrics output does.
     if let Some(tag) = counter.params.all_values("tag").max() {
         count("query-tag", vec![label.clone()]);
-        // Also limit the number of distinct (service, tag) label pairs, because even a few names
-        // and tags make many combinations.
-        let is_tracked = limit_label_cardinality(&format!("{}\n{tag}", label.value())) != OVERFLOW_LABEL;
+        // Limit the number of distinct (service, tag) pairs too, because even a few services and
+        // tags produce many time series.
+        let is_tracked =
+            limit_label_cardinality(&format!("{}\n{tag}", label.value())) != OVERFLOW_LABEL;
         let tag = if is_tracked { tag } else { OVERFLOW_LABEL };
         count("query-tags", vec![label.clone(), Label::new("tag", redact(tag).into_owned())]);
     }
@@ -94,9 +95,9 @@ pub(crate) fn count_service_lookup(
     }
 }
 
-/// Counts a catalog request and its outcome, which Consul does in addition to timing it.
+/// Increments Consul's request, success and error counters for one `/v1/catalog` request.
 pub(crate) struct CatalogRequestCounter {
-    /// Consul's name for the operation.
+    /// The operation's name within Consul's metric names.
     operation: &'static str,
     node: String,
 }

@@ -49,7 +49,7 @@ pub(super) struct ChildProcess {
     /// The child and all its descendants.
     tree: ProcessTree,
     /// Handle to a helper process that terminates the child and its descendants if this process is
-    /// killed, or if the handle is dropped without `dismiss`, as on an early return.
+    /// killed, or if the handle is dropped without `stop_guarding`, as on an early return.
     guard: Option<ProcessGuard>,
 }
 
@@ -75,8 +75,8 @@ impl ChildProcess {
 
     /// Waits for the child to exit.
     ///
-    /// Its descendants keep running, unless a signal killed the child: then they are terminated,
-    /// because no process tracks them any more.
+    /// If a signal killed the child, its descendants are terminated too, so that they do not run on
+    /// unsupervised. After a normal exit they keep running.
     pub(super) async fn wait(&mut self) -> Result<ExitStatus, CliError> {
         let status = self.child.wait().await.map_err(child_wait_error)?;
         if status.signal().is_some() {
@@ -88,8 +88,8 @@ impl ChildProcess {
         Ok(status)
     }
 
-    /// Forwards a signal to the child. SIGTSTP stops both the process tree and this process, until
-    /// SIGCONT resumes them.
+    /// Forwards a signal to the child. SIGTSTP (Ctrl-Z) instead suspends the child, its descendants
+    /// and this process, until this process receives SIGCONT.
     pub(super) fn forward_signal(&self, signal: Signal) {
         if signal == Signal::SIGTSTP {
             self.tree.send_signal(Signal::SIGSTOP);
@@ -107,8 +107,9 @@ impl ChildProcess {
         let signaled = self.child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         self.forward_signal(Signal::SIGTERM);
         let Self { child, tree, .. } = self;
-        // Kill the child by PID as well: descendants are found by an environment variable, which
-        // the child may have hidden.
+        // `tree.terminate` finds processes by an inherited environment variable, and misses a child
+        // that has cleared its environment. So also kill the child by PID if it does not exit in
+        // time.
         let exited = async {
             if let Ok(status) = tokio::time::timeout(process_tree::GRACE_PERIOD, child.wait()).await
             {

@@ -19,8 +19,8 @@ pub(super) struct Flags {
     mark: String,
 }
 
-/// Waits until the parent command dismisses the guard. If the parent dies first, terminates the
-/// program.
+/// Runs the guard process: waits on stdin for the byte by which the parent command reports that its
+/// program has finished. If stdin closes first, the parent has died, and the program is terminated.
 pub(super) fn run(flags: Flags) -> Result<(), CliError> {
     let mut byte = [0];
     if matches!(std::io::stdin().read(&mut byte), Ok(1)) {
@@ -33,7 +33,8 @@ pub(super) fn run(flags: Flags) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The parent command's handle to a guard process.
+/// A CLI command's handle to its guard process, which terminates the command's child program if the
+/// command is killed.
 pub(super) struct ProcessGuard(Child);
 
 impl ProcessGuard {
@@ -42,8 +43,9 @@ impl ProcessGuard {
     pub(super) fn spawn(tree: &ProcessTree) -> Option<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.args([GUARD_COMMAND, &tree.marker]);
-        // Remove the environment variable that identifies an outer process tree. Otherwise an
-        // enclosing `lictor lock` would terminate the guard together with this command.
+        // If this command itself runs under `lictor lock`, the outer command finds its descendants
+        // by this environment variable. Remove it, or the outer command would kill the guard
+        // together with this command.
         command.env_remove(process_tree::MARKER_ENV_VAR);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // Use a separate process group, so that killing the command's group does not kill the

@@ -79,10 +79,10 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     write_token_to_file(sink, secret).map_err(CliError::File)
 }
 
-/// Writes the secret atomically to a file that only its owner can read, so that concurrent logins
-/// do not interfere.
+/// Writes the token's secret to the `-token-sink-file`, readable only by its owner. The file is
+/// replaced atomically, so that concurrent logins do not interfere.
 ///
-/// A sink that is not a regular file, such as a pipe, is written directly.
+/// If the path is not a regular file, such as a pipe, it is written directly.
 fn write_token_to_file(sink: &Path, secret: &str) -> io::Result<()> {
     let sink = fs::canonicalize(sink).unwrap_or_else(|_| sink.to_owned());
     if fs::metadata(&sink).is_ok_and(|metadata| !metadata.is_file()) {
@@ -95,8 +95,8 @@ fn write_token_to_file(sink: &Path, secret: &str) -> io::Result<()> {
     written.inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
-/// Replaces the hint of a 403 error, because the usual advice to use another token does not apply
-/// here.
+/// Gives an HTTP 403 error this `hint`. The default hint, to set a token with `-token`, does not
+/// help with a failed login or logout.
 fn replace_hint_on_403(error: CliError, hint: &str) -> CliError {
     match error {
         CliError::HttpStatus { code: 403, .. } => {

@@ -303,7 +303,9 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
                 .map(|()| EXIT_SUCCESS);
         }
         CommandLine::Help(path) => {
-            let help = arguments::find_command(&tree, &path).map(help::render_command_help).unwrap_or_default();
+            let help = arguments::find_command(&tree, &path)
+                .map(help::render_command_help)
+                .unwrap_or_default();
             return output.print_text(help.trim_end()).map(|()| EXIT_SUCCESS);
         }
     };

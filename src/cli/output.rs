@@ -25,7 +25,8 @@ pub(super) struct Output {
 struct OutputStream {
     sink: Box<dyn Write>,
     is_terminal: bool,
-    /// The start of an incomplete UTF-8 character, buffered until the next chunk.
+    /// The first bytes of a UTF-8 character that was split between two `print_chunk` calls,
+    /// buffered until the rest arrives.
     partial_char: Vec<u8>,
 }
 
@@ -52,12 +53,14 @@ impl Output {
         }
     }
 
-    /// Prints trusted text, which may span several lines.
+    /// Prints text that may span several lines. Its newlines are not escaped, so they must come
+    /// from lictor and not from a user or a server.
     pub(super) fn print_text(&mut self, text: &str) -> Result<(), CliError> {
         self.print_bytes(text.as_bytes())
     }
 
-    /// Prints one line of untrusted text.
+    /// Prints one line of text that may come from a user or a server. On a terminal, newlines
+    /// within it are escaped.
     pub(super) fn print_line(&mut self, text: &str) -> Result<(), CliError> {
         self.print_lines(&[text])
     }
@@ -74,8 +77,8 @@ impl Output {
 
     /// Prints `data` as formatted by `render`.
     ///
-    /// On a terminal, all strings and field names in `data` are escaped first, so that none of them
-    /// can add a line.
+    /// On a terminal, control characters in the strings and field names of `data` are escaped
+    /// first, so that a newline in a value cannot forge a line of output.
     pub(super) fn print_pretty<T: Serialize + DeserializeOwned>(
         &mut self,
         data: &T,

@@ -1,8 +1,8 @@
-//! Finds and signals a program and all its descendants by a unique value of an environment
-//! variable, which they all inherit.
+//! Finds and signals a program and all its descendants. They are identified by an environment
+//! variable with a unique value, which they all inherit.
 //!
-//! The alternatives do not work: a process group would take the terminal away from programs that
-//! prompt for a password, and parent PIDs change when a parent exits.
+//! A separate process group would not work, because a program in it could not prompt for a password
+//! on the terminal. Neither would following parent PIDs, because they change when a parent exits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,8 @@ pub(super) struct ProcessTree {
 }
 
 impl ProcessTree {
-    /// Creates a tree without processes, identified by a new random value for `MARKER_ENV_VAR`.
+    /// Generates a new random value for `MARKER_ENV_VAR`. The tree is empty until a process is
+    /// started with that value.
     pub(super) fn new() -> Self {
         Self { marker: uuid::Uuid::new_v4().to_string() }
     }
@@ -32,8 +33,9 @@ impl ProcessTree {
         }
     }
 
-    /// Sends SIGTERM to every process except `signaled`, which has already received it, and SIGKILL
-    /// to those left after `GRACE_PERIOD`.
+    /// Sends SIGTERM to every process in the tree, and SIGKILL to those still running after
+    /// `GRACE_PERIOD`. `signaled` is a process to which the caller has already sent SIGTERM; it
+    /// gets no second one.
     pub(super) async fn terminate(&self, signaled: Option<Pid>) {
         if tokio::time::timeout(GRACE_PERIOD, self.terminate_gracefully(signaled)).await.is_err() {
             self.send_signal(Signal::SIGKILL);
@@ -43,8 +45,8 @@ impl ProcessTree {
     /// Sends SIGTERM once to each process, including any that start meanwhile, until none is left.
     async fn terminate_gracefully(&self, signaled: Option<Pid>) {
         let (mut signaled, mut empty_polls) = (BTreeSet::from_iter(signaled), 0);
-        // Require several consecutive scans that find no process, because a process briefly has no
-        // environment during `exec`.
+        // One scan of `/proc` can miss a process, because its environment is briefly unreadable
+        // during `exec`. So stop only after several consecutive scans find none.
         while empty_polls < EMPTY_POLLS_MIN {
             let pids = self.find_running_pids();
             empty_polls = if pids.is_empty() { empty_polls + 1 } else { 0 };
@@ -79,5 +81,6 @@ pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Interval between scans for remaining processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Number of consecutive empty scans after which all processes count as exited.
+/// Number of consecutive scans of `/proc` that must find no process of the tree before all of them
+/// count as exited.
 const EMPTY_POLLS_MIN: u32 = 10;

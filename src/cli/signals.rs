@@ -8,8 +8,8 @@ use tokio::signal::unix::{self, SignalKind};
 
 use crate::cli::error::CliError;
 
-/// Receives the signals that can be forwarded to a child program. Fault signals are excluded, and
-/// SIGKILL and SIGSTOP cannot be caught.
+/// Receives the signals that can be forwarded to a child program. Signals for program faults, such
+/// as SIGSEGV, are excluded, and SIGKILL and SIGSTOP cannot be caught.
 pub(super) struct SignalListener(Vec<(Signal, unix::Signal)>);
 
 impl SignalListener {
@@ -46,8 +46,8 @@ impl SignalListener {
     }
 }
 
-/// Returns whether `signal` is SIGHUP and is ignored, as under `nohup`. A handler would undo that
-/// for this process and its children.
+/// Returns whether `signal` is SIGHUP and this process is set to ignore it, as under `nohup`.
+/// Installing a handler would then cancel `nohup` for this process and its children.
 fn is_ignored_by_nohup(signal: Signal) -> bool {
     if signal != Signal::SIGHUP {
         return false;

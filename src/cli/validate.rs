@@ -70,8 +70,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                 // an agent flag may enable scripts.
                 diagnostics
                     .extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
-                let certificates =
-                    tls::certificate_expiry_warnings(&loaded.config).map_err(tls::tls_to_cli_error)?;
+                let certificates = tls::certificate_expiry_warnings(&loaded.config)
+                    .map_err(tls::tls_to_cli_error)?;
                 diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
@@ -110,7 +110,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }
 }
 
-/// Returns a note or warning for each zone file whose zone is also listed in `dns_zones`.
+/// Returns a message for each zone file whose zone is also listed in `dns_zones`: a note that a
+/// server imports the file into the catalog once, or a warning if it cannot be imported.
 fn describe_zone_file_imports(
     loaded: &LoadedZones,
     dynamic_zones: &BTreeSet<String>,

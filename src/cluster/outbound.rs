@@ -40,8 +40,8 @@ async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(to).await
 }
 
-/// Returns the result of whichever connection attempt succeeds first. `fallback` starts when
-/// `preferred` fails, or after `HEAD_START` (as in RFC 8305 §5).
+/// Returns the result of whichever connection attempt succeeds first. The `fallback` attempt starts
+/// as soon as `preferred` fails, or once `preferred` has run for `HEAD_START` (as in RFC 8305 §5).
 async fn race_connection_attempts<T>(
     preferred: impl Future<Output = io::Result<T>>,
     fallback: impl Future<Output = io::Result<T>>,
@@ -53,8 +53,9 @@ async fn race_connection_attempts<T>(
         Err(_elapsed) => match select(preferred, fallback).await {
             Either::Left((Ok(connected), _)) | Either::Right((Ok(connected), _)) => Ok(connected),
             Either::Left((Err(_), fallback)) => fallback.await,
-            // The peer is down. Fail now instead of waiting for the preferred attempt, which may
-            // never get a reply.
+            // The attempt from the OS's default source address was refused, so the peer is not
+            // listening. Fail now instead of waiting for the attempt from the bound address, which
+            // may never get a reply.
             Either::Right((Err(error), _)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 Err(error)
             }
@@ -63,9 +64,9 @@ async fn race_connection_attempts<T>(
     }
 }
 
-/// How long the connection attempt from the bound address runs alone before one from the OS's
-/// default source address starts. The first attempt still wins for a distant peer, because both
-/// have the same round-trip time.
+/// How long the connection attempt from the bound address runs alone before a second attempt starts
+/// from the OS's default source address. If both work, the first one wins even if the round trip
+/// takes longer than this, because the second takes just as long.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ pub struct AclConfig {
     pub default_policy: DefaultPolicy,
     /// The policy for tokens that cannot be resolved because no server is reachable.
     pub down_policy: DownPolicy,
-    /// How long a client agent's cached tokens stay valid, unless `down_policy` extends the cache.
+    /// How long a client agent uses a cached token before resolving it again. With
+    /// `down_policy = "extend-cache"`, it is used longer while no server is reachable.
     pub token_ttl: Duration,
     /// Whether tokens set through the HTTP API are saved to disk.
     pub persists_tokens: bool,
@@ -53,7 +54,8 @@ pub struct AgentTokens {
     pub agent: Option<TokenSecret>,
     /// Grants access to this agent even while no server is reachable.
     pub agent_recovery: Option<TokenSecret>,
-    /// Stored but unused: tokens are fetched from the primary datacenter, not replicated.
+    /// The replication token, accepted for compatibility but unused: lictor fetches tokens from the
+    /// primary datacenter instead of replicating them.
     pub replication: Option<TokenSecret>,
     /// Used for DNS queries. Falls back to `default`.
     pub dns: Option<TokenSecret>,
@@ -115,8 +117,8 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
         read_acl_block(diagnostics, acl, &mut config);
     }
     if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // `run_without_protection` is for clusters set up before lictor supported ACLs, whose
-        // clients have no tokens.
+        // Earlier lictor versions did not enforce ACLs, so the clients of such a cluster have no
+        // tokens. `run_without_protection` keeps ACLs off for them after an upgrade.
         let text = format!("ACLs are disabled by `{UNPROTECTED_KEY}`: remove it to enable them");
         diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
         config.enabled = false;

@@ -90,8 +90,8 @@ pub(super) fn object_fields(value: &ConfigValue) -> &[ConfigField] {
     }
 }
 
-/// Returns the field's `(label, block)` pairs. Accepts `{"web": {…}}` or a JSON list of such
-/// objects.
+/// Returns the label and body of each block under a field, such as `("web", {…})` for
+/// `service "web" {…}`. JSON may give them as one object or as a list of objects.
 pub(super) fn labeled_blocks(field: &ConfigField) -> impl Iterator<Item = (&str, &ConfigValue)> {
     let objects = match &field.value.kind {
         ValueKind::List(items) | ValueKind::Blocks(items) => items.as_slice(),

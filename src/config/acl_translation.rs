@@ -21,8 +21,8 @@ use crate::unicode::replace_invalid_unicode;
 pub fn translate_acl_rules(text: &str) -> Result<String, String> {
     parse_acl_rules(text)?;
     // JSON input may fail to tokenize as HCL, but it has no comments to preserve.
-    let comments =
-        extract_comments(&Arc::from("rules"), &replace_invalid_unicode(text.as_bytes())).unwrap_or_default();
+    let comments = extract_comments(&Arc::from("rules"), &replace_invalid_unicode(text.as_bytes()))
+        .unwrap_or_default();
     let mut writer = RuleWriter { text: String::new(), comments: comments.into_iter().peekable() };
     let parsed = parse_document(text)?;
     let fields = object_fields(&parsed);
@@ -72,8 +72,8 @@ impl RuleWriter {
         }
     }
 
-    /// Writes the pending comments located before `end`, stopping at the first that `should_write`
-    /// rejects.
+    /// Copies the source comments that precede `end` and are not yet written to the output; `None`
+    /// means all remaining ones. Stops early at a comment for which `should_write` returns false.
     fn copy_comments_before(
         &mut self,
         end: Option<&SourceLocation>,

@@ -68,7 +68,9 @@ fn decode_body(body: &[u8], schema: &Schema) -> Result<ConfigValue, BodyDecodeEr
     let mut stream = serde_json::Deserializer::from_str(&body).into_iter::<serde_json::Value>();
     match stream.next() {
         None => return Err(decode_error("EOF".to_owned())),
-        Some(Err(error)) => return Err(decode_error(go_syntax_error_message(body.as_bytes(), &error))),
+        Some(Err(error)) => {
+            return Err(decode_error(go_syntax_error_message(body.as_bytes(), &error)));
+        }
         Some(Ok(_)) => {}
     }
     let first = body.get(..stream.byte_offset()).unwrap_or_default();
@@ -146,7 +148,8 @@ fn go_schema_error_message(violation: &SchemaError) -> String {
     }
 }
 
-/// Returns Go's name for the value's JSON type. A non-integer number is followed by its value.
+/// Returns the name that Go's JSON decoder uses for the value's type in error messages. For a
+/// number that is not an integer it includes the value, as in `number 1.5`.
 fn go_type_name(value: &ConfigValue) -> String {
     match &value.kind {
         ValueKind::Null => "null".to_owned(),
@@ -159,8 +162,9 @@ fn go_type_name(value: &ConfigValue) -> String {
     }
 }
 
-/// Returns the Go struct field name for a key, such as `Port` for `port`. In Go, snake_case keys
-/// are separate fields.
+/// Returns the field name that Consul's decoding errors show for a JSON key, such as `Port` for
+/// `port`. A snake_case key is only lowercased, because Consul decodes it into a separate struct
+/// field.
 fn go_field_name(key: &str) -> String {
     if key.contains('_') {
         return key.to_lowercase();

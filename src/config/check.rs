@@ -65,7 +65,10 @@ pub(crate) fn read_check(
         probe: probe?,
         success_before_passing: read_consecutive_result_threshold(value, "success_before_passing"),
         failures_before_warning: read_failures_before_warning(value),
-        failures_before_critical: read_consecutive_result_threshold(value, "failures_before_critical"),
+        failures_before_critical: read_consecutive_result_threshold(
+            value,
+            "failures_before_critical",
+        ),
         output_bytes_max: output_bytes_max.and_then(|bytes| usize::try_from(bytes).ok()),
         deregister_after: read_deregister_after(diagnostics, value),
         token: read::get_str(value, "token").to_owned(),
@@ -174,7 +177,8 @@ fn read_check_id(
     }
 }
 
-/// Reads a success or failure threshold. As in Consul, a negative value behaves like 0.
+/// Reads a count of consecutive check results, such as `failures_before_critical`. As in Consul, a
+/// negative value behaves like 0.
 fn read_consecutive_result_threshold(value: &ConfigValue, key: &str) -> u32 {
     let configured = read::get_integer(value, key).unwrap_or(0).clamp(0, i64::from(u32::MAX));
     u32::try_from(configured).unwrap_or(0)

@@ -107,8 +107,8 @@ pub struct Config {
     pub skip_leave_on_interrupt: bool,
     pub ui: UiSettings,
     pub session_ttl_min: Duration,
-    /// Zero disables Prometheus output. The length of any other duration is irrelevant, because
-    /// metrics never expire.
+    /// Zero disables Prometheus output, and any other duration enables it. Unlike in Consul, the
+    /// duration itself is unused, because metrics never expire.
     pub prometheus_retention_time: Option<Duration>,
     /// Name prefix and filters for metrics.
     pub metric_names: TelemetryConfig,

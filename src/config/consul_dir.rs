@@ -95,12 +95,15 @@ fn parse_ttl_state_file(file: &Value) -> Result<TtlReport, String> {
         check: CheckId::new(text("/CheckID")).map_err(|error| error.to_string())?,
         status: HealthStatus::parse(text("/Status")).ok_or("it has no status")?,
         output: text("/Output").to_owned(),
-        expires_at: Now(json_at_pointer(file, "/Expires").as_u64().unwrap_or(0).saturating_mul(1_000)),
+        expires_at: Now(json_at_pointer(file, "/Expires")
+            .as_u64()
+            .unwrap_or(0)
+            .saturating_mul(1_000)),
     })
 }
 
-/// Returns the object's entries that `schema` defines. Zeros are dropped, because Go writes unset
-/// numbers as 0.
+/// Returns the fields of a JSON object that `schema` defines. Fields with the value 0 are dropped
+/// too, because Consul persists an unset number as 0.
 fn retain_known_keys(object: &Value, schema: &Schema) -> Map<String, Value> {
     let mut entries = object.as_object().cloned().unwrap_or_default();
     entries.retain(|key, value| schema.find_key(key).is_some() && *value != 0);

@@ -32,8 +32,9 @@ pub(crate) fn read_dns_primary_config(
         report(parse_tsig_key(block).map(|key| primary.keys.extend([key])));
     }
     for ConfigField { key, location, value } in labeled_blocks(root, "dns_secondaries") {
-        let secondary = parse_socket_addr(key, location)
-            .and_then(|address| Ok((address, parse_string_list(value, "transfer", parse_domain_name)?)));
+        let secondary = parse_socket_addr(key, location).and_then(|address| {
+            Ok((address, parse_string_list(value, "transfer", parse_domain_name)?))
+        });
         report(secondary.map(|secondary| primary.secondaries.extend([secondary])));
     }
     for ConfigField { key, location, .. } in labeled_blocks(root, "dns_keys") {
@@ -45,8 +46,8 @@ pub(crate) fn read_dns_primary_config(
         if read.secret.0.len() < SECRET_BYTES_MIN {
             diagnostics.warn(location, format!("the secret of `{key}` is short enough to be guessed: `lictor keygen` prints one"));
         }
-        // The zones in `zones_dir` are unknown until its files are loaded, so assume any zone may
-        // exist.
+        // If `zones_dir` is set, treat every zone as served and do not warn, because the zone files
+        // have not been loaded yet.
         let is_served = |zone: &String| {
             config.settings.zones_dir.is_some()
                 || is_catalog_domain(zone, config)
@@ -141,8 +142,9 @@ fn parse_update_permission(
         parse_type_mnemonic(word)
             .ok_or_else(|| ConfigError::at(location, format!("`{word}` is not a record type")))
     };
-    let names =
-        value.get("names").map(|_| parse_string_list(value, "names", |name, _| Ok(name.to_lowercase())));
+    let names = value
+        .get("names")
+        .map(|_| parse_string_list(value, "names", |name, _| Ok(name.to_lowercase())));
     let types = value.get("types").map(|_| parse_string_list(value, "types", parse_type));
     Ok((
         parse_domain_name(key, location)?,

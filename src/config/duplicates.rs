@@ -30,7 +30,8 @@ enum MergeOutcome {
     /// The later value replaced the earlier one.
     Replaced,
     Appended,
-    /// Both blocks apply. Repeating a block is normal HCL, so it causes no warning.
+    /// An HCL block was repeated, as in two `service {…}` blocks, and both are kept. This is normal
+    /// HCL, so it causes no warning.
     RepeatedBlock,
 }
 

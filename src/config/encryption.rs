@@ -31,8 +31,8 @@ pub(crate) fn read_encryption(
         return None;
     }
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // `run_without_protection` is for clusters set up before lictor supported gossip
-        // encryption, whose other agents still use plaintext.
+        // Earlier lictor versions did not encrypt gossip, so the other agents of such a cluster
+        // still use plaintext. `run_without_protection` keeps encryption off after an upgrade.
         let text = format!(
             "gossip encryption is disabled by `{UNPROTECTED_KEY}`: remove it to enable encryption"
         );

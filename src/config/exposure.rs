@@ -46,14 +46,16 @@ impl Config {
         ))
     }
 
-    /// Returns a warning if a standalone server listens on all addresses by default, so that any
-    /// host can join it.
+    /// Returns a warning if any host could join this server: it is configured as a single server
+    /// without gossip encryption, and neither `bind_addr` nor `advertise_addr` names an address.
     ///
-    /// A configuration without `data_dir` is only a fragment and gets no warning.
+    /// A configuration without `data_dir` gets no warning, because other files or flags must still
+    /// complete it.
     fn unprotected_gossip_warning(&self) -> Option<String> {
         let is_full_config = self.server && self.data_dir.is_some();
-        let is_standalone =
-            self.bootstrap_expect <= 1 && self.join.has_no_join_addresses() && self.join_wan.has_no_join_addresses();
+        let is_standalone = self.bootstrap_expect <= 1
+            && self.join.has_no_join_addresses()
+            && self.join_wan.has_no_join_addresses();
         let has_address = !self.bind_addr.is_unspecified() || self.advertise_addr.is_some();
         let is_open = is_full_config && is_standalone && !has_address && self.encryption.is_none();
         let ports = [self.ports.server, self.ports.serf_lan].into_iter().flatten();
@@ -69,14 +71,18 @@ impl Config {
 
     /// Returns a warning for each world-readable TLS private key.
     pub(crate) fn world_readable_key_warnings(&self) -> impl Iterator<Item = String> {
-        let keys: BTreeSet<&PathBuf> = self.tls.settings_per_protocol().flat_map(|it| &it.key_file).collect();
+        let keys: BTreeSet<&PathBuf> =
+            self.tls.settings_per_protocol().flat_map(|it| &it.key_file).collect();
         let readable = keys.into_iter().filter(|path| is_world_readable(path));
         readable.map(|path| format_permission_warning(path, "a private key"))
     }
 }
 
 /// Returns a warning if the document contains secrets and its file is world-readable.
-pub(crate) fn world_readable_secrets_warning(path: &Path, document: &ConfigValue) -> Option<String> {
+pub(crate) fn world_readable_secrets_warning(
+    path: &Path,
+    document: &ConfigValue,
+) -> Option<String> {
     let secrets = find_secret_keys(document);
     let is_exposed = !secrets.is_empty() && is_world_readable(path);
     is_exposed

@@ -39,7 +39,8 @@ impl HclParser {
         self.peeked.take().or_else(|| self.tokens.next())
     }
 
-    /// Returns the next token. Callers stop at `HclToken::End`, so the input should never run out.
+    /// Returns the next token, or an error if none is left. That error is not expected, because the
+    /// last token is `HclToken::End` and callers stop there.
     fn require_token(&mut self) -> Result<(HclToken, SourceLocation), ConfigError> {
         self.next_token()
             .ok_or_else(|| ConfigError::without_location("the document ends too early"))
@@ -112,7 +113,10 @@ impl HclParser {
             HclToken::OpenBrace => return self.parse_object(location),
             HclToken::OpenBracket => return self.parse_list(location),
             HclToken::Identifier(word) => {
-                let text = format!("{} is not a valid value", quote_unless_possibly_secret(&word, "this word"));
+                let text = format!(
+                    "{} is not a valid value",
+                    quote_unless_possibly_secret(&word, "this word")
+                );
                 return Err(ConfigError::at(&location, text).with_hint(
                     "enclose strings in `\"`, and write booleans as `true` or `false`",
                 ));

@@ -123,7 +123,8 @@ impl SeedAddress {
     }
 }
 
-/// Reads the LAN join settings. With `is_lenient`, invalid addresses are only warnings.
+/// Reads the LAN join settings. If `is_lenient` is set, an invalid join address causes a warning
+/// instead of an error.
 pub(crate) fn read_lan_join_settings(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -134,7 +135,10 @@ pub(crate) fn read_lan_join_settings(
 
 /// Reads the WAN join settings. Invalid addresses are only warnings, because the local datacenter
 /// works without the others.
-pub(crate) fn read_wan_join_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> JoinSettings {
+pub(crate) fn read_wan_join_settings(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+) -> JoinSettings {
     read_pool_join_settings(diagnostics, root, &WAN_KEYS, true)
 }
 
@@ -200,10 +204,10 @@ fn read_pool_join_settings(
     join
 }
 
-/// Reads the seed addresses under `key`.
+/// Reads the addresses of the agents to join from `key`, such as `retry_join`.
 ///
-/// An invalid address is an error, or only a warning if `is_lenient` (the agent can work without
-/// joining).
+/// An invalid address is an error, or only a warning if `is_lenient` is set because the agent can
+/// work without joining.
 fn read_join_addresses(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -224,7 +228,10 @@ fn read_join_addresses(
             );
             continue;
         }
-        let Some(text) = render_template_or_report_error(diagnostics, &item.location, key, text) else { continue };
+        let Some(text) = render_template_or_report_error(diagnostics, &item.location, key, text)
+        else {
+            continue;
+        };
         // A string may contain several addresses, for example from a template.
         let is_discovery = text.contains("provider=");
         let words = if is_discovery { vec![&*text] } else { text.split_whitespace().collect() };

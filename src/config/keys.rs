@@ -24,8 +24,8 @@ pub(crate) const fn no_effect_key(name: &'static str, value_type: SchemaType) ->
     SchemaKey { name, value_type, support: KeySupport::NoEffect }
 }
 
-/// Declares a key that is silently ignored: it belongs to the service mesh or Consul's commercial
-/// editions, or lictor always behaves as it requests.
+/// Declares a key that is ignored without a warning: it belongs to the service mesh or Consul's
+/// commercial editions, or it requests what lictor always does, such as skipping the update check.
 pub(crate) const fn ignored_key(name: &'static str) -> SchemaKey {
     SchemaKey { name, value_type: SchemaType::Any, support: KeySupport::Ignored }
 }
@@ -53,8 +53,8 @@ pub(crate) const UNPROTECTED_KEY: &str = "run_without_protection";
 pub(crate) static CONFIG_SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| build_schema(OTHER_KEYS.keys, ""));
 
-/// Builds an object's schema from the `ROWS` whose keys start with `prefix`, followed by
-/// `other_keys`.
+/// Builds the schema of the object at the dotted path `prefix`, such as `ports.`: the supported
+/// keys under that path in the settings table (`ROWS`), followed by `other_keys`.
 fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
     let mut keys: Vec<SchemaKey> = Vec::new();
     let mut other_keys = other_keys.to_vec();
@@ -77,7 +77,8 @@ fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
     Schema { matching: KeyMatching::IgnoreCase, keys: keys.leak() }
 }
 
-/// The keys that are not in `ROWS`, and the objects that contain such keys.
+/// The configuration keys that the settings table (`ROWS` in `settings/rows.rs`) does not define,
+/// and the blocks that contain such keys.
 static OTHER_KEYS: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
@@ -164,8 +165,8 @@ static OTHER_KEYS: Schema = Schema {
         ignored_key("segment"),
         ignored_key("segments"),
         ignored_key("snapshot_agent"),
-        // lictor always behaves this way: node IDs are random, there is no update check, and KV
-        // keys are not validated.
+        // Keys that request what lictor always does: node IDs are random, there is no update check,
+        // and KV keys are not validated.
         ignored_key("disable_anonymous_signature"),
         ignored_key("disable_host_node_id"),
         ignored_key("disable_kv_key_validation"),

@@ -48,8 +48,8 @@ impl HclToken {
     }
 }
 
-/// Quotes a short word for an error message. A longer word may be an unquoted secret, so
-/// `description` is returned instead.
+/// Returns `word` in quotes for an error message, or the generic `description` if the word is long.
+/// A long word may be a secret that lacks its quotes, and must not be printed.
 pub(crate) fn quote_unless_possibly_secret(word: &str, description: &str) -> String {
     if word.len() <= "false".len() { format!("`{word}`") } else { description.to_owned() }
 }
@@ -228,8 +228,10 @@ impl<'a> HclLexer<'a> {
         let raw = self.text.get(start..self.offset).unwrap_or_default();
         match normalize_number(raw) {
             Some(number) => Ok(HclToken::Number(number)),
-            None => Err(self
-                .error_at(start, format!("{} is not a number", quote_unless_possibly_secret(raw, "this word")))),
+            None => Err(self.error_at(
+                start,
+                format!("{} is not a number", quote_unless_possibly_secret(raw, "this word")),
+            )),
         }
     }
 
@@ -331,7 +333,10 @@ impl<'a> HclLexer<'a> {
             let indent = bare.get(..indent).unwrap_or_default();
             // The terminator may be indented in both `<<` and `<<-` heredocs.
             if bare.trim_end().get(indent.len()..) == Some(anchor) {
-                return Ok(HclToken::Text(join_heredoc_lines(&lines, if is_indented { indent } else { "" })));
+                return Ok(HclToken::Text(join_heredoc_lines(
+                    &lines,
+                    if is_indented { indent } else { "" },
+                )));
             }
             lines.push(bare);
             self.next_char();

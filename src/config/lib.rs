@@ -167,7 +167,7 @@ impl LoadedConfig {
     }
 }
 
-/// A valid configuration, which may be only a fragment of a complete one.
+/// A valid configuration that may be incomplete, such as a single file that only defines a service.
 #[derive(Clone, Debug)]
 pub struct ValidatedConfig {
     pub loaded: LoadedConfig,
@@ -228,7 +228,7 @@ struct ConfigAnalysis {
     outline: ConfigOutline,
     /// Whether any source sets `server`.
     is_server_set: bool,
-    /// Errors that apply even if the sources are only a fragment of a configuration.
+    /// Errors that adding further files or flags cannot fix, unlike those in `missing`.
     errors: Vec<ConfigError>,
     /// Errors for settings that an agent requires but no source sets.
     missing: Vec<ConfigError>,
@@ -246,11 +246,15 @@ fn load_and_collect_errors(
     let merged = sources::read_and_merge(sources);
     let config = build::build_config(&mut diagnostics, sources.dev, &merged.root);
     let exposure_warnings = config.unprotected_listener_warnings();
-    let permission_warnings =
-        merged.permission_warnings.into_iter().chain(config.world_readable_key_warnings()).collect();
+    let permission_warnings = merged
+        .permission_warnings
+        .into_iter()
+        .chain(config.world_readable_key_warnings())
+        .collect();
     let mut errors = merged.errors;
     let is_complete = errors.is_empty();
-    // Suppress errors about missing keys if a source failed to load, since it may set them.
+    // If a file or flag failed to load, drop the errors that have no source location. They are
+    // about missing keys, which that source may have set.
     let is_certain = |error: &ConfigError| is_complete || error.location.is_some();
     errors.extend(diagnostics.errors.into_iter().map(|problem| problem.error).filter(is_certain));
     let mut warnings = [merged.warnings, diagnostics.warnings, exposure_warnings].concat();

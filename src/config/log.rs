@@ -52,8 +52,8 @@ impl Default for SyslogFacility {
     }
 }
 
-/// The location and naming of log files. Every file except `active_file` has its start timestamp in
-/// its name.
+/// The directory and names of log files. A file is named `name_prefix`, its start timestamp and
+/// `name_suffix`, as in `agent-TIMESTAMP.log`; only `active_file` has no timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPath {
     /// The original value of `log_file`.
@@ -173,8 +173,9 @@ pub(crate) fn read_log_settings(
 
 /// Reads the log rotation settings.
 ///
-/// A log file without any rotation key is left to tools such as logrotate. Any rotation key, or a
-/// log directory, enables Consul's defaults: rotate daily and keep all files.
+/// If `log_file` names a file and no `log_rotate_*` key is set, lictor does not rotate it, so that
+/// tools such as logrotate can. If such a key is set, or `log_file` names a directory, Consul's
+/// defaults apply: rotate daily and keep all files.
 fn read_log_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation {
     let keys = ["log_rotate_bytes", "log_rotate_duration", "log_rotate_max_files"];
     let is_set = keys.iter().any(|key| root.get(key).is_some());

@@ -78,8 +78,8 @@ fn canonicalize_field(key: &str, value: Json) -> Result<(String, Json), MeshErro
     let normalize = |text: &str| text.replace('_', "").to_ascii_lowercase();
     let canonical_key =
         MESH_KEYS.iter().find(|(canonical_key, _)| normalize(canonical_key) == normalize(key));
-    // Pass unknown keys through: they may come from a newer Consul, and no filter can refer to
-    // them.
+    // Keep an unknown key unchanged and unvalidated: it may come from a newer Consul, and no
+    // `?filter=` expression can refer to it.
     let Some(&(canonical_key, value_type)) = canonical_key else {
         return Ok((key.to_owned(), value));
     };
@@ -116,7 +116,8 @@ fn is_empty_proxy(proxy: &Map<String, Json>) -> bool {
     proxy.values().all(|value| value.as_object().is_some_and(Map::is_empty))
 }
 
-/// Adds the empty objects that Consul always includes in its responses.
+/// Adds empty `MeshGateway` and `Expose` objects to a proxy definition where they are missing,
+/// because Consul always includes them in its responses.
 fn with_default_proxy_fields(mut proxy: Map<String, Json>) -> Json {
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Some(upstream) = upstream.as_object_mut() {

@@ -82,10 +82,10 @@ fn read_address_or_warn(
     }
 }
 
-/// Reads the WAN and per-family advertise addresses.
+/// Reads the advertise addresses for the WAN and for IPv4 and IPv6.
 ///
-/// As in Consul, a template that yields no address is skipped, because hosts with and without a
-/// public address often share a file.
+/// As in Consul, a key whose template yields no address is ignored, because hosts with and without
+/// a public address often share one configuration file.
 fn read_advertise_addresses(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -97,7 +97,10 @@ fn read_advertise_addresses(
             && template::render_template(raw, diagnostics.interfaces())
                 .is_ok_and(|text| text.trim().is_empty())
         {
-            let text = format!("`{key}`: `{}` yields no address and is ignored", truncate_template_for_display(raw));
+            let text = format!(
+                "`{key}`: `{}` yields no address and is ignored",
+                truncate_template_for_display(raw)
+            );
             diagnostics.warn(read::key_location(root, key), text);
             continue;
         }
@@ -143,8 +146,8 @@ fn read_tagged_addresses(
     addresses
 }
 
-/// Reports invalid templates in keys that have no effect yet, since Consul would reject the file.
-/// Templates that yield no address are accepted.
+/// Reports invalid address templates in keys that lictor does not use, such as `addresses.grpc`,
+/// because Consul would reject the file too. A valid template that yields no address is accepted.
 fn validate_templates_in_unused_keys(diagnostics: &mut Diagnostics, root: &ConfigValue) {
     for key in UNUSED_ADDRESS_KEYS {
         let mut names = key.split('.');
@@ -264,7 +267,8 @@ pub(crate) fn read_space_separated<T: PartialEq>(
 ) -> Vec<T> {
     let mut addrs = Vec::new();
     let raw = read::get_str(object, key);
-    let Some(text) = render_template_or_report_error(diagnostics, read::key_location(object, key), label, raw)
+    let Some(text) =
+        render_template_or_report_error(diagnostics, read::key_location(object, key), label, raw)
     else {
         return addrs;
     };
@@ -273,10 +277,15 @@ pub(crate) fn read_space_separated<T: PartialEq>(
             Ok(addr) if !addrs.contains(&addr) => addrs.push(addr),
             Ok(_) => {}
             Err(reason) if template::is_template(raw) => {
-                let reason = format!("`{label}`: {reason}; it comes from `{}`", truncate_template_for_display(raw));
+                let reason = format!(
+                    "`{label}`: {reason}; it comes from `{}`",
+                    truncate_template_for_display(raw)
+                );
                 report_error_at_key(diagnostics, object, key, &reason);
             }
-            Err(reason) => report_error_at_key(diagnostics, object, key, &format!("`{label}`: {reason}")),
+            Err(reason) => {
+                report_error_at_key(diagnostics, object, key, &format!("`{label}`: {reason}"))
+            }
         }
         if ADDRESSES_MAX < addrs.len() {
             report_error_at_key(
@@ -305,14 +314,16 @@ pub(crate) fn render_template_or_report_error<'a>(
     let error = match template::render_template(text, diagnostics.interfaces()) {
         Ok(rendered) if !rendered.trim().is_empty() => return Some(Cow::Owned(rendered)),
         Ok(_) => {
-            let (text, interfaces) = (truncate_template_for_display(text), diagnostics.interfaces());
+            let (text, interfaces) =
+                (truncate_template_for_display(text), diagnostics.interfaces());
             let text = format!("`{label}`: `{text}` yields no address; this host has {interfaces}");
             ConfigError::at(location, text)
                 .with_hint("select one of these interfaces, or write a literal address")
         }
-        Err(reason) => {
-            ConfigError::at(location, format!("`{label}`: `{}`: {reason}", truncate_template_for_display(text)))
-        }
+        Err(reason) => ConfigError::at(
+            location,
+            format!("`{label}`: `{}`: {reason}", truncate_template_for_display(text)),
+        ),
     };
     diagnostics.report(error, "");
     None

@@ -41,15 +41,16 @@ impl ConfigOutline {
         let mut outline = Self::default();
         visit_settings_and_definitions(files, &CONFIG_SCHEMA, "", &mut |item, value| {
             let is_secret = item.strip_prefix(SETTING_PREFIX).is_some_and(is_secret_key);
-            // Watches have no IDs, so watches with the same target share one item.
+            // Watches have no IDs, so several watches of the same type and target get the same
+            // name. Append their values to one entry of the summary.
             let values = outline.items.entry(item).or_default();
             let path =
                 if values.is_empty() { String::new() } else { format!("[{}]", values.len()) };
             flatten_value(value, &path, is_secret, values);
         });
         visit_settings_and_definitions(flags, &CONFIG_SCHEMA, "", &mut |item, value| {
-            // Lists and maps from flags are merged with those from files, so files can still change
-            // them.
+            // Record only scalar flags as overriding the files. A list or map from a flag is merged
+            // with the files' value, so editing a file still changes it.
             if !matches!(value.kind, ValueKind::List(_) | ValueKind::Object(_)) {
                 outline.fixed.insert(item);
             }
@@ -79,18 +80,20 @@ impl ConfigOutline {
         }
     }
 
-    /// Removes the items that the other side of a diff does not cover. `has_files` and `has_zones`
-    /// indicate whether that side was built from configuration files and from zone files.
+    /// Prepares this summary for a diff with one that was built from only some kinds of files.
+    /// `has_files` and `has_zones` indicate whether the other summary covers configuration files
+    /// and zone files; entries of a kind that it does not cover are removed.
     pub fn retain_comparable_items(&mut self, has_files: bool, has_zones: bool) {
-        // Configuration files without `zones_dir` would remove all zones, so keep the zones in the
-        // diff unless an agent flag sets that key.
+        // Unless a command-line flag sets `zones_dir`, the configuration files decide which zones
+        // exist. Keep the zones then, so that the diff shows that files without `zones_dir` would
+        // remove them.
         let has_zones = has_zones || !self.fixed.contains("setting zones_dir");
         self.items
             .retain(|item, _| if item.starts_with(ZONE_PREFIX) { has_zones } else { has_files });
     }
 
-    /// Applies the reloadable items of `next`. Items that need a restart keep their old values, so
-    /// later diffs still show them.
+    /// Updates this summary of the running configuration after a reload from `next`. Settings that
+    /// need a restart keep their old values, so that later diffs still show them as changed.
     pub fn update_after_reload(&mut self, next: Self) {
         self.items.retain(|item, _| needs_restart(item));
         self.items.extend(next.items.into_iter().filter(|(item, _)| !needs_restart(item)));
@@ -159,7 +162,12 @@ fn visit_settings_and_definitions(
         };
         match key.value_type {
             SchemaType::Object(inner) => {
-                visit_settings_and_definitions(&field.value, inner, &format!("{prefix}{}.", key.name), visit);
+                visit_settings_and_definitions(
+                    &field.value,
+                    inner,
+                    &format!("{prefix}{}.", key.name),
+                    visit,
+                );
             }
             SchemaType::Objects(_) => {
                 for definition in read::get_list(object, key.name) {
@@ -230,7 +238,8 @@ pub(crate) fn is_secret_key(key: &str) -> bool {
             .any(|word| key.contains(word))
 }
 
-/// Returns a 32-bit digest, long enough to detect a change but too short to identify a secret.
+/// Returns a 32-bit hash of a value. It is long enough to detect that the value changed, but too
+/// short to identify a secret.
 fn short_digest(text: &str) -> u32 {
     Sha256::digest(text).first_chunk().copied().map_or(0, u32::from_be_bytes)
 }
@@ -245,7 +254,7 @@ const SETTING_PREFIX: &str = "setting ";
 
 const ZONE_PREFIX: &str = "zone ";
 
-/// Marks a digest that replaces a hidden value.
+/// Prefix of the hash that the summary shows in place of a secret or overlong value.
 const DIGEST_PREFIX: char = '#';
 
 const DISPLAY_BYTES_MAX: usize = 100;

@@ -171,9 +171,11 @@ fn read_interval_probe(
             disable_redirects: read::get_bool(value, "disable_redirects").unwrap_or(false),
             timing,
         }),
-        "tcp" => {
-            Some(Probe::Tcp { address: target, tls: read_probe_tls(value, "tcp_use_tls", false), timing })
-        }
+        "tcp" => Some(Probe::Tcp {
+            address: target,
+            tls: read_probe_tls(value, "tcp_use_tls", false),
+            timing,
+        }),
         "udp" => Some(Probe::Udp { address: target, timing }),
         "grpc" => {
             let (address, service) = target.split_once('/').unwrap_or((&target, ""));
@@ -258,8 +260,8 @@ fn build_systemd_unit_probe(
     Some(Probe::OsService { name, timing })
 }
 
-/// Warns about a target that can never be reached. This is not an error, because Consul accepts
-/// such targets.
+/// Warns about a check address that cannot work, such as an `http` value that is not a URL. This is
+/// not an error, because Consul accepts such checks.
 fn warn_if_invalid_target(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -270,7 +272,8 @@ fn warn_if_invalid_target(
     let target = if key == "grpc" { target.split('/').next().unwrap_or_default() } else { target };
     let has_port = target.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let lower = target.to_ascii_lowercase();
-    // Hide the user info here, because `redact` only recognizes it after a URL scheme.
+    // Hide `user:password@` in the warning here, because the general `redact` function only
+    // recognizes it after a URL scheme such as `http://`.
     let displayed =
         target.rsplit_once('@').map_or(target.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
     match key {

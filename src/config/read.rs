@@ -44,7 +44,8 @@ impl Diagnostics {
         Self { origin, errors, missing, warnings: Vec::new(), disabled_checks, interfaces }
     }
 
-    /// Creates diagnostics that use `interfaces` instead of the host's.
+    /// Creates a `Diagnostics` whose address templates see `interfaces` instead of the host's
+    /// network interfaces.
     #[cfg(test)]
     pub(crate) fn with_interfaces(origin: InputOrigin, interfaces: NetworkInterfaces) -> Self {
         Self { interfaces: OnceCell::from(interfaces), ..Self::new(origin) }

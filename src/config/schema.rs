@@ -177,7 +177,8 @@ impl SchemaValidator {
             | (SchemaType::Bool, ValueKind::Bool(_))
             | (SchemaType::Number, ValueKind::Number(_))
             | (SchemaType::Text, ValueKind::Text(_)) => Some(value),
-            // Null only gets here inside lists and maps, where Go decodes it as the zero value.
+            // A null key is dropped earlier, so this null is an element of a list or map. Go
+            // decodes it as the zero value, here an empty string.
             (SchemaType::Text, ValueKind::Null) => {
                 Some(ConfigValue { kind: ValueKind::Text(String::new()), location: value.location })
             }
@@ -239,8 +240,8 @@ impl SchemaValidator {
             (Ok(_), _) => {
                 Some(ConfigValue { kind: ValueKind::Text(text), location: location.clone() })
             }
-            // Go accepts a negative duration, and an empty one in an API request. Map both to zero,
-            // which the caller rejects if it needs a positive value.
+            // Consul accepts a negative duration, and in an API request also an empty one. Convert
+            // both to `0s`; a setting that must be positive rejects it later.
             (Err(DurationError::Negative), _)
             | (Err(DurationError::Empty), InputOrigin::ApiClient) => Some(ConfigValue {
                 kind: ValueKind::Text("0s".to_owned()),
@@ -317,8 +318,8 @@ impl SchemaValidator {
         Some(ConfigValue { kind: ValueKind::List(items), location })
     }
 
-    /// Validates one object in a list. Drops the object if any of its values was rejected, to avoid
-    /// follow-up errors about missing keys.
+    /// Validates one object in a list. Drops the whole object if any of its values is invalid, so
+    /// that the invalid key is not also reported as missing.
     fn validate_list_item(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
         let before = self.errors.len();
         let value = self.validate_object(value, schema)?;
@@ -346,8 +347,8 @@ impl SchemaValidator {
                     &mut self.duplicates,
                 ))
             }
-            // Consul unwraps one-element lists, because its HCL decoder turns every block into a
-            // list.
+            // Accept `[{…}]` where an object is expected. Consul does so because its HCL decoder
+            // turns every block into a list.
             ValueKind::List(mut items) if items.len() == 1 => match items.pop() {
                 Some(item) if matches!(item.kind, ValueKind::Object(_)) => return item,
                 other => ValueKind::List(other.into_iter().collect()),
@@ -359,8 +360,11 @@ impl SchemaValidator {
 
     fn validate_object(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
         let location = value.location.clone();
-        let value =
-            if self.origin == InputOrigin::Operator { self.merge_blocks_into_object(value) } else { value };
+        let value = if self.origin == InputOrigin::Operator {
+            self.merge_blocks_into_object(value)
+        } else {
+            value
+        };
         let entries = match value.kind {
             ValueKind::Object(entries) => entries,
             ValueKind::Null => Vec::new(),
@@ -400,7 +404,7 @@ impl SchemaValidator {
         }
         if key.support == KeySupport::NoEffect && !entry.value.turns_feature_off() {
             let path = self.path.join(".");
-            // Do not warn about a key if its enclosing object has already been reported.
+            // Do not list a key as having no effect if its enclosing block is already listed.
             let outer =
                 self.no_effect_keys.last().and_then(|outer| path.strip_prefix(outer.as_str()));
             if !outer.is_some_and(|rest| rest.starts_with('.')) {
@@ -429,7 +433,9 @@ impl Schema {
             KeyMatching::IgnoreCase => {
                 self.keys.iter().find(|key| key.name.eq_ignore_ascii_case(input))
             }
-            KeyMatching::Loose => self.keys.iter().find(|key| equals_ignoring_case_and_underscores(key.name, input)),
+            KeyMatching::Loose => {
+                self.keys.iter().find(|key| equals_ignoring_case_and_underscores(key.name, input))
+            }
         }
     }
 

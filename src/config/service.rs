@@ -76,7 +76,8 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
     match ServiceName::new(text) {
         Ok(name) => {
             if !name.is_dns_label() && diagnostics.origin == InputOrigin::Operator {
-                diagnostics.warn(read::key_location(value, "name"), invalid_dns_label_warning(&name));
+                diagnostics
+                    .warn(read::key_location(value, "name"), invalid_dns_label_warning(&name));
             }
             Some(name)
         }
@@ -167,8 +168,8 @@ fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Ad
     }
 }
 
-/// Returns the `address` of a service or tagged address. Templates in files are rendered, whereas
-/// Consul treats them as host names.
+/// Returns the `address` of a service or tagged address. In a configuration file, an address
+/// template such as `{{ GetPrivateIP }}` is rendered; Consul would treat it as a host name.
 fn render_address<'a>(diagnostics: &mut Diagnostics, value: &'a ConfigValue) -> Cow<'a, str> {
     let text = read::get_str(value, "address");
     match diagnostics.origin {
@@ -211,8 +212,8 @@ fn read_tagged_addresses(
     addresses
 }
 
-/// Returns the object to read `port` from: the service if it sets one, otherwise the default or
-/// first entry of `ports`.
+/// Returns the object whose `port` key is the service's port: the service itself if it sets `port`,
+/// and otherwise the entry of `ports` with `default = true`, or else the first entry.
 fn find_object_with_port(value: &ConfigValue) -> &ConfigValue {
     let ports = read::get_list(value, "ports");
     let default = ports.iter().find(|port| read::get_bool(port, "default") == Some(true));
@@ -257,13 +258,17 @@ fn read_mesh(
     name: &ServiceName,
 ) -> Option<Box<MeshConfig>> {
     let part = |key| value.get(key).map(to_json);
-    crate::mesh::parse_service_mesh_config(read::get_str(value, "kind"), part("proxy"), part("connect"))
-        .unwrap_or_else(|error| {
-            let text = format!("service `{name}`: {error}");
-            diagnostics
-                .report(ConfigError::at(&value.location, text), format!("Invalid Proxy: {error}"));
-            None
-        })
+    crate::mesh::parse_service_mesh_config(
+        read::get_str(value, "kind"),
+        part("proxy"),
+        part("connect"),
+    )
+    .unwrap_or_else(|error| {
+        let text = format!("service `{name}`: {error}");
+        diagnostics
+            .report(ConfigError::at(&value.location, text), format!("Invalid Proxy: {error}"));
+        None
+    })
 }
 
 fn read_weights(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Weights {
@@ -292,8 +297,9 @@ fn read_service_checks(
 ) -> Vec<CheckDefinition> {
     let single = value.get("check").filter(|check| !check::is_empty_check(check));
     let list = read::get_list(value, "checks").iter().filter(|check| !check::is_empty_check(check));
-    // Scripts rely on the generated check IDs, so match Consul's numbering: `check` comes last in a
-    // file and first in an API body.
+    // Match Consul's order of checks, because it determines generated IDs such as `service:web:2`,
+    // which scripts rely on: `check` comes after `checks` in a file, but before them in an API
+    // body.
     let configured: Vec<&ConfigValue> = match diagnostics.origin {
         InputOrigin::Operator => list.chain(single).collect(),
         InputOrigin::ApiClient => single.into_iter().chain(list).collect(),

@@ -152,7 +152,8 @@ impl MergedSources {
         files.sort();
         for file in files {
             match (format.or_else(|| format_from_extension(&file)), fs::metadata(&file)) {
-                // Unrelated files in the directory are not an error, even if they are unreadable.
+                // Skip a file without a configuration extension with a warning. It is never opened,
+                // so it causes no error even if it is unreadable.
                 (None, _) => self.warnings.push(format!(
                     "{}: skipped, its name does not end in `.json` or `.hcl`",
                     file.display()
@@ -209,8 +210,8 @@ impl MergedSources {
                 ));
                 self.add_document(document);
             }
-            // Prefer the encoding error: in other encodings, a character may contain a quote or
-            // backslash byte that breaks parsing.
+            // If both decoding and parsing failed, report the encoding error, since it is the
+            // likely cause: in another encoding, a character may contain a quote or backslash byte.
             (_, Some(error)) | (Err(error), None) => self.errors.push(error),
         }
     }

@@ -40,8 +40,8 @@ pub(crate) static PORTS: Schema = Schema {
 pub(crate) static PERFORMANCE: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
-        // No drain time is needed: a leaving server finishes its pending requests, and other
-        // servers take new ones.
+        // `leave_drain_time` is unnecessary: a leaving server always finishes its pending requests,
+        // and other servers take new ones.
         ignored_key("leave_drain_time"),
         ignored_key("enable_xds_load_balancing"),
         ignored_key("grpc_keepalive_interval"),
@@ -97,7 +97,8 @@ pub(crate) static DNS_CONFIG: Schema = Schema {
 pub(crate) static HTTP_CONFIG: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
-        // Typed as strings, because Consul accepts zero and negative durations to mean "no limit".
+        // These timeouts are declared as strings instead of durations, because Consul accepts zero
+        // and negative values to mean "no limit".
         no_effect_key("read_timeout", SchemaType::Text),
         no_effect_key("read_header_timeout", SchemaType::Text),
         no_effect_key("write_timeout", SchemaType::Text),

@@ -10,8 +10,8 @@ use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// The layered TLS settings for one protocol. Its own block overrides `tls.defaults`, which
-/// overrides the top-level keys.
+/// The places that can configure TLS for one protocol. Its own block, such as `tls.https`,
+/// overrides `tls.defaults`, which overrides top-level keys such as `ca_file`.
 struct TlsLayers<'a> {
     root: &'a ConfigValue,
     objects: Vec<&'a ConfigValue>,
@@ -57,8 +57,8 @@ fn read_rpc_and_https_tls(
     https: &mut Option<u16>,
 ) -> TlsConfig {
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // `run_without_protection` is for clusters set up before lictor supported TLS, whose other
-        // agents still use plaintext.
+        // Earlier lictor versions did not support TLS, so the other agents of such a cluster still
+        // use plaintext. `run_without_protection` keeps TLS off after an upgrade.
         if TLS_KEYS.iter().any(|key| root.get(key).is_some()) {
             let text = format!("TLS is disabled by `{UNPROTECTED_KEY}`: remove it to enable TLS");
             diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
@@ -92,8 +92,9 @@ fn read_rpc_and_https_tls(
 }
 
 impl<'a> TlsLayers<'a> {
-    /// Creates the layers for `stanza`. `specific_verify_key` is the top-level key that requires
-    /// client certificates for this protocol only.
+    /// Collects the TLS settings for the protocol whose block is `tls.STANZA`.
+    /// `specific_verify_key` is the top-level key that requires client certificates for this
+    /// protocol only, such as `verify_incoming_https`.
     fn new(root: &'a ConfigValue, stanza: &str, specific_verify_key: &'static str) -> Self {
         let layers = Self::without_client_auth(root, stanza);
         let general = layers.get_bool(VERIFY_INCOMING).then_some(VERIFY_INCOMING);
@@ -102,8 +103,8 @@ impl<'a> TlsLayers<'a> {
         Self { verify_incoming_key: general.or(specific), ..layers }
     }
 
-    /// Creates the layers for DNS. Stub resolvers have no client certificates, so `verify_incoming`
-    /// is read only from `tls.dns`.
+    /// Collects the TLS settings for DNS. `verify_incoming` is read only from `tls.dns` and is not
+    /// inherited, because stub resolvers have no client certificates.
     fn for_dns(root: &'a ConfigValue) -> Self {
         let specific =
             root.get("tls").and_then(|tls| read::get_bool(tls.get("dns")?, VERIFY_INCOMING));
@@ -117,14 +118,17 @@ impl<'a> TlsLayers<'a> {
         Self { root, objects: objects.collect(), verify_incoming_key: None }
     }
 
-    /// Returns the highest-priority layer that sets `key`.
+    /// Returns the block from which `key` is read: the first that sets it among the protocol's own
+    /// block, `tls.defaults` and the top level.
     fn find_block_with_key(&self, key: &str) -> Option<&'a ConfigValue> {
         let objects = self.objects.iter().copied().chain([self.root]);
         objects.into_iter().find(|object| object.get(key).is_some())
     }
 
     fn get_bool(&self, key: &str) -> bool {
-        self.find_block_with_key(key).and_then(|object| read::get_bool(object, key)).unwrap_or(false)
+        self.find_block_with_key(key)
+            .and_then(|object| read::get_bool(object, key))
+            .unwrap_or(false)
     }
 
     fn get_str(&self, key: &str) -> &'a str {
@@ -135,7 +139,8 @@ impl<'a> TlsLayers<'a> {
         Some(self.get_str(key)).filter(|text| !text.is_empty()).map(PathBuf::from)
     }
 
-    /// Reports an error unless it was already reported for another protocol.
+    /// Reports an error at `key` unless the same error was already reported, which happens when
+    /// several protocols inherit one invalid setting.
     fn report_error_once(&self, diagnostics: &mut Diagnostics, key: &str, text: &str) {
         let location = read::key_location(self.find_block_with_key(key).unwrap_or(self.root), key);
         let error = ConfigError::at(location, text);
@@ -156,7 +161,11 @@ impl<'a> TlsLayers<'a> {
         };
         if files.cert_file.is_some() != files.key_file.is_some() {
             let key = if files.cert_file.is_some() { "cert_file" } else { "key_file" };
-            self.report_error_once(diagnostics, key, "`cert_file` and `key_file` must be set together");
+            self.report_error_once(
+                diagnostics,
+                key,
+                "`cert_file` and `key_file` must be set together",
+            );
         }
         if let Some(key) = self.verify_incoming_key {
             if !files.has_ca() {
@@ -209,7 +218,11 @@ impl<'a> TlsLayers<'a> {
                     }
                 }
                 None => {
-                    self.report_error_once(diagnostics, key, &format!("`{name}` is not a cipher suite"));
+                    self.report_error_once(
+                        diagnostics,
+                        key,
+                        &format!("`{name}` is not a cipher suite"),
+                    );
                 }
             }
         }

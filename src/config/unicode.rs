@@ -18,8 +18,8 @@ pub fn replace_invalid_unicode(body: &[u8]) -> Cow<'_, str> {
     text
 }
 
-/// Returns a hint for a stray character typically left by word processors, web pages or old
-/// programs.
+/// Returns an error hint for a character that is invalid in a configuration file and typically
+/// comes from a word processor, a web page or an old program.
 pub(crate) fn hint_for_stray_char(ch: char) -> Option<&'static str> {
     match ch {
         '“' | '”' | '„' | '‟' | '‘' | '’' | '‚' | '«' | '»' => {

@@ -36,8 +36,9 @@ pub(crate) struct ConfigField {
 }
 
 impl ConfigValue {
-    /// Returns whether the value turns a feature off, as in `ports.grpc = -1`. An unimplemented key
-    /// needs no warning in that case.
+    /// Returns whether the value turns a feature off: `false`, or a negative number as in
+    /// `ports.grpc = -1`. A key that lictor does not implement causes no warning if it has such a
+    /// value.
     pub(crate) fn turns_feature_off(&self) -> bool {
         match &self.kind {
             ValueKind::Bool(is_on) => !is_on,

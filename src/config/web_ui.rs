@@ -1,7 +1,7 @@
 //! Reads the web UI settings.
 //!
-//! Invalid values are only warnings, because existing files may contain them from when these keys
-//! had no effect.
+//! An invalid value causes only a warning, because earlier lictor versions ignored these keys and
+//! existing files must keep loading.
 
 use std::path::PathBuf;
 
@@ -98,8 +98,8 @@ fn without_credentials(link: &str) -> String {
 fn is_secret_parameter(parameter: &str) -> bool {
     let Some((name, value)) = parameter.split_once('=') else { return false };
     let name = name.to_ascii_lowercase().replace(['-', '_'], "");
-    // A placeholder is not a secret: it is filled in from the catalog with the UI user's
-    // permissions.
+    // A value such as `{{Service.Name}}` is a placeholder and not a secret: it is filled in with
+    // catalog data that the web UI's user may read.
     !value.starts_with("{{") && SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 

@@ -54,7 +54,8 @@ impl LoadedZones {
         let mut all: Vec<(PathBuf, Arc<StaticZone>)> =
             zones.into_iter().map(|(path, zone)| (path, Arc::new(zone))).collect();
         for (path, zone) in previous {
-            // If the directory itself was rejected, treat every file in it as rejected.
+            // If the zone directory itself could not be read, treat every file in it as failed, so
+            // that all previous zones are kept.
             let is_rejected =
                 rejected.iter().any(|it| it.path == *path || path.parent() == Some(&*it.path));
             let is_replaced = all.iter().any(|(_, other)| other.apex() == zone.apex());
@@ -182,8 +183,8 @@ fn zone_from_file_name(file: &str) -> Option<&str> {
     })
 }
 
-/// Derives the default origin from a file name. Numeric names such as `db.192` yield `None`,
-/// because only `$ORIGIN` identifies their zone.
+/// Returns the zone name that a file name implies, as the default `$ORIGIN`. Returns `None` for a
+/// numeric name such as `db.192`, which is only shorthand for a reverse zone.
 fn origin_from_file_name(file: &str) -> Option<&str> {
     let is_number = |zone: &str| zone.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     file.strip_suffix(".zone").or_else(|| zone_from_file_name(file).filter(|zone| !is_number(zone)))

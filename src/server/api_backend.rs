@@ -60,7 +60,7 @@ pub(in crate::server) struct RunningAgentHandle {
     pub(in crate::server) role: ClusterRole,
     /// The WAN pool, which contains the servers of all datacenters. `None` on a client agent.
     pub(in crate::server) wan_members: Option<PoolHandle>,
-    /// Whether gossip is encrypted. Applies to both pools.
+    /// Whether gossip is encrypted, in both the LAN and the WAN pool.
     pub(in crate::server) is_encrypted: bool,
     /// Routes requests to other datacenters. `None` on a client agent.
     pub(in crate::server) datacenters: Option<DatacenterRouter>,
@@ -80,8 +80,8 @@ pub(in crate::server) struct RunningAgentHandle {
 }
 
 impl RunningAgentHandle {
-    /// Builds the services that the API depends on. Only a client agent has a `relay`. Cancelling
-    /// `stop` ends blocking queries.
+    /// Builds the services that the HTTP API depends on. `relay` forwards HTTP requests to the
+    /// servers, and is set only on a client agent. Cancelling `stop` ends blocking queries.
     pub(in crate::server) fn build_api_services(
         self: Arc<Self>,
         rules: &Arc<ArcSwap<HttpRules>>,
@@ -127,7 +127,8 @@ impl AgentBackend for RunningAgentHandle {
     fn leave_cluster(&self) -> BackendFuture<'_> {
         Box::pin(async {
             let (left_sender, left) = oneshot::channel();
-            // If the queue is full, a shutdown or a series of reloads is already in progress.
+            // Do not wait if the main loop's request queue is full: a shutdown or a series of
+            // reloads is then already in progress.
             if self.requests.try_send(MainLoopRequest::Leave(left_sender)).is_ok() {
                 // Limit the wait, so that the leave request returns even if the servers are
                 // unreachable.
@@ -163,8 +164,11 @@ impl AgentBackend for RunningAgentHandle {
             {
                 return answers;
             }
-            // Without a WAN pool, a server reports only its own gossip encryption keys.
-            let Some(local) = self.members.apply_keyring_op_locally(&operation) else { return Vec::new() };
+            // The WAN gossip pool returned no keyring reports, so report only this server's own
+            // encryption keys, under its WAN member name.
+            let Some(local) = self.members.apply_keyring_op_locally(&operation) else {
+                return Vec::new();
+            };
             let server = self.members.members().first().and_then(Member::to_wan_member);
             vec![MemberKeyringReport {
                 node: server.map_or(local.node, |server| server.name),
@@ -190,7 +194,8 @@ impl AgentBackend for RunningAgentHandle {
             if agent.is_some() {
                 self.members.force_leave(&name, is_pruned).await?;
             }
-            // A server is a member of both the LAN and the WAN pool.
+            // A server is also a member of the WAN pool, under a different name, so force it to
+            // leave that pool too.
             let server = agent.map_or(Some(name), |agent| Some(agent.to_wan_member()?.name));
             if let (Some(server), Some(servers)) = (server, &self.wan_members)
                 && servers.members().iter().any(|member| member.name == server)
@@ -234,10 +239,15 @@ impl AgentBackend for RunningAgentHandle {
         let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
         set("consul.raft.applied_index", cluster.applied_index);
         set("consul.raft.last_index", cluster.last_log);
-        // Client agents do not know the health of the servers.
+        // Only servers, which have a WAN pool, set the autopilot gauges. Client agents do not know
+        // the health of the servers.
         if self.wan_members.is_some() {
             let settings = self.reader.load().autopilot_settings();
-            let health = cluster.compute_server_health(&self.identity.node, &self.members.members(), &settings);
+            let health = cluster.compute_server_health(
+                &self.identity.node,
+                &self.members.members(),
+                &settings,
+            );
             set("consul.autopilot.healthy", u64::from(health.is_healthy));
             set("consul.autopilot.failure_tolerance", to_u64(health.failure_tolerance));
         }

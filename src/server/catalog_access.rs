@@ -57,22 +57,24 @@ pub(in crate::server) struct CatalogAccess {
 pub(in crate::server) enum CatalogBackend {
     /// A server replicates the catalog through Raft.
     Raft(RaftNode),
-    /// A client agent fetches the requested parts of the catalog from the servers and caches them.
+    /// A client agent fetches individual services, nodes and tokens from the servers on demand, and
+    /// caches them.
     Remote(RemoteCatalog),
 }
 
-/// A client agent's catalog cache and its routes to the servers.
+/// A client agent's catalog cache, and the state that selects the server for each of its RPCs.
 #[derive(Clone)]
 pub(crate) struct RemoteCatalog {
     pub(in crate::server) cache: CatalogCache,
     pub(in crate::server) route: ServerRoute,
-    /// Route for requests to the primary datacenter. It leads to this datacenter's servers, which
-    /// forward them.
+    /// Selects the server for requests to the primary datacenter. It is one of this datacenter's
+    /// servers, which forwards the request.
     primary_route: ServerRoute,
     /// The servers that RPCs may be sent to.
     peers: Arc<ArcSwap<Vec<RaftPeer>>>,
-    /// A warning for the operator, set while this agent waits for the servers of its own cluster
-    /// and ignores other running servers.
+    /// A warning for the operator. It is set while this agent waits for the servers of the cluster
+    /// that it belongs to, and ignores live servers in the gossip pool that are not part of that
+    /// cluster.
     notice: Arc<ArcSwapOption<String>>,
     /// Keeps the data directory locked while the agent runs.
     _data_dir_lock: Option<Arc<DataDir>>,
@@ -136,8 +138,9 @@ impl CatalogAccess {
             now: clock::now(),
         };
         let cache = CatalogCache::new(Arc::clone(&rpc.transport), route.clone(), options);
-        // Use a separate route, because a failure in the primary datacenter must not count against
-        // the forwarding server.
+        // Track server failures separately for requests to the primary datacenter. Otherwise an
+        // outage there would make this agent fail over from the healthy local server that forwards
+        // those requests.
         let primary_route = ServerRoute::new(seed);
         let primary_cache = build_primary_token_cache(
             config,
@@ -251,7 +254,9 @@ impl CatalogBackend {
     pub(in crate::server) fn cluster_tag(&self) -> ClusterTag {
         match self {
             Self::Raft(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
-            Self::Remote(remote) => ClusterBinding::new(remote.cache.cluster()).cluster_gossip_tag(),
+            Self::Remote(remote) => {
+                ClusterBinding::new(remote.cache.cluster()).cluster_gossip_tag()
+            }
         }
     }
 
@@ -295,13 +300,16 @@ impl RemoteCatalog {
 
     /// Fails over to another server after the connection to `server` broke. Returns the
     /// disconnected peer, if known.
-    pub(in crate::server) fn fail_over_after_disconnect(&self, server: SocketAddr) -> Option<RaftPeer> {
+    pub(in crate::server) fn fail_over_after_disconnect(
+        &self,
+        server: SocketAddr,
+    ) -> Option<RaftPeer> {
         self.route.fail_over(server);
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
-    /// Returns a warning for the operator while this agent waits for the servers of its own cluster
-    /// and ignores other running servers.
+    /// Returns a warning for the operator while this agent waits for the servers of the cluster
+    /// that it belongs to, and ignores live servers that are not part of that cluster.
     pub(in crate::server) fn notice(&self) -> Option<String> {
         self.notice.load().as_deref().cloned()
     }
@@ -342,7 +350,9 @@ impl RemoteCatalog {
             let (list, now) = (members.members(), clock::now());
             binding.update_from_members(&list, now);
             self.update_server_list(&binding, &list);
-            members.set_tags([(ClusterTag::KEY, binding.cluster_gossip_tag().to_tag_value())]).await;
+            members
+                .set_tags([(ClusterTag::KEY, binding.cluster_gossip_tag().to_tag_value())])
+                .await;
             let wait = binding.cluster_switch_deadline().map(|deadline| deadline.since(now));
             tokio::select! {
                 biased;
@@ -370,6 +380,6 @@ fn build_primary_token_cache(
     Some(CatalogCache::new(Arc::clone(&rpc.transport), route, options))
 }
 
-/// How often a client agent reselects its server, so that a restarted server regains its share of
-/// the load.
+/// How often a client agent chooses again which server receives its RPCs, so that a restarted
+/// server regains its share of the load.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(300);

@@ -12,7 +12,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 /// Polls the configuration files for changes.
 pub(in crate::server) struct ConfigWatcher {
     sources: ConfigSources,
-    /// The file stamps at the time the configuration was loaded.
+    /// The modification time and size of each file when the configuration was loaded.
     loaded: FileStamps,
     last_scan: FileStamps,
     ticks: Interval,
@@ -22,7 +22,8 @@ pub(in crate::server) struct ConfigWatcher {
 type FileStamps = BTreeMap<PathBuf, (Option<SystemTime>, u64)>;
 
 impl ConfigWatcher {
-    /// Starts watching the files. Call this just before or after loading them.
+    /// Records the current state of the configuration files, which later changes are detected
+    /// against. Call this just before or after loading them.
     pub(in crate::server) fn new(sources: ConfigSources) -> Self {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -37,7 +38,8 @@ impl ConfigWatcher {
             self.ticks.tick().await;
             let sources = self.sources.clone();
             // Scan on a blocking thread, because the disk may be slow.
-            let Ok(current) = tokio::task::spawn_blocking(move || stat_config_files(&sources)).await
+            let Ok(current) =
+                tokio::task::spawn_blocking(move || stat_config_files(&sources)).await
             else {
                 // Back off, because every scan that panics is logged.
                 self.ticks.reset_after(RETRY_AFTER);
@@ -53,8 +55,8 @@ impl ConfigWatcher {
     }
 }
 
-/// Returns the current stamps of the configuration files. Inaccessible files are skipped; the
-/// reload reports their errors.
+/// Returns the modification time and size of each configuration file. Inaccessible files are
+/// skipped; the reload reports their errors.
 fn stat_config_files(sources: &ConfigSources) -> FileStamps {
     let mut stamps = FileStamps::new();
     for path in &sources.paths {
@@ -64,7 +66,8 @@ fn stat_config_files(sources: &ConfigSources) -> FileStamps {
         }
         let entries = fs::read_dir(path).into_iter().flatten().take(CONFIG_FILES_MAX);
         let paths = entries.flatten().map(|entry| entry.path());
-        // Ignore other files: the log may be in the same directory, and every reload writes to it.
+        // Ignore files that are not configuration files. The log may be in the same directory, and
+        // since every reload writes to it, each reload would trigger another.
         paths
             .filter(|path| sources.should_load_file(path))
             .for_each(|path| record_mtime_and_size(&mut stamps, &path));

@@ -46,7 +46,8 @@ impl CoordinateReporter {
         // measurements.
         let mut delay = if self.stored_coordinate().is_some() { PERIOD_MIN } else { INITIAL_DELAY };
         let mut next = Instant::now() + delay;
-        // The last coordinate sent, tracked only if the view does not contain coordinates.
+        // The last coordinate sent. Only client agents need it, because they cannot read their
+        // coordinate back from the catalog.
         let mut last = None;
         loop {
             let current = self.members.coordinate();
@@ -58,18 +59,19 @@ impl CoordinateReporter {
                 reported.is_none_or(|reported| is_due && has_coordinate_moved(&reported, &current));
             if is_due {
                 delay = (delay * 2).min(min_update_interval(self.members.members().len()));
-                next =
-                    Instant::now() + align_delay_to_batch_period(clock::now(), delay.mul_f32(1.0 + rng.f32()));
+                next = Instant::now()
+                    + align_delay_to_batch_period(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }
             if should_report && has_node {
                 // An update that is waiting for a leader must not delay shutdown.
                 let is_reported =
-                    stop.run_until_cancelled(self.write_coordinate_to_catalog(current)).await == Some(true);
+                    stop.run_until_cancelled(self.write_coordinate_to_catalog(current)).await
+                        == Some(true);
                 last = (is_reported && !self.view_has_coordinates).then_some(current);
             }
             tokio::select! {
-                // Shutdown has priority. An update that failed for lack of a leader is retried on a
-                // later iteration.
+                // Check for shutdown first. If an update failed because there is no leader, a later
+                // iteration of the loop retries it.
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
@@ -106,8 +108,10 @@ fn has_coordinate_moved(before: &Coordinate, after: &Coordinate) -> bool {
     SHIFT_MIN < shift
 }
 
-/// Extends `delay` to the next multiple of `BATCH_PERIOD` on the wall clock, which all agents share
-/// up to clock skew. Short delays are not aligned, because few agents start at the same time.
+/// Extends `delay` so that it ends at a wall-clock multiple of `BATCH_PERIOD`. All agents then send
+/// their updates at the same time, and the leader can write them together. Delays below
+/// `PERIOD_MIN` are returned unchanged: they occur only just after startup, and few agents start at
+/// once.
 fn align_delay_to_batch_period(now: Now, delay: Duration) -> Duration {
     if delay < PERIOD_MIN {
         return delay;
@@ -134,8 +138,8 @@ const PERIOD_MIN: Duration = Duration::from_secs(15);
 /// same 5 s.
 const BATCH_PERIOD: Duration = Duration::from_secs(5);
 
-/// Minimum coordinate shift that is reported, in seconds. A round trip within a rack takes ten
-/// times as long.
+/// The smallest coordinate change, in seconds of round-trip time, that is written to the catalog.
+/// It is about a tenth of a round trip within a rack.
 const SHIFT_MIN: f64 = 1e-5;
 
 #[cfg(test)]

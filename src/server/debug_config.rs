@@ -22,8 +22,11 @@ use crate::server::settings::{
 /// values.
 pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
     let mut all = serde_json::from_str(DEFAULTS).unwrap_or_default();
-    for part in [config.debug_json(), identity_and_address_settings(config, identity), services_and_checks_json(config)]
-    {
+    for part in [
+        config.debug_json(),
+        identity_and_address_settings(config, identity),
+        services_and_checks_json(config),
+    ] {
         merge_json(&mut all, part);
     }
     all.sort_all_objects();
@@ -120,7 +123,8 @@ fn merge_json(base: &mut Value, overlay: Value) {
                 merge_json(base.entry(key).or_insert(Value::Null), value);
             }
         }
-        // An unset string keeps its default.
+        // A `null` in the overlay means that a string setting is unset, so keep the default from
+        // `base`.
         (Value::String(_), Value::Null) => {}
         (base, overlay) => *base = overlay,
     }

@@ -100,7 +100,12 @@ pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgen
         ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
     if let (Some(listener), Some(raft)) = (listener, catalog.backend.raft()) {
         let (handler, options) = rpc.build_rpc_server_handler(context, raft, &files, &stop);
-        tasks.spawn(in_current_sim_process(serve_streams(listener, handler, options, stop.clone())));
+        tasks.spawn(in_current_sim_process(serve_streams(
+            listener,
+            handler,
+            options,
+            stop.clone(),
+        )));
     }
     let (sender, requests) = mpsc::channel(1);
     let cluster =

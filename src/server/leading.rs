@@ -1,5 +1,6 @@
-//! Runs the leader loop, which proposes the commands computed by the `leader` module after catalog
-//! changes and periodically.
+//! Runs the Raft leader's background duties, such as syncing node health with gossip and expiring
+//! sessions. The `leader` module computes the commands, and this loop proposes them periodically
+//! and after catalog changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ struct LeaderTimers {
     sessions: SessionTimers,
     /// The Raft term in which the timers were started. `None` if this server is not the leader.
     term: Option<u64>,
-    /// The origin from which the timers measure time.
+    /// The instant that the session timers treat as time zero.
     started: std::time::Instant,
 }
 
@@ -85,7 +86,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Returns a waiter for changes to the catalog nodes of all pool members.
+    /// Returns a waiter that wakes when the catalog entry of any gossip pool member changes.
     fn register_member_node_waiter(&self) -> TopicWaiter {
         let members = self.members.members();
         self.reader.register_waiter(
@@ -139,7 +140,8 @@ impl LeaderLoop {
     async fn destroy_expired_sessions(&self, timers: &mut LeaderTimers) {
         let cluster = self.proposer.cluster_status();
         let term = cluster.is_leader.then_some(cluster.term);
-        // Drain even as a follower, so that renewals from another leader's term do not apply later.
+        // Empty the queue of session renewals even as a follower. Otherwise old renewals would be
+        // applied when this server later becomes the leader.
         let renewed = self.renewals.take_renewed_sessions();
         if timers.term != term {
             *timers = LeaderTimers { term, ..LeaderTimers::default() };
@@ -179,7 +181,8 @@ fn build_stale_import_commands(view: &View) -> Vec<Command> {
     commands
 }
 
-/// Returns the member whose `serfHealth` check `command` sets, and the new status.
+/// If `command` sets a gossip member's `serfHealth` check, returns the member's name and the new
+/// status.
 fn serf_health_change_in_command(command: &Command) -> Option<(NodeName, HealthStatus)> {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return None;
@@ -226,7 +229,7 @@ impl LeaderTimers {
     }
 }
 
-/// The resolution of `Now`.
+/// The resolution of `Now` timestamps.
 const TICK: Duration = Duration::from_millis(1);
 
 /// Maximum number of expired sessions that are destroyed concurrently.

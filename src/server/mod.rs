@@ -128,8 +128,8 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
             let config_watcher =
                 loaded.config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone()));
             let running = tokio::select! {
-                // A stop signal aborts startup, which can be slow if the Raft log is long. This is
-                // safe: it leaves the same state behind as a kill at the same moment.
+                // A stop signal aborts startup, which can be slow if the Raft log is long. Aborting
+                // is safe, because the data on disk must survive a kill at any moment anyway.
                 biased;
                 () = signals.wait_for_stop_signal() => return Ok(ExitCode::FAILURE),
                 running = start::start(loaded, sources.clone(), inherited) => running?,
@@ -153,7 +153,7 @@ pub enum ServerError {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigLoadError),
-    /// The data directory of the Consul agent cannot be read.
+    /// The Consul data directory that `import_dir` names cannot be read.
     #[error(
         "cannot import from `import_dir`: {0}. Set it to the Consul agent's data directory and \
          make that readable by this user, or omit the setting on a new machine"

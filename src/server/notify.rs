@@ -14,8 +14,8 @@ pub(in crate::server) fn send_ready() {
 
 /// Notifies systemd that a reload has started. The caller must follow up with [`send_reloaded`].
 pub(in crate::server) fn send_reloading() {
-    // systemd compares this timestamp with the time of its signal, and attributes older
-    // notifications to an earlier reload.
+    // Include the current time. systemd requires it to be later than its reload signal, to be sure
+    // that this notification is not about an earlier reload.
     match NotifyState::monotonic_usec_now() {
         Ok(timestamp) => send(&[NotifyState::Reloading, timestamp]),
         Err(error) => warn_send_failed(&error),

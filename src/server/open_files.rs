@@ -69,14 +69,15 @@ impl OpenFileBudget {
     }
 }
 
-/// Returns how many open connections fit into `files` descriptors. Closing connections also use
-/// descriptors: at most `closing` of them, and never more than there are open connections.
+/// Returns how many open connections fit into `files` descriptors, leaving descriptors for
+/// connections that are still closing. Those need `closing` descriptors or one per open connection,
+/// whichever is fewer.
 fn max_connections_for_descriptors(closing: usize, files: usize) -> usize {
     files.saturating_sub(closing).max(files / 2)
 }
 
-/// Descriptors reserved for the two databases: their tables, journals, lock files and the files
-/// being rewritten.
+/// Descriptors reserved for the two on-disk databases: their table files, journals and lock files,
+/// and the files being rewritten.
 const DATABASE_FILES: usize = 2 * (STORE_TABLES_OPEN_MAX + 24);
 
 /// Descriptors reserved for the process itself: listeners, logs, timers and briefly opened files.

@@ -1,4 +1,5 @@
-//! Delays the `ready` line at startup until the catalog is in sync with the agent.
+//! Delays the `ready` line that is printed at startup until this agent's node, services and checks
+//! are in the catalog.
 
 use std::time::Duration;
 
@@ -67,7 +68,8 @@ pub(in crate::server) async fn wait_until_ready(
         );
     } else if let CatalogBackend::Remote(remote) = &catalog.backend
         && members.members().iter().any(Member::is_server)
-        && let Err(error) = remote.cache.fetch_at_least_revision(&ExcerptKey::Node(node.clone()), Revision(0)).await
+        && let Err(error) =
+            remote.cache.fetch_at_least_revision(&ExcerptKey::Node(node.clone()), Revision(0)).await
     {
         tracing::warn!(error = %error, "this agent's services are not in the catalog yet; the agent keeps trying");
     } else {

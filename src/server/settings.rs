@@ -128,7 +128,8 @@ pub(in crate::server) fn node_attributes(
     }
     tagged_addresses.extend(config.tagged_addresses.clone());
     let mut meta = config.node_meta.clone();
-    // Consul agents set this key, and clients that copy a node expect it.
+    // Consul agents always set this node meta key, and API clients that read a node and register it
+    // again expect it.
     meta.entry("consul-network-segment".to_owned()).or_default();
     NodeAttributes {
         id: identity.id.clone(),
@@ -138,8 +139,8 @@ pub(in crate::server) fn node_attributes(
     }
 }
 
-/// Returns whether the server is configured to bootstrap a cluster alone. Dev mode does so
-/// implicitly and returns `false`.
+/// Returns whether the configuration explicitly lets this server bootstrap a cluster alone. Returns
+/// `false` in dev mode, even though a dev server also bootstraps alone.
 pub(in crate::server) fn is_bootstrap_mode(config: &Config) -> bool {
     !config.dev && (config.bootstrap || config.bootstrap_expect == 1)
 }
@@ -152,8 +153,8 @@ pub(in crate::server) fn advertised_wan_address(
     config.advertise_addr_wan.unwrap_or(identity.advertised)
 }
 
-/// Builds this agent's LAN pool member, with the tags that Consul's tools read. Only a server has a
-/// `raft_id`.
+/// Builds the entry that describes this agent in the LAN gossip pool, with the tags that Consul's
+/// tools read. Only a server has a `raft_id`.
 pub(in crate::server) fn build_lan_member(
     config: &Config,
     identity: &AgentIdentity,
@@ -194,7 +195,8 @@ pub(in crate::server) fn build_lan_member(
     }
 }
 
-/// Builds this server's WAN pool member. Returns `None` for a client agent.
+/// Builds the entry that describes this server in the WAN gossip pool. Returns `None` for a client
+/// agent.
 pub(in crate::server) fn build_wan_member(
     config: &Config,
     identity: &AgentIdentity,
@@ -211,7 +213,10 @@ pub(in crate::server) fn server_cert_names(config: &Config) -> ServerCertNames {
     ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
 }
 
-pub(in crate::server) fn build_api_options(config: &Config, identity: &AgentIdentity) -> ApiOptions {
+pub(in crate::server) fn build_api_options(
+    config: &Config,
+    identity: &AgentIdentity,
+) -> ApiOptions {
     ApiOptions {
         node: identity.node.clone(),
         node_id: identity.id.clone(),
@@ -220,7 +225,8 @@ pub(in crate::server) fn build_api_options(config: &Config, identity: &AgentIden
         pretty: config.dev,
         translate_wan_addrs: config.settings.translate_wan_addrs,
         kv_value_bytes_max: config.limits.kv_max_value_size,
-        // The largest KV value must fit into a transaction, regardless of the transaction limit.
+        // Raise the transaction size limit to `kv_max_value_size` if it is lower, so that any
+        // allowed KV value can be written in a transaction.
         txn_bytes_max: config.limits.txn_max_req_len.max(config.limits.kv_max_value_size),
         wait_default: config.default_query_time,
         wait_max: config.max_query_time,

@@ -98,7 +98,8 @@ async fn start_components(
         &mut rng,
     )
     .await?;
-    let options = settings::build_agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
+    let options =
+        settings::build_agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
     let agent = start_agent(options, &config, &reader, &proposer, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =
@@ -211,7 +212,8 @@ fn spawn_maintenance_tasks(
     tasks
 }
 
-/// Spawns the tasks, other than the agent and the API, that watch or write to the catalog.
+/// Spawns the background tasks that read or write the catalog, such as the leader loop. The local
+/// agent's service sync and the HTTP API are started separately.
 pub(in crate::server) fn spawn_catalog_tasks(
     config: &Config,
     node: &NodeName,
@@ -385,8 +387,8 @@ fn init_logging(
     Ok(handle)
 }
 
-/// Locks the data directory, then determines the node's name, ID and address. The lock comes first,
-/// because another agent may be using the stored ID.
+/// Locks the data directory, then determines the node's name, ID and address. Locking first ensures
+/// that no other running agent is using the node ID that is stored there.
 fn lock_data_dir_and_load_identity(
     config: &Config,
 ) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
@@ -406,8 +408,9 @@ fn lock_data_dir_and_load_identity(
     Ok((data_dir, identity))
 }
 
-/// Restores the node ID from the catalog if the `node-id` file was lost. The catalog rejects
-/// registrations under a new ID while the node is considered alive under the old one.
+/// Restores the node ID from the catalog if the `node-id` file was lost. With a new ID, the catalog
+/// would reject this node's registrations for as long as it considers the node with the old ID
+/// alive.
 fn recover_node_id(
     identity: AgentIdentity,
     config: &Config,

@@ -141,8 +141,9 @@ impl WatchRunner {
             }
         };
         match result {
-            // Log at `trace`: handlers often print the values they receive, and `lictor debug`
-            // captures the `debug` level.
+            // Log the handler's output only at `trace` level. Handlers often print the values that
+            // they receive, which may be secret, and `lictor debug` archives everything logged at
+            // `debug` level.
             Ok(output) => tracing::trace!(watch, output, "watch handler output"),
             Err(error) => tracing::error!(watch, error, "Failed to run watch handler"),
         }

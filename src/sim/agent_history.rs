@@ -1,5 +1,5 @@
-//! Records instance writes and client agent reads, and checks them for lost writes and missing
-//! services.
+//! Records the simulated writes to service instances and the service lookups on client agents, and
+//! checks that no write was lost and no healthy service was missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,8 @@ use lictor_state::catalog::{ExcerptKey, View};
 use crate::sim::history::{HistoryTimestamp, OperationResult};
 use crate::sim::servers::LEADER_HOLD;
 
-/// The instance writes and client agent reads of a run, in order of completion.
+/// The writes to service instances and the service lookups on client agents during one simulation,
+/// in order of completion.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AgentHistory {
     pub(super) writes: Vec<InstanceWrite>,
@@ -32,7 +33,8 @@ pub(super) struct InstanceWrite {
     pub(super) ended: HistoryTimestamp,
     pub(super) state: InstanceState,
     pub(super) result: OperationResult,
-    /// Whether the write was visible on the agent named in `via` when it was acknowledged.
+    /// Whether the agent that received the write already returned the new state to readers at the
+    /// moment it acknowledged the write.
     pub(super) is_visible: bool,
 }
 
@@ -40,7 +42,8 @@ pub(super) struct InstanceWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InstanceState {
     Absent,
-    /// `number` uniquely identifies the write. It is stored as the name of the instance's check.
+    /// The instance is registered. `number` identifies the write that produced this state; it is
+    /// stored in the catalog as the name of the instance's check.
     Present {
         number: u64,
         status: HealthStatus,
@@ -85,8 +88,9 @@ impl AgentHistory {
             let is_acknowledged = matches!(write.result, OperationResult::Written(_));
             let is_covered =
                 by_instance[&write.instance].iter().any(|other| other.may_apply_after(write));
-            // A client agent that has lost its servers acknowledges the write after
-            // `FIRST_EXCERPT_TIMEOUT`, even if it is not yet visible.
+            // An agent must see its own write once it has acknowledged it. There are two
+            // exceptions: an earlier write with an unknown outcome may have overwritten it, or a
+            // client agent that lost its servers stopped waiting after `FIRST_EXCERPT_TIMEOUT`.
             if is_acknowledged
                 && !write.is_visible
                 && !is_covered
@@ -123,7 +127,9 @@ impl InstanceWrite {
     }
 }
 
-/// Returns the states that an instance may be in after `writes`, which must be sequential.
+/// Returns the valid final states of an instance after its non-overlapping `writes`: that of the
+/// last acknowledged write, and those of writes with an unknown outcome that may have been applied
+/// after it.
 fn possible_final_states(writes: &[&InstanceWrite]) -> Vec<InstanceState> {
     let is_acknowledged =
         |write: &&InstanceWrite| matches!(write.result, OperationResult::Written(_));
@@ -151,11 +157,17 @@ pub(super) fn instance_state(view: &View, (node, id): &(NodeName, ServiceId)) ->
 pub(super) fn find_cache_differences(cached: &View, catalog: &View) -> Vec<String> {
     let services = |view: &View| -> Vec<_> {
         let names = view.services().map(|service| service.name.clone());
-        names.filter(|name| cached.can_answer_for_service(name.folded())).map(ExcerptKey::Service).collect()
+        names
+            .filter(|name| cached.can_answer_for_service(name.folded()))
+            .map(ExcerptKey::Service)
+            .collect()
     };
     let nodes = |view: &View| -> Vec<_> {
         let names = view.nodes().map(|entry| entry.node.name.clone());
-        names.filter(|name| cached.can_answer_for_node(name.folded())).map(ExcerptKey::Node).collect()
+        names
+            .filter(|name| cached.can_answer_for_node(name.folded()))
+            .map(ExcerptKey::Node)
+            .collect()
     };
     let keys = [services(cached), services(catalog), nodes(cached), nodes(catalog)].concat();
     let keys: BTreeSet<ExcerptKey> = keys.into_iter().collect();
@@ -177,7 +189,7 @@ impl From<HealthStatus> for InstanceState {
 }
 
 impl InstanceState {
-    /// Tags the state with the unique number of a write.
+    /// Returns this state with `number` as the ID of the write that sets it.
     pub(super) fn with_write_number(self, number: u64) -> Self {
         match self {
             Self::Absent => Self::Absent,

@@ -62,7 +62,10 @@ pub(super) struct SimAgent {
 
 impl SimAgent {
     /// Runs `work` in the agent's process. Returns `None` if the agent exits first.
-    pub(super) async fn run_in_process<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
+    pub(super) async fn run_in_process<T>(
+        &self,
+        work: impl Future<Output = T> + Send,
+    ) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }

@@ -23,7 +23,8 @@ use crate::sim::servers::{SimServer, SimServers};
 pub(super) enum KvRequestKind {
     /// Writes a key that other clients also write.
     Set,
-    /// Writes a shared key with check-and-set, expecting the version that the server currently has.
+    /// Writes a key that other clients also write, using check-and-set with the key's current
+    /// version on the chosen server.
     Cas,
     /// Writes a new key that no other client writes.
     Put,
@@ -144,7 +145,12 @@ impl KvClient {
     }
 
     /// Sends a request to a server and records the result. Returns whether it succeeded.
-    pub(super) async fn send_and_record_request(&mut self, number: u8, kind: KvRequestKind, key: u32) -> bool {
+    pub(super) async fn send_and_record_request(
+        &mut self,
+        number: u8,
+        kind: KvRequestKind,
+        key: u32,
+    ) -> bool {
         let Some(server) = self.servers.server(number) else { return false };
         let value = {
             let mut state = lock(&self.recorder.state);
@@ -224,7 +230,7 @@ fn key_name(number: u32) -> KvKey {
     KvKey::new(format!("k{number}")).unwrap()
 }
 
-/// The ID of the client that runs the final checks.
+/// The client ID under which the simulator sends its own verification requests at the end of a run.
 pub(super) const CHECKER_CLIENT: u8 = 0;
 
 /// Number of keys that all clients write to.

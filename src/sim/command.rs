@@ -139,7 +139,8 @@ impl RunTotals {
     }
 }
 
-/// Runs a script. Any panic fails it, even one from which the server recovers.
+/// Runs a fault script. Any panic counts as a failure of the run, even one from which the server
+/// recovers.
 pub(super) fn run_catching_panics(script: &SimScript) -> RunReport {
     let (report, panics) = panics::capture_panics(|| catch_panic(|| run(script)));
     let mut report = report.unwrap_or_default();
@@ -194,9 +195,11 @@ fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
     failed.map(|()| totals.clone()).map_err(|error| format!("{totals}\n{error}"))
 }
 
-/// Describes a failed run and includes a shrunk script that reproduces it.
+/// Describes a failed run, including a minimized version of its fault script that still fails.
 fn describe_failure(script: &SimScript, report: &RunReport) -> String {
-    let shortest = minimize_failing_script(script, |script| !run_catching_panics(script).violations.is_empty());
+    let shortest = minimize_failing_script(script, |script| {
+        !run_catching_panics(script).violations.is_empty()
+    });
     let violations = report.violations.join("\n");
     let shrunk_violations = run_catching_panics(&shortest).violations.join("\n");
     format!(
@@ -208,8 +211,9 @@ fn describe_failure(script: &SimScript, report: &RunReport) -> String {
 /// Number of runs between progress lines.
 const PROGRESS_EVERY: u64 = 250;
 
-/// Number of seeds in plain `cargo test`.
+/// Number of randomly generated fault scripts (seeds) that plain `cargo test` runs.
 const SHORT_SEED_COUNT: u64 = 4;
 
-/// Number of seeds in `cargo sim` and in the long variant of the test.
+/// Number of randomly generated fault scripts (seeds) that `cargo sim` runs by default, as does
+/// `cargo test` with `LICTOR_LONG_TESTS` set.
 const DEFAULT_SEED_COUNT: u64 = 25;

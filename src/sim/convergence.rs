@@ -30,8 +30,11 @@ impl Simulation {
         let mut checker = self.new_client(CHECKER_CLIENT, &[]);
         for number in self.server_numbers.clone() {
             loop {
-                let written =
-                    timeout_at(deadline, checker.send_and_record_request(number, KvRequestKind::Set, 0)).await;
+                let written = timeout_at(
+                    deadline,
+                    checker.send_and_record_request(number, KvRequestKind::Set, 0),
+                )
+                .await;
                 if written == Ok(true) {
                     break;
                 }
@@ -61,8 +64,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Waits until every client agent's cache matches the catalog, which unacknowledged writes may
-    /// still change.
+    /// Waits until every client agent's cache matches the leader's catalog. The catalog is read
+    /// again on each attempt, because writes that were never acknowledged may still be applied.
     pub(super) async fn await_cache_convergence(&self) -> Result<(), String> {
         let started = Instant::now();
         for number in self.agents.numbers() {
@@ -101,7 +104,8 @@ impl Simulation {
         (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
     }
 
-    /// Returns whether a client agent is still routed to a server that is not a cluster member.
+    /// Returns whether a client agent still sends its RPCs to a server that is no longer a member
+    /// of the Raft cluster.
     fn uses_removed_server(&self, number: u8) -> bool {
         let server = self.agents.agent(number).and_then(|agent| agent.route.current());
         let ip = server.map(|server| server.ip());
@@ -140,15 +144,16 @@ impl Simulation {
         Ok(())
     }
 
-    /// Waits until every agent resolves each name in the dynamic zone to the address of the client
-    /// whose DNS update created the name.
+    /// Waits until every agent resolves each name in the dynamic zone correctly. Clients competed
+    /// to create each name by DNS update, and it must have the address of the one that succeeded.
     pub(super) async fn await_dynamic_zone_convergence(
         &self,
         claims: &NameClaims,
         deadline: Instant,
     ) -> Result<(), String> {
         for (name, agent, process) in self.running_agents() {
-            while let Some(difference) = process.run(claims.find_name_with_wrong_address(&agent)).await
+            while let Some(difference) =
+                process.run(claims.find_name_with_wrong_address(&agent)).await
             {
                 if deadline <= Instant::now() {
                     return Err(timeout_message(&format!(

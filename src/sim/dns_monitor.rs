@@ -1,15 +1,15 @@
-//! Queries the DNS of every running agent throughout a run, and records each failure to resolve a
-//! healthy service.
+//! Queries the DNS of every running agent throughout a simulation, and records each failure to
+//! resolve a healthy service.
 //!
 //! The monitor registers its own services, which never change:
-//! - `fixed`, which is queried constantly, and `cold-N`, each of which is first queried late in a
-//!   run. Their node has no agent, so they are always healthy.
-//! - `on-aN` on the node of each client agent. It is considered healthy until the script disturbs
-//!   that agent or the network.
+//! - `fixed`, which is queried constantly, and `cold-N`, which are queried in turn, so that their
+//!   first lookup may coincide with a fault. Their node has no agent, so they are always healthy.
+//! - `on-aN` on the node of each client agent. It is considered healthy until the script injects a
+//!   fault into that agent or the network.
 //!
-//! An agent must resolve a service once it is known to have it, that is, after it has returned the
-//! service once or has prefetched all services. This also applies after a restart, unless the agent
-//! had no time to persist the service.
+//! An agent is required to resolve a service once it has returned that service in an answer or has
+//! prefetched all services. This also applies after a restart, unless the agent had no time to
+//! persist the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -41,8 +41,8 @@ pub(super) struct DnsMonitor {
 
 #[derive(Default)]
 struct MonitorState {
-    /// For each (host, service) pair, the number of query rounds since the host was first known to
-    /// have the service.
+    /// The (host, service) pairs for which the host must be able to resolve the service, each with
+    /// the number of rounds of DNS queries since the host first had the service's data.
     rounds_cached: BTreeMap<(String, String), u32>,
     /// Services that a fault may have made unhealthy, so that failures to resolve them are not
     /// reported.
@@ -68,8 +68,8 @@ impl DnsMonitor {
         Self { servers: servers.clone(), agents: agents.clone(), state: Arc::default() }
     }
 
-    /// Registers the services that are always healthy. `fixed` is registered last, so an agent that
-    /// has it also has the others.
+    /// Registers the services that are always healthy. The service named `fixed` is registered
+    /// last, so an agent that resolves it has also received all the others.
     pub(super) async fn register_services(&self) {
         for name in (0..COLD_SERVICES).map(cold_service_name).chain([FIXED_SERVICE.to_owned()]) {
             let service = json!({"id": name, "name": name});
@@ -88,7 +88,8 @@ impl DnsMonitor {
                 current_leader(&self.servers).and_then(|it| self.servers.server(it))
             {
                 let command = serde_json::from_value(command.clone()).unwrap();
-                let reply = server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
+                let reply =
+                    server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
                 if matches!(reply, Some(Ok(Reply::Done(_)))) {
                     return;
                 }
@@ -97,8 +98,8 @@ impl DnsMonitor {
         }
     }
 
-    /// Marks the services that a script action may make unhealthy. Call this before applying the
-    /// action.
+    /// Exempts from checking the services that a fault may make unhealthy, so that failing to
+    /// resolve them is not an error. Call this before applying `action`.
     pub(super) fn exempt_services_affected_by(&self, action: &ScriptAction) {
         let is_disturbed = |number: &u8| match action {
             ScriptAction::Partition(_) | ScriptAction::Outage(_) => true,
@@ -142,8 +143,8 @@ impl DnsMonitor {
         }
     }
 
-    /// Returns the running processes by host name. A server with a new disk is treated as a new
-    /// host.
+    /// Returns the running servers and client agents with their host names. A server's name
+    /// includes its disk ID, so that after a wipe it is not expected to have its earlier data.
     fn running_processes(&self) -> Vec<(String, MonitoredProcess)> {
         let servers = self.servers.running_numbers().into_iter().filter_map(|number| {
             let machine = format!("n{number} (disk {})", self.servers.disk(number)?.id);
@@ -155,7 +156,8 @@ impl DnsMonitor {
         servers.chain(clients).collect()
     }
 
-    /// Queries one process until it exits, then returns `machine`.
+    /// Sends DNS queries to one agent process until it exits, then returns its host name,
+    /// `machine`.
     async fn query_until_process_exits(self, machine: String, target: MonitoredProcess) -> String {
         let is_retained = |(owner, _): &(String, String), rounds: &mut u32| {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
@@ -229,8 +231,12 @@ impl MonitoredProcess {
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");
         let reply = match self {
-            Self::Server(server) => server.run_in_process(server.agent.query_dns(&name, "A")).await?,
-            Self::Client(agent) => agent.run_in_process(agent.running.query_dns(&name, "A")).await?,
+            Self::Server(server) => {
+                server.run_in_process(server.agent.query_dns(&name, "A")).await?
+            }
+            Self::Client(agent) => {
+                agent.run_in_process(agent.running.query_dns(&name, "A")).await?
+            }
         };
         let Some(reply) = reply else { return Some(Err("nothing".to_owned())) };
         let message = Message::from_vec(&reply).unwrap();
@@ -254,14 +260,15 @@ fn agent_service_name(agent: u8) -> String {
 
 const FIXED_SERVICE: &str = "fixed";
 
-/// Number of `cold-N` services, which test the first lookup of a service during faults. The monitor
-/// queries a different one every second.
+/// Number of services named `cold-N`. The monitor queries a different one each second, so that
+/// agents have to look up services for the first time while faults are active.
 const COLD_SERVICES: u64 = 12;
 
 /// The pause between two rounds of queries to one process.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Number of query rounds after which a cached service is assumed to be on disk.
+/// Number of rounds of DNS queries after which an agent is assumed to have persisted a cached
+/// service, so that it must still resolve it after a restart.
 const ROUNDS_UNTIL_DURABLE: u32 = 5;
 
 /// How often the monitor looks for newly started processes.

@@ -20,8 +20,9 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
         has_updates: false,
         steps: Vec::new(),
     };
-    // Losing a majority of the voters' disks is unrecoverable, so a script either wipes a minority
-    // of disks or removes voters, but not both.
+    // The cluster cannot recover if a majority of the voters lose their disks. Removing voters
+    // could turn a wiped minority into a majority, so a script either wipes disks or removes
+    // voters, never both.
     let wipes_left = if rng.bool() { (servers - 1) / 2 } else { 0 };
     let keeps_disks = wipes_left == 0;
     let mut builder = ScriptBuilder { rng, at: Duration::ZERO, wipes_left, keeps_disks, script };
@@ -39,8 +40,8 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
             chosen -= weight;
         }
     }
-    // Use a separate RNG for the remaining choices, so that adding client agents does not change
-    // the server faults of a seed.
+    // Use a separate RNG for the remaining choices, so that a seed generates the same server faults
+    // whether or not client agents are added.
     let mut rng = Rng::with_seed(!seed);
     if rng.u8(0..3) == 0 {
         add_agents(&mut builder.script, &mut rng);
@@ -112,7 +113,8 @@ struct ScriptBuilder {
     at: Duration,
     /// Number of disks that may still be wiped.
     wipes_left: u8,
-    /// Whether the script wipes no disks. Only then may servers be demoted or removed.
+    /// Whether this script never wipes a disk. Only then may it demote or remove servers, since the
+    /// wiped servers could otherwise become a majority of the voters.
     keeps_disks: bool,
     script: SimScript,
 }
@@ -245,7 +247,8 @@ impl ScriptBuilder {
         self.partition(vec![selectors, rest]);
     }
 
-    /// Partitions the servers into two halves that share one server.
+    /// Splits the servers into two groups that cannot reach each other, except for one server that
+    /// belongs to both.
     fn partition_with_bridge(&mut self) {
         let mut selectors = self.shuffled_servers();
         let mut rest = selectors.split_off(selectors.len() / 2);
@@ -281,8 +284,8 @@ impl ScriptBuilder {
         }
     }
 
-    /// Demotes or removes a random server. Does nothing if the script may wipe disks, since both
-    /// together could lose a majority of the voters' data.
+    /// Demotes or removes a random server. Does nothing if the script may wipe disks, since the
+    /// wiped servers could then become a majority of the remaining voters.
     fn demote_or_remove_server(&mut self, node_action: NodeAction) {
         if self.keeps_disks {
             self.add_server_action(node_action);

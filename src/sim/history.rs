@@ -26,7 +26,8 @@ pub(super) struct ClientOperation {
     pub(super) result: OperationResult,
 }
 
-/// A point in the history. `sequence` totally orders the starts and ends of all operations.
+/// A moment in the recorded client history. `sequence` numbers the starts and ends of all
+/// operations consecutively, which orders even those with the same virtual time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HistoryTimestamp {
     pub(super) sequence: u64,
@@ -43,8 +44,8 @@ pub(super) enum OperationResult {
     NotApplied,
     /// The write may have been applied, or may be applied later.
     Unknown,
-    /// The read saw this version and value in the catalog at `index`. Both are 0 for a key that was
-    /// never written.
+    /// A read that returned this `version` and `value` from a server that had applied the Raft log
+    /// up to `index`. Version and value are 0 for a key that was never written.
     Read { index: Revision, version: Revision, value: u64 },
 }
 
@@ -71,8 +72,8 @@ impl fmt::Display for ClientOperation {
     }
 }
 
-/// Reports each `(start, duration)` window in `expected` during which no write was both sent and
-/// acknowledged.
+/// Checks the script's `expect write` steps. Reports each `(start, duration)` window in `expected`
+/// within which no write was both sent and acknowledged.
 pub(super) fn find_windows_without_successful_write(
     history: &[ClientOperation],
     expected: &[(Duration, Duration)],

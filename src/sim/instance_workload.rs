@@ -179,7 +179,8 @@ impl InstanceWorkload {
                 return false;
             };
             let Some(server) = self.servers.server(number) else { return false };
-            let result = server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
+            let result =
+                server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
             (format!("n{number}"), classify_write(result.as_ref()), true)
         };
         let ended = self.recorder.now();
@@ -236,8 +237,8 @@ impl InstanceWorkload {
 }
 
 impl WorkloadInstance {
-    /// Creates an instance of `STEADY_SERVICE` with a unique ID, so that a delayed, unacknowledged
-    /// write cannot affect a later instance.
+    /// Creates an instance of `STEADY_SERVICE`, the service that must always be healthy. Each gets
+    /// a new ID, so that a delayed deregistration of an earlier instance cannot remove it.
     fn for_always_healthy_service(node: &WorkloadNode, number: u32) -> Self {
         let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
         Self { node: node.clone(), id, service: STEADY_SERVICE }
@@ -273,7 +274,8 @@ fn classify_write(result: Option<&Result<Reply, ProposeError>>) -> OperationResu
         Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }
-        // For example, the catalog rejects a check whose service does not exist.
+        // Any other reply means that nothing was written, for example because a check update
+        // referred to an instance that does not exist.
         Some(Ok(_) | Err(_)) => OperationResult::NotApplied,
     }
 }

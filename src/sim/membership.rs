@@ -59,7 +59,10 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
         _ => {}
     }
     for change in changes {
-        match leader_server.run_in_process(leader_server.node.change_raft_peers(&Principal::Agent, change)).await {
+        match leader_server
+            .run_in_process(leader_server.node.change_raft_peers(&Principal::Agent, change))
+            .await
+        {
             Some(Ok(())) => {}
             // The change is invalid, so retrying would not help.
             Some(Err(ProposeError::Peers(_))) => return true,

@@ -1,9 +1,10 @@
-//! Checks a history of client operations for linearizability.
+//! Checks a history of KV client operations for linearizability.
 //!
-//! Every write has a log index, which is also its key's version, and every read reports the index
-//! that its server had applied. A history is therefore linearizable if each operation's index
-//! follows every index observed before the operation started. A stale read may be outdated, but it
-//! must reflect a single log index, and a server's index must never decrease.
+//! Every write has a Raft log index, which is also its key's new version, and every read reports
+//! the index that its server had applied. A history is therefore linearizable if no operation has a
+//! lower index than one that completed before it started. A `?stale` read may be outdated, but it
+//! must match the state at the index that it reports, and that index must never decrease on one
+//! server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +36,8 @@ struct KeyVersions<'a> {
 }
 
 impl<'a> KeyVersions<'a> {
-    /// Collects the acknowledged writes, and the unacknowledged writes whose value was read.
+    /// Collects all writes that are known to have been applied: those that were acknowledged, and
+    /// those whose value a later read returned.
     fn from_history(history: &'a [ClientOperation], violations: &mut Vec<String>) -> Self {
         let writes = history.iter().filter(|operation| operation.kind.is_write());
         let by_value: BTreeMap<u64, &ClientOperation> =
@@ -111,8 +113,8 @@ impl<'a> KeyVersions<'a> {
             OperationResult::CasMismatch
                 if next.is_none_or(|(_, write)| cas.ended.sequence < write.started.sequence) =>
             {
-                // An unacknowledged write may have been applied and then overwritten before any
-                // client read it.
+                // The mismatch may still be correct: a write with an unknown outcome may have
+                // changed the key's version without any client reading its value.
                 let mut others = history.iter().filter(|other| {
                     (other.key, other.result) == (cas.key, OperationResult::Unknown)
                         && other.started.sequence < cas.ended.sequence
@@ -128,7 +130,8 @@ impl<'a> KeyVersions<'a> {
     }
 }
 
-/// Reports operations whose log index precedes an index that was observed before they started.
+/// Reports each operation that has a lower Raft log index than one that completed before it
+/// started.
 fn check_indexes_never_decrease(history: &[ClientOperation], violations: &mut Vec<String>) {
     let mut observed = ObservedProgress::default();
     let mut by_server: BTreeMap<u8, ObservedProgress<'_>> = BTreeMap::new();
@@ -153,8 +156,9 @@ fn check_indexes_never_decrease(history: &[ClientOperation], violations: &mut Ve
             violations.push(format!("{problem}: {before}; {operation}"));
         }
         observed.record_if_highest_index(index, operation);
-        // A lagging server acknowledges a write after `LEADER_HOLD`, even if it has not applied it
-        // yet.
+        // A server normally applies a write locally before acknowledging it, but stops waiting
+        // after `LEADER_HOLD`. A write that took that long therefore does not prove that the server
+        // has reached its index.
         let elapsed = operation.ended.time.saturating_sub(operation.started.time);
         if !is_write || elapsed < LEADER_HOLD {
             server.record_if_highest_index(index, operation);
@@ -174,8 +178,8 @@ fn log_index(operation: &ClientOperation) -> Option<Revision> {
     }
 }
 
-/// The operations that each observed a higher log index than all earlier ones, in order of
-/// completion.
+/// Tracks the highest Raft log index that clients have seen over time. Lists each operation that
+/// set a new maximum, with its index, in order of completion.
 #[derive(Default)]
 struct ObservedProgress<'a>(Vec<(Revision, &'a ClientOperation)>);
 
@@ -198,6 +202,7 @@ impl<'a> ObservedProgress<'a> {
     }
 }
 
-/// For this long after startup, a server only serves data that a leader has brought up to date.
-/// After that it serves the data on its disk.
+/// For this long after a restart, a server serves reads only once it has caught up with a leader.
+/// Afterwards it may serve the data on its disk, which can be older than what it served before the
+/// restart.
 const STARTUP_CATCH_UP: Duration = Duration::from_secs(3);

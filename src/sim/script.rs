@@ -43,9 +43,10 @@ pub(super) struct SimScript {
     /// Number of client agents.
     pub(super) agents: u8,
     pub(super) seed: u64,
-    /// Whether servers purge applied Raft log entries early.
+    /// Whether servers purge applied Raft log entries much sooner than by default, so that lagging
+    /// servers need a snapshot.
     pub(super) purges_logs_early: bool,
-    /// Whether clients update a dynamic zone.
+    /// Whether the run includes clients that send dynamic DNS updates (RFC 2136).
     pub(super) has_updates: bool,
     pub(super) steps: Vec<ScriptStep>,
 }
@@ -121,7 +122,8 @@ pub(super) enum NodeSelector {
     /// A server by number, written `n1`.
     Server(u8),
     Leader,
-    /// A server relative to the leader. `f1` has the next higher number, wrapping around to `n1`.
+    /// A follower, counted from the current leader: if the leader is `n2`, then `f1` is `n3`. The
+    /// count wraps around to `n1` after the last server.
     Follower(u8),
     All,
     /// A client agent by number, written `a1`.

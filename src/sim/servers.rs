@@ -41,8 +41,9 @@ struct SimServersState {
     /// Number of servers that bootstrap the cluster automatically. If 0, gossip is disabled and the
     /// test manages the membership.
     bootstrap_expect: u8,
-    /// The numbers of the replacement servers, which bootstrap a cluster among themselves and have
-    /// only the host name `seed` in `retry_join`.
+    /// The numbers of the servers, if any, that are started with empty disks in place of the
+    /// original cluster. Instead of the original servers, their `retry_join` lists only the host
+    /// name `seed`.
     replacements: Option<RangeInclusive<u8>>,
     /// Whether servers purge applied Raft log entries early, so that lagging servers receive
     /// snapshots.
@@ -84,7 +85,10 @@ pub(crate) struct SimServer {
 
 impl SimServer {
     /// Runs `work` in the server's process. Returns `None` if the server is killed first.
-    pub(crate) async fn run_in_process<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
+    pub(crate) async fn run_in_process<T>(
+        &self,
+        work: impl Future<Output = T> + Send,
+    ) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }
@@ -126,8 +130,8 @@ impl SimServers {
         lock(&self.state).purges_logs_early = true;
     }
 
-    /// Makes the servers in `numbers` replacements for the original ones: they use the same
-    /// `bootstrap_expect`, but join only the address `seed`.
+    /// Configures the servers in `numbers` to be started in place of the original cluster. They use
+    /// the same `bootstrap_expect`, but their `retry_join` lists only the address `seed`.
     pub(super) fn configure_replacement_servers(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
         lock(&self.state).replacements = Some(numbers);
@@ -398,5 +402,6 @@ pub(super) const RPC_PORT: u16 = 8_300;
 /// Timeout of `SimServers::wait_for`.
 const WAIT_MS_MAX: u64 = 30_000;
 
-/// How long a write waits for a leader, and then for the local view to reflect it.
+/// How long a write waits for a leader to be available, and afterwards for the server that received
+/// the write to apply it locally.
 pub(crate) const LEADER_HOLD: Duration = Duration::from_secs(7);

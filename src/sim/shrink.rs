@@ -3,7 +3,10 @@
 use crate::sim::script::SimScript;
 
 /// Removes steps while the script still fails, running it at most `ATTEMPTS_MAX` times.
-pub(super) fn minimize_failing_script(script: &SimScript, fails: impl Fn(&SimScript) -> bool) -> SimScript {
+pub(super) fn minimize_failing_script(
+    script: &SimScript,
+    fails: impl Fn(&SimScript) -> bool,
+) -> SimScript {
     let mut shortest = script.clone();
     let mut attempts_left = ATTEMPTS_MAX;
     // Try removing large chunks of steps first, then halve the chunk size.

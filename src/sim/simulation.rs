@@ -293,8 +293,8 @@ impl Simulation {
     pub(super) fn is_raft_member(&self, number: u8) -> bool {
         let (leader, server) = (current_leader(&self.servers), self.servers.server(number));
         let cluster = leader.map(|leader| self.servers.raft_node(leader).cluster_status());
-        // If there is no leader to query, treat the server as a member, so that the checks that
-        // apply only to members still run.
+        // Without a leader the membership is unknown. Assume that the server is a member, so that
+        // callers do not skip their checks for it.
         cluster.is_none_or(|cluster| {
             server
                 .is_some_and(|server| cluster.peers.iter().any(|peer| peer.id == server.node.id()))
@@ -304,8 +304,12 @@ impl Simulation {
     /// Reads every key and checks that all members have the same catalog. Returns that catalog.
     async fn check_server_catalogs_match(&mut self, report: &mut RunReport) -> Arc<View> {
         let mut checker = self.new_client(CHECKER_CLIENT, &[]);
-        let members: Vec<u8> =
-            self.server_numbers.iter().copied().filter(|number| self.is_raft_member(*number)).collect();
+        let members: Vec<u8> = self
+            .server_numbers
+            .iter()
+            .copied()
+            .filter(|number| self.is_raft_member(*number))
+            .collect();
         let keys = self.recorder.keys();
         let are_running =
             |servers: &SimServers| members.iter().all(|number| servers.server(*number).is_some());
@@ -317,8 +321,8 @@ impl Simulation {
                 report.violations.push(format!("n{number} does not answer a consistent read"));
             }
         }
-        // Wait for equal revisions: unacknowledged writes may still be applied, and a server may
-        // restart.
+        // Poll until all servers have the same catalog revision. They can differ for a while,
+        // because unacknowledged writes may still be applied and a server may restart.
         let is_same = |servers: &SimServers| {
             let revisions = members.iter().map(|number| {
                 let server = servers.server(*number)?;
@@ -348,7 +352,8 @@ impl Simulation {
                 .violations
                 .extend(audited.into_iter().map(|violation| format!("n{number}: {violation}")));
         }
-        let terms = members.iter().map(|number| self.servers.raft_node(*number).cluster_status().term);
+        let terms =
+            members.iter().map(|number| self.servers.raft_node(*number).cluster_status().term);
         report.terms = terms.max().unwrap_or_default();
         Arc::clone(&views[0])
     }
@@ -381,7 +386,7 @@ pub(super) fn current_leader(servers: &SimServers) -> Option<u8> {
 /// Maximum virtual duration of a run.
 const RUN_MAX: Duration = Duration::from_secs(600);
 
-/// How long clients keep running between the last step and the healing of all faults.
+/// How long the clients keep running after the script's last step, before all faults are removed.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
 
 /// Maximum time for a cluster without faults to become operational.

@@ -25,7 +25,8 @@ use crate::server::fixture::{FixtureAgent, sign_request};
 use crate::sim::agents::SimAgents;
 use crate::sim::servers::SimServers;
 
-/// A client that claims names with dynamic DNS updates.
+/// A simulated client that tries to create names in a dynamic zone with DNS updates, competing with
+/// another client for each name.
 pub(super) struct UpdateClient {
     pub(super) address: Ipv4Addr,
     pub(super) servers: SimServers,
@@ -34,8 +35,8 @@ pub(super) struct UpdateClient {
     pub(super) rng: Rng,
 }
 
-/// Whether each client's attempt to create a name succeeded according to the DNS reply, keyed by
-/// the name's number and the client's address.
+/// For each name (by its number) and each client (by its address), whether the DNS reply reported
+/// that this client created the name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NameClaims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
 
@@ -50,7 +51,10 @@ impl UpdateClient {
         let work = async {
             for number in 0..=u16::MAX {
                 let has_won = self
-                    .send_until_accepted_or_rejected(&build_add_if_absent_update(number, self.address))
+                    .send_until_accepted_or_rejected(&build_add_if_absent_update(
+                        number,
+                        self.address,
+                    ))
                     .await;
                 lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
             }
@@ -88,9 +92,12 @@ impl UpdateClient {
 }
 
 impl NameClaims {
-    /// Describes the first name for which the agent's DNS answer contradicts the replies that the
-    /// clients received.
-    pub(super) async fn find_name_with_wrong_address(&self, agent: &FixtureAgent) -> Option<String> {
+    /// Checks that the agent resolves each name to the address of the client whose update was
+    /// reported to have created it. Describes the first name for which it does not.
+    pub(super) async fn find_name_with_wrong_address(
+        &self,
+        agent: &FixtureAgent,
+    ) -> Option<String> {
         for (number, claims) in &self.0 {
             let name = numbered_zone_name(*number).to_string();
             let reply = Message::from_vec(&agent.query_dns(&name, "A").await.unwrap()).unwrap();

@@ -8,7 +8,8 @@ use fs_err as fs;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::tls::{
-    AgentConnection, AgentTls, ServerCertNames, TrustRoots, client_config, diagnose, read_certificate_and_key,
+    AgentConnection, AgentTls, ServerCertNames, TrustRoots, client_config, diagnose,
+    read_certificate_and_key,
 };
 use lictor_config::ConfigSources;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
@@ -72,7 +73,9 @@ async fn https_requires_a_trusted_certificate_only_where_configured() {
 #[test]
 fn tls_check_agrees_with_the_handshake() {
     for certificate in CERTIFICATE_CASES {
-        let findings = diagnose::diagnose_local_certificate(&load_tls_config(&certificate.write_files(), &[]).rpc);
+        let findings = diagnose::diagnose_local_certificate(
+            &load_tls_config(&certificate.write_files(), &[]).rpc,
+        );
         let is_ok = findings.iter().all(|finding| finding.is_ok);
         assert_eq!(is_ok, certificate.is_trusted(), "{certificate:?}: {findings:?}");
     }
@@ -225,7 +228,8 @@ async fn attempt_rpc(caller: &AgentTls, server: &AgentTls) -> RpcOutcome {
         stream.write_all(b"hello").await?;
         stream.flush().await.map(|()| stream)
     };
-    let (Ok(_), Ok((stream, restriction))) = tokio::join!(calling, server.accept_rpc(server_stream))
+    let (Ok(_), Ok((stream, restriction))) =
+        tokio::join!(calling, server.accept_rpc(server_stream))
     else {
         return RpcOutcome::HandshakeFailed;
     };
@@ -240,9 +244,9 @@ async fn attempt_rpc(caller: &AgentTls, server: &AgentTls) -> RpcOutcome {
 /// Returns whether the server accepts a client that presents the certificate in `directory`, or no
 /// certificate if that is `None`.
 async fn accepts_https(server: &AgentTls, directory: Option<&TempDir>) -> bool {
-    let identity = directory
-        .map(TempDir::path)
-        .map(|path| read_certificate_and_key(&path.join("cert.pem"), &path.join("key.pem")).unwrap());
+    let identity = directory.map(TempDir::path).map(|path| {
+        read_certificate_and_key(&path.join("cert.pem"), &path.join("key.pem")).unwrap()
+    });
     let client =
         TlsConnector::from(Arc::new(client_config(TrustRoots::SkipVerify, identity).unwrap()));
     let (client_stream, server_stream) = tcp_pair().await;

@@ -27,7 +27,8 @@ pub(crate) struct AliasState {
 /// aliases after a TTL update need not scan every local check.
 #[derive(Debug, Default)]
 pub(crate) struct AliasIndex {
-    /// The checks as of the last `update`, for computing a diff.
+    /// The local checks as of the last `reindex_changed_checks`. The next call compares against
+    /// them to find the checks that changed.
     indexed: OrdMap<CheckId, Arc<LocalCheck>>,
     aliases: BTreeSet<CheckId>,
     /// Check IDs grouped by service. The key `None` holds node-level checks.
@@ -142,7 +143,7 @@ fn evaluate_alias(
 struct AliasResolver<'a> {
     local: &'a LocalView,
     index: &'a AliasIndex,
-    /// The catalog, for aliases that refer to other nodes.
+    /// The catalog, which supplies the checks of other nodes that an alias check mirrors.
     view: &'a View,
     node: &'a NodeName,
     visited: BTreeSet<CheckId>,
@@ -151,8 +152,8 @@ struct AliasResolver<'a> {
 }
 
 impl AliasResolver<'_> {
-    /// Returns the IDs of the local checks that an alias refers to. Checks of a remote node are
-    /// added directly to `self.targets` instead.
+    /// Returns the IDs of the local checks that an alias of `node` and `service` mirrors. If `node`
+    /// is a remote node, its checks are instead read from the catalog and added to `self.targets`.
     fn find_mirrored_checks(
         &mut self,
         node: Option<&NodeName>,

@@ -36,7 +36,8 @@ fn check(
     }
     let mut index = AliasIndex::default();
     reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
-    let is_changed = reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
+    let is_changed =
+        reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -120,5 +121,8 @@ fn only_remote_nodes_are_watched() {
         local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never)
             .unwrap();
     }
-    assert_eq!(collect_aliased_remote_nodes(&local, &mut AliasIndex::default(), &node("n1")), [node("n2")].into());
+    assert_eq!(
+        collect_aliased_remote_nodes(&local, &mut AliasIndex::default(), &node("n1")),
+        [node("n2")].into()
+    );
 }

@@ -1,8 +1,8 @@
 //! Logs changes to the local service and check definitions, and changes of check status.
 //!
 //! A message has the same text as Consul's equivalent, if there is one, because operators search
-//! logs for it. If an item changes frequently, `RepeatSuppressor` replaces its lines with one
-//! summary of the number of changes and the current state.
+//! logs for it. If a service or check changes frequently, `RepeatSuppressor` replaces its log lines
+//! with one summary of the number of changes and the current state.
 
 mod diff;
 
@@ -82,7 +82,8 @@ impl ChangeLog {
         }
     }
 
-    /// Returns when [`ChangeLog::log_due_summaries`] should next be called, if at all.
+    /// Returns when `log_due_summaries` must next be called to report suppressed log lines, or
+    /// `None` if no summary is pending.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         [self.definitions.next_deadline(), self.statuses.next_deadline()]
             .into_iter()
@@ -90,7 +91,8 @@ impl ChangeLog {
             .min()
     }
 
-    /// Logs the summaries of suppressed changes that are due, each with the current state.
+    /// Logs one summary line for each service or check whose repeated changes were suppressed and
+    /// are now due to be reported. The line includes the current state.
     pub(crate) fn log_due_summaries(&mut self, local: &LocalView, now: Now) {
         for RepeatSummary { subject, count, span } in self.statuses.take_due_summaries(now) {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));

@@ -49,7 +49,8 @@ impl<'a> CheckStatusChange<'a> {
         Self { previous, ..self }
     }
 
-    /// Marks the entry as a summary of `count` changes over the period `span`.
+    /// Turns this log line into a summary of `count` status changes that occurred within the period
+    /// `span`.
     pub(crate) fn with_repeats(self, count: u32, span: Duration) -> Self {
         Self { repeats: Some((count, span)), ..self }
     }

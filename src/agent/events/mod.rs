@@ -33,10 +33,14 @@ impl UserEventLog {
     }
 
     /// Processes an event that was fired locally or by another agent.
-    pub(crate) fn filter_and_store_event(&mut self, mut event: UserEvent, local: &LocalView) -> EventOutcome {
+    pub(crate) fn filter_and_store_event(
+        &mut self,
+        mut event: UserEvent,
+        local: &LocalView,
+    ) -> EventOutcome {
         if event.lamport_time == 0 {
-            // The gossip pool normally assigns the Lamport time, but this event was fired on an
-            // agent without a pool.
+            // Assign the Lamport time here: the gossip pool normally does so, but this event was
+            // fired on an agent that runs without gossip.
             event.lamport_time = self.clock;
         }
         self.clock = self.clock.max(event.lamport_time.saturating_add(1));
@@ -62,7 +66,8 @@ impl UserEventLog {
                 audience.matches_service(definition.name.as_str(), tags)
             })
         };
-        audience.matches_node(self.node.as_str()) && (!audience.has_service_filter() || has_service())
+        audience.matches_node(self.node.as_str())
+            && (!audience.has_service_filter() || has_service())
     }
 }
 
@@ -71,7 +76,7 @@ impl UserEventLog {
 pub(crate) enum EventOutcome {
     /// The event's node, service or tag filter excludes this agent.
     Filtered,
-    /// The event was added to the list that API clients read.
+    /// The event was added to the list of recent events that the HTTP API returns.
     Stored,
     /// The event announces a `lictor exec` job, and is hidden from API clients.
     RemoteJob(UserEvent),
@@ -81,7 +86,8 @@ pub(crate) enum EventOutcome {
 #[derive(Debug)]
 pub(crate) struct SharedEventLog {
     log: Mutex<UserEventLog>,
-    /// The number of events stored so far. Waiters subscribe to it.
+    /// The number of user events stored so far. Blocking queries watch it to wake up when an event
+    /// arrives.
     count: watch::Sender<u64>,
 }
 
@@ -91,7 +97,11 @@ impl SharedEventLog {
     }
 
     /// Processes a local or remote event, and wakes waiters if the event is stored.
-    pub(crate) fn store_event_and_notify(&self, event: UserEvent, local: &LocalView) -> EventOutcome {
+    pub(crate) fn store_event_and_notify(
+        &self,
+        event: UserEvent,
+        local: &LocalView,
+    ) -> EventOutcome {
         let outcome = self.lock().filter_and_store_event(event, local);
         if matches!(outcome, EventOutcome::Stored) {
             self.count.send_modify(|count| *count += 1);

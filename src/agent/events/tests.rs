@@ -54,7 +54,10 @@ fn event_is_stored_if_all_filters_match() {
 fn only_latest_events_are_retained() {
     let events = SharedEventLog::new(node());
     for number in 0..EVENTS_RETAINED_MAX + 10 {
-        events.store_event_and_notify(event(&number.to_string(), ("", "", "")), &LocalView::default());
+        events.store_event_and_notify(
+            event(&number.to_string(), ("", "", "")),
+            &LocalView::default(),
+        );
     }
     let stored = events.list();
     assert_eq!(stored.len(), EVENTS_RETAINED_MAX);
@@ -73,7 +76,10 @@ fn fired_event_gets_later_lamport_time() {
     let mut end_of_time = event("x", ("", "", ""));
     end_of_time.lamport_time = u64::MAX;
     assert!(
-        matches!(log.filter_and_store_event(end_of_time, &LocalView::default()), EventOutcome::Stored),
+        matches!(
+            log.filter_and_store_event(end_of_time, &LocalView::default()),
+            EventOutcome::Stored
+        ),
         "survived"
     );
 }
@@ -92,7 +98,13 @@ fn only_stored_events_wake_watchers() {
 fn remote_job_is_dispatched_only_if_filters_match() {
     let events = SharedEventLog::new(node());
     let (matching, filtered) = (event("_rexec", ("n1", "", "")), event("_rexec", ("n2", "", "")));
-    assert!(matches!(events.store_event_and_notify(matching, &LocalView::default()), EventOutcome::RemoteJob(_)));
-    assert!(matches!(events.store_event_and_notify(filtered, &LocalView::default()), EventOutcome::Filtered));
+    assert!(matches!(
+        events.store_event_and_notify(matching, &LocalView::default()),
+        EventOutcome::RemoteJob(_)
+    ));
+    assert!(matches!(
+        events.store_event_and_notify(filtered, &LocalView::default()),
+        EventOutcome::Filtered
+    ));
     assert!(events.list().is_empty(), "remote job events are hidden from clients");
 }

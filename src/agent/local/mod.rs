@@ -22,7 +22,8 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExistingChecks {
     Keep,
-    /// Removes the omitted checks (`?replace-existing-checks`).
+    /// Removes the service's existing checks that the new definition does not list (the
+    /// `?replace-existing-checks` query parameter).
     Drop,
 }
 
@@ -81,8 +82,9 @@ pub(crate) fn upsert_service(
     Ok(())
 }
 
-/// Copies the service's IP address into the LAN and WAN tagged addresses of its family, unless they
-/// are already set. Consul does this, and templates rely on it.
+/// Copies the service's IP address into its tagged addresses `lan_ipv4` and `wan_ipv4` (or
+/// `lan_ipv6` and `wan_ipv6`), unless they are already set. Consul does this, and templates rely on
+/// it.
 fn add_default_tagged_addresses(definition: &mut ServiceDefinition) {
     let Some(address) = definition.address.as_ref().map(ToString::to_string) else { return };
     let networks = match address.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
@@ -98,8 +100,8 @@ fn add_default_tagged_addresses(definition: &mut ServiceDefinition) {
 }
 
 /// Replaces the tags of local services with the tags that another client set in the catalog
-/// (`enable_tag_override`). Skips a service that was re-registered locally after the sync read
-/// those tags.
+/// (`enable_tag_override`). Skips a service that was re-registered on this agent after the sync
+/// task read its tags from the catalog.
 pub(crate) fn apply_catalog_tag_overrides(local: &mut LocalView, adopted: &[AdoptedTags]) {
     for AdoptedTags { before, after } in adopted {
         let Some(service) = local.services.get_mut(&before.id) else { continue };
@@ -155,7 +157,10 @@ pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<()
     Ok(())
 }
 
-fn remove_matching_checks(local: &mut LocalView, should_remove: impl Fn(&CheckId, &LocalCheck) -> bool) {
+fn remove_matching_checks(
+    local: &mut LocalView,
+    should_remove: impl Fn(&CheckId, &LocalCheck) -> bool,
+) {
     let removed = local.checks.iter().filter(|(id, check)| should_remove(id, check));
     for id in removed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         local.checks.remove(&id);
@@ -266,8 +271,8 @@ pub(crate) fn upsert_configured_checks(
         match upsert_check(local, check, DefinitionSource::File, script_policy) {
             Ok(()) => {}
             Err(AgentError::ServiceMissing(service)) => {
-                // Remove the check's previous file definition, which may have referred to another
-                // service.
+                // Remove the version of this check that an earlier configuration defined. It may
+                // belong to a service that still exists.
                 if local
                     .checks
                     .get(&id)

@@ -46,7 +46,8 @@ impl ProbeConnector {
         tls: Option<&ProbeTls>,
         alpn: &[&[u8]],
     ) -> Result<Box<dyn ProbeStream>, ConnectError> {
-        let stream = connect_with_happy_eyeballs(self.resolver.resolve_address(address).await?).await?;
+        let stream =
+            connect_with_happy_eyeballs(self.resolver.resolve_address(address).await?).await?;
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
         let (host, _) = resolver::split_host_port(address)?;
         // Strip the zone ID of a link-local IPv6 address, since certificates do not include it.
@@ -63,7 +64,8 @@ impl ProbeConnector {
 }
 
 impl ConnectError {
-    /// Formats the error as check output, using Consul's prefix for a failed dial.
+    /// Formats the error as the output of a check. A failed TCP connect gets the same message
+    /// prefix as in Consul.
     pub(super) fn to_check_output(&self, address: &str) -> String {
         match self {
             Self::Dial(error) => format!("dial tcp {address}: {error}"),
@@ -72,8 +74,8 @@ impl ConnectError {
     }
 }
 
-/// Tries the addresses in order, and races the other address family if the first is slow (RFC
-/// 6555).
+/// Opens a TCP connection, trying `addresses` in order. If the first address family (IPv4 or IPv6)
+/// is slow, tries the other one in parallel (Happy Eyeballs, RFC 6555).
 async fn connect_with_happy_eyeballs(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     let (preferred, fallback): (Vec<_>, Vec<_>) =

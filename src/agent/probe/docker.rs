@@ -35,7 +35,8 @@ pub(super) struct DockerClient {
     resolver: ProbeResolver,
     /// The HTTP client and base URL, created on first use.
     client: OnceCell<(Client, Url)>,
-    /// The IDs of execs that were started and are not known to have exited.
+    /// For each container and command, the ID of the `docker exec` instance that was started and
+    /// may still be running.
     running_execs: Mutex<BTreeMap<DockerExec, String>>,
 }
 
@@ -87,7 +88,11 @@ impl DockerClient {
     }
 
     /// Runs the program, appends its output to `tail`, and returns its exit code.
-    async fn exec_in_container(&self, job: &DockerExec, tail: &mut OutputTail) -> Result<i64, String> {
+    async fn exec_in_container(
+        &self,
+        job: &DockerExec,
+        tail: &mut OutputTail,
+    ) -> Result<i64, String> {
         let root = self.fetch_versioned_base_url().await?;
         self.ensure_previous_exec_exited(job, &root).await?;
         let exec = json!({
@@ -115,8 +120,13 @@ impl DockerClient {
         Ok(code)
     }
 
-    /// Returns an error if the exec from an earlier run of the same check is still running.
-    async fn ensure_previous_exec_exited(&self, job: &DockerExec, root: &Url) -> Result<(), String> {
+    /// Returns an error if the `docker exec` that an earlier run of the same check started is still
+    /// running in the container.
+    async fn ensure_previous_exec_exited(
+        &self,
+        job: &DockerExec,
+        root: &Url,
+    ) -> Result<(), String> {
         let Some(id) = self.replace_running_exec_id(job, None) else { return Ok(()) };
         // If Docker no longer knows the exec or does not respond, assume that the exec has exited.
         let Ok(response) = self.inspect_exec(root, &id).await else { return Ok(()) };
@@ -133,7 +143,8 @@ impl DockerClient {
     fn replace_running_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
         let mut all = lock(&self.running_execs);
         let Some(id) = started else { return all.remove(job) };
-        // Bound the map, because entries of deregistered checks are never removed otherwise.
+        // Limit the size of `running_execs`, because nothing else removes the entries of
+        // deregistered checks.
         if AGENT_DEFINITIONS_MAX <= all.len() {
             all.pop_first();
         }

@@ -79,7 +79,8 @@ fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Reque
 
 struct GrpcResponse {
     http_status: u16,
-    /// The trailers, or the headers if there are none. They carry `grpc-status` and `grpc-message`.
+    /// The response's HTTP/2 trailers, or its headers if it has no trailers. They carry
+    /// `grpc-status` and `grpc-message`.
     trailers: HeaderMap,
     body: Bytes,
 }
@@ -171,7 +172,8 @@ fn low_seven_bits(number: usize) -> u8 {
 /// malformed.
 fn decode_serving_status(framed: &[u8]) -> Option<usize> {
     let (head, mut message) = framed.split_at_checked(5)?;
-    // The compression flag must be 0, because the request advertised no compression.
+    // The first byte of a gRPC message is its compression flag. It must be 0, because the request
+    // did not offer compression.
     let (0, length) = (*head.first()?, u32::from_be_bytes(head.get(1..)?.try_into().ok()?)) else {
         return None;
     };

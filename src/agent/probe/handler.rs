@@ -1,4 +1,5 @@
-//! Runs watch handlers, reusing the code of script and HTTP checks.
+//! Runs the handler of a Consul-style watch, which is a program or an HTTP endpoint. Reuses the
+//! code of script and HTTP checks.
 
 use std::io;
 use std::process::Stdio;
@@ -35,7 +36,8 @@ impl WatchHandlerRunner {
         let timeout = watch.timeout;
         match &watch.handler {
             WatchHandler::Program(args) => {
-                let outcome = tokio::time::timeout(timeout, run_script_handler(args, index, body)).await;
+                let outcome =
+                    tokio::time::timeout(timeout, run_script_handler(args, index, body)).await;
                 outcome
                     .map_err(|_| format!("killed after its `timeout` of {}", GoDuration(timeout)))?
             }
@@ -86,8 +88,8 @@ async fn run_script_handler(args: &[String], index: u64, input: &str) -> Result<
         std::future::pending().await
     };
     let status = tokio::select! {
-        // `feed`, which writes to the program's stdin, never completes. Poll it first, so that a
-        // program with a lot of output cannot starve it.
+        // Poll `feed`, which writes to the program's stdin, first, so that a program with a lot of
+        // output cannot starve it. `feed` never completes, so it cannot end this `select!`.
         biased;
         never = feed => never,
         status = script::read_output_until_exit(&mut running, &mut tail) => status.map_err(to_message)?,

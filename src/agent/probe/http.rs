@@ -91,7 +91,8 @@ async fn fetch_following_redirects(
 ) -> Result<(Response<Incoming>, HttpConnection), String> {
     let mut request = ProbeRequest::new(probe, method)?;
     let mut builder = Builder::new();
-    // As in Go, because some targets compare header names case-sensitively.
+    // Send header names in title case (`Content-Type`) as Go's HTTP client does, because some
+    // servers compare them case-sensitively.
     builder.title_case_headers(true);
     for _ in 0..=CHECK_REDIRECTS_MAX {
         let (address, message) = (request.address()?, request.to_http_request()?);
@@ -99,7 +100,8 @@ async fn fetch_following_redirects(
         let stream =
             connector.connect(&address, tls, &[]).await.map_err(|error| error.to_string())?;
         let handshake = builder.handshake(TokioIo::new(stream));
-        let (mut sender, connection) = handshake.await.map_err(|error| root_cause_message(&error))?;
+        let (mut sender, connection) =
+            handshake.await.map_err(|error| root_cause_message(&error))?;
         let mut connection = connection.fuse();
         let response = poll_connection_during(&mut connection, sender.send_request(message)).await;
         let response = response.map_err(|error| root_cause_message(&error))?;
@@ -114,9 +116,12 @@ async fn fetch_following_redirects(
 
 type HttpConnection = Fuse<Connection<TokioIo<Box<dyn ProbeStream>>, String>>;
 
-/// Polls the connection while `work` runs. No task owns the connection, so it closes when the probe
-/// is dropped.
-async fn poll_connection_during<T>(connection: &mut HttpConnection, work: impl Future<Output = T>) -> T {
+/// Polls the HTTP connection while the future `work` runs. The connection is not spawned as a task,
+/// so it closes as soon as the check run is cancelled.
+async fn poll_connection_during<T>(
+    connection: &mut HttpConnection,
+    work: impl Future<Output = T>,
+) -> T {
     // Ignore the connection's result: hyper also reports its errors through the request or body.
     let polling = async {
         let _ = connection.await;

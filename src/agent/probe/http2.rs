@@ -68,17 +68,17 @@ pub(super) async fn run_on_new_connection<T>(
     let mut exchanging = pin!(exchange(sender, pings));
     tokio::select! {
         biased;
-        // Poll the exchange first, so that its result is used even if the connection failed at the
-        // same time.
+        // Poll the caller's request (`exchange`) first, so that its result is used even if the
+        // connection failed at the same time.
         result = &mut exchanging => {
-            // With all handles dropped, polling the connection sends GOAWAY and closes it, so the
-            // server logs no broken connection. An error while closing does not affect the check's
-            // result.
+            // The request and ping handles have been dropped, so polling the connection now sends
+            // GOAWAY and closes it. The server then logs no broken connection. An error while
+            // closing does not affect the check's result.
             let _ = timeout(CLOSE_WAIT_MAX, connection).await;
             result
         }
-        // The response and the EOF may arrive in the same read, so poll the exchange once more
-        // before reporting an error.
+        // The response and the EOF may arrive in the same read, so poll the caller's request once
+        // more before reporting that the connection was closed.
         closed = &mut connection => exchanging.now_or_never().unwrap_or_else(|| {
             Err(match closed {
                 Ok(()) => "the connection was closed".to_owned(),

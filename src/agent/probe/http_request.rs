@@ -61,7 +61,8 @@ impl ProbeRequest {
             .body(self.body.clone())
             .map_err(|error| error.to_string())?;
         let port = self.url.port().map(|port| format!(":{port}")).unwrap_or_default();
-        let host = parse_header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
+        let host =
+            parse_header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
         message.headers_mut().clone_from(&self.build_headers);
         message.headers_mut().entry(header::HOST).or_insert(host);
         Ok(message)
@@ -69,7 +70,11 @@ impl ProbeRequest {
 
     /// Rewrites this request to follow a redirect. Returns `false` if the response is not a valid
     /// redirect.
-    pub(super) fn rewrite_for_redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
+    pub(super) fn rewrite_for_redirect(
+        &mut self,
+        status: StatusCode,
+        response: &HeaderMap,
+    ) -> bool {
         let becomes_get = match status {
             StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => self.method == Method::POST,
             StatusCode::SEE_OTHER => self.method != Method::HEAD,

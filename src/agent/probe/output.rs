@@ -36,18 +36,23 @@ impl OutputTail {
         String::from_utf8_lossy(&[one, other].concat()).into_owned()
     }
 
-    /// Returns the retained output, prefixed with Consul's truncation notice if bytes were
-    /// discarded.
+    /// Returns the retained output. If earlier bytes were discarded, prepends Consul's message that
+    /// says how many bytes were captured.
     pub(super) fn text_with_truncation_message(&self) -> String {
         if self.total <= self.bytes_max {
             return self.to_string_lossy();
         }
-        format!("Captured {} of {} bytes\n...\n{}", self.bytes_max, self.total, self.to_string_lossy())
+        format!(
+            "Captured {} of {} bytes\n...\n{}",
+            self.bytes_max,
+            self.total,
+            self.to_string_lossy()
+        )
     }
 }
 
-/// Truncates `text` to at most `bytes_max` bytes, and appends Consul's truncation notice if it was
-/// longer.
+/// Truncates `text` to at most `bytes_max` bytes. If it was longer, appends Consul's message that
+/// says that the output was truncated.
 pub(crate) fn truncate_output(text: String, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text;

@@ -1,8 +1,8 @@
 //! Resolves the hostnames of check targets on dedicated threads.
 //!
 //! The system resolver blocks while its DNS servers are unresponsive. On Tokio's blocking pool,
-//! hundreds of such lookups would delay log writes; on dedicated threads they delay only other
-//! checks that use a hostname. IP addresses and `localhost` need no lookup.
+//! hundreds of such lookups would delay the disk writes that share that pool. On dedicated threads
+//! they delay only other checks that use a hostname. IP addresses and `localhost` need no lookup.
 
 use std::fmt;
 use std::io;
@@ -71,7 +71,7 @@ impl ProbeResolver {
         if lower == "localhost" || lower.ends_with(".localhost") {
             return Ok(vec![(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()]);
         }
-        // A probe that times out while waiting for a permit leaves the queue, and its lookup never
+        // Wait for a free lookup thread. If the check times out during this wait, its lookup never
         // starts.
         let permit =
             Arc::clone(&self.thread_permits).acquire_owned().await.map_err(io::Error::other)?;

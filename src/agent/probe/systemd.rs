@@ -14,7 +14,8 @@ use crate::probe::script::{self, ProgramExit};
 /// Runs `systemctl is-active` for `unit`. `systemctl` is the name or path of the program.
 pub(super) async fn run(systemctl: &str, unit: &str, time_limit: Duration) -> ProbeResult {
     let args = [systemctl, "is-active", "--", unit].map(str::to_owned);
-    let printed = match script::run_program_with_timeout(&args, time_limit, OUTPUT_BYTES_MAX).await {
+    let printed = match script::run_program_with_timeout(&args, time_limit, OUTPUT_BYTES_MAX).await
+    {
         Ok(ProgramExit { tail, .. }) => tail.to_string_lossy(),
         Err(script::ProgramError::TimedOut(_)) => {
             let time_limit = GoDuration(time_limit);

@@ -20,15 +20,19 @@ pub(super) async fn run(
     time_limit: Duration,
     resolver: &ProbeResolver,
 ) -> ProbeResult {
-    match timeout(time_limit, send_and_await_icmp_error(address, time_limit.min(REFUSAL_WAIT_MAX), resolver)).await
+    match timeout(
+        time_limit,
+        send_and_await_icmp_error(address, time_limit.min(REFUSAL_WAIT_MAX), resolver),
+    )
+    .await
     {
         Ok(Ok(())) => ProbeResult {
             status: HealthStatus::Passing,
             output: format!("UDP connect {address}: Success"),
         },
         Ok(Err(error)) => ProbeResult::critical(format!("dial udp {address}: {error}")),
-        // The wait for an ICMP error is shorter than `time_limit`, so a timeout here is due to slow
-        // name resolution.
+        // Waiting for an ICMP error always ends before `time_limit`, so this timeout means that
+        // resolving the hostname took too long.
         Err(_) => {
             let time_limit = GoDuration(time_limit);
             ProbeResult::critical(format!(

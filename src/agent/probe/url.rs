@@ -13,8 +13,8 @@ use crate::probe::resolver::DEFAULT_HOST;
 /// A check URL with its host rewritten into standard form.
 pub(super) struct NormalizedUrl<'a> {
     pub(super) url: Cow<'a, str>,
-    /// The value for the `Host` header, if the host in `url` is a placeholder for a zoned IPv6
-    /// address.
+    /// The value for the `Host` header if the check targets an IPv6 address with a zone
+    /// (`fe80::1%eth0`). URLs cannot contain a zone, so `url` then has a placeholder hostname.
     pub(super) host_header: Option<String>,
 }
 
@@ -42,9 +42,9 @@ impl<'a> NormalizedUrl<'a> {
     }
 }
 
-/// Splits an authority into the host without brackets and the port with its colon. In an IPv6
-/// address without brackets, the last group is treated as the port if the rest is still a valid
-/// address.
+/// Splits `host:port` into the host without brackets and the port with its colon. For an IPv6
+/// address without brackets, the last group counts as the port if the rest is still a valid
+/// address: `::1:8080` gives `::1` and `:8080`.
 fn split_authority(host_port: &str) -> (&str, &str) {
     if let Some((host, port)) = host_port.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         return (host, port);
@@ -72,8 +72,8 @@ pub(super) fn decode_zoned_host(name: &str) -> Cow<'_, str> {
     decode().map_or(Cow::Borrowed(name), Cow::Owned)
 }
 
-/// Suffix of placeholder hostnames. RFC 6761 §6.4 reserves `.invalid`, so no real host has such a
-/// name.
+/// Suffix of the placeholder hostnames that encode an IPv6 address with a zone. RFC 6761 §6.4
+/// reserves `.invalid`, so no real host has such a name.
 const ZONED_HOST_SUFFIX: &str = ".zone.invalid";
 
 #[cfg(test)]

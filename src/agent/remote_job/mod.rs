@@ -29,7 +29,8 @@ use tokio_util::task::TaskTracker;
 use crate::AgentOptions;
 use crate::remote_job::report::{JobReportError, JobReporter};
 
-/// Runs the remote jobs announced to this agent. Clones share one concurrency limit.
+/// Runs the `lictor exec` jobs that user events announce to this agent. Clones share one
+/// concurrency limit.
 #[derive(Clone)]
 pub(crate) struct RemoteJobRunner {
     options: Arc<AgentOptions>,
@@ -82,7 +83,8 @@ impl RemoteJobRunner {
         });
     }
 
-    /// Accepts a job, runs it, and reports its exit code.
+    /// Acknowledges a `lictor exec` job in the KV store, runs its program, and writes the exit code
+    /// to the KV store.
     async fn run(&self, call: &RemoteJobEvent) {
         let mut reporter = JobReporter::new(&*self.proposer, &self.options.node, call);
         let result = async {

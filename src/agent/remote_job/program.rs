@@ -38,8 +38,9 @@ pub(super) async fn run(
     let mut due = Instant::now() + heartbeat;
     loop {
         tokio::select! {
-            // Poll the timer first. It triggers the periodic KV write that fails once the client's
-            // session has ended, and a program with endless output must not starve it.
+            // Poll the heartbeat timer first, so that a program with endless output cannot starve
+            // it. The timer triggers a KV write, whose failure is how this agent learns that the
+            // `lictor exec` client's session has ended.
             biased;
             () = sleep_until(due) => {}
             event = program.wait_for_output_or_exit(&mut buffer) => match event {
@@ -144,8 +145,9 @@ fn spawn_job_program(
     let file = ScriptFile::create_temporary(&script, session);
     let file = file.map_err(|error| format!("the script cannot be run: {error}"))?;
     tracing::info!(%session, bytes = script.len(), "running the script of a remote job");
-    // Run the script through the shell, which handles scripts without a `#!` line. With `exec`,
-    // every shell reports termination by a signal in the same way.
+    // Run the script file through the shell, so that it needs no `#!` line. `exec` replaces the
+    // shell with the script, so termination by a signal is reported in the same way whichever shell
+    // is used.
     let args = ["-c".to_owned(), "exec \"$0\"".to_owned(), file.path().display().to_string()];
     Ok((spawn_program(&shell, &args)?, Some(file)))
 }
@@ -163,7 +165,8 @@ const EXIT_CODE_KILLED: i32 = -1;
 /// Appended to a job's output when it exceeds the size limit.
 const TRUNCATION_NOTICE: &[u8] = b"\n(the rest of the output was dropped)\n";
 
-/// How long output is buffered before a partial chunk is written, as in Consul.
+/// How long a job's output is buffered before it is written to the KV store even though the chunk
+/// is not full, as in Consul.
 const CHUNK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Minimum interval between heartbeats (empty output chunks). Each heartbeat is a KV write that is

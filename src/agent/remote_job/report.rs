@@ -51,10 +51,11 @@ impl<'a> JobReporter<'a> {
         Self { proposer, node, keys, session: call.session, chunk_count: 0 }
     }
 
-    /// Reads the job's definition and writes this agent's acknowledgement. Returns `None` if the
-    /// job no longer exists or was already acknowledged.
+    /// Reads the job's definition from the KV store and writes this agent's acknowledgement key.
+    /// Returns `None` if the job no longer exists or this agent has already acknowledged it.
     ///
-    /// Both happen in one transaction, so that a client agent cannot read a stale definition.
+    /// The read and the write are one transaction on the servers, so that a client agent cannot
+    /// read a stale definition.
     pub(super) async fn fetch_and_acknowledge_job(&self) -> Result<Option<Bytes>, JobReportError> {
         let job = KvKey::new(self.keys.job_key())?;
         let acknowledged = self.result_key(RemoteJobUpdate::Acknowledged)?;
@@ -82,12 +83,20 @@ impl<'a> JobReporter<'a> {
     }
 
     pub(super) async fn write_exit_code(&self, code: i32) -> Result<(), JobReportError> {
-        self.write_session_locked_key(self.result_key(RemoteJobUpdate::Exited)?, code.to_string().into()).await
+        self.write_session_locked_key(
+            self.result_key(RemoteJobUpdate::Exited)?,
+            code.to_string().into(),
+        )
+        .await
     }
 
-    /// Writes a key under the session's lock. Server errors are retried, since they may be
-    /// transient and the write is idempotent.
-    async fn write_session_locked_key(&self, key: KvKey, value: Bytes) -> Result<(), JobReportError> {
+    /// Writes a KV key and locks it with the session of the `lictor exec` client. Server errors are
+    /// retried, since they may be transient and the write is idempotent.
+    async fn write_session_locked_key(
+        &self,
+        key: KvKey,
+        value: Bytes,
+    ) -> Result<(), JobReportError> {
         let mut attempts = 1;
         let reply = loop {
             let command = Command::KvAcquire(self.build_kv_lock(key.clone(), value.clone()));

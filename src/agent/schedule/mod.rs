@@ -1,13 +1,13 @@
-//! Schedules periodic checks. `poll` returns the runs that are due, and `next_deadline` the time of
-//! the next poll.
+//! Schedules periodic checks. `start_due_runs` returns the runs that are due, and `next_deadline`
+//! returns when to call it again.
 //!
 //! A hash of the seed and the check ID places a check's first run within its first interval, and
-//! later runs keep that phase. Checks with the same interval therefore stay spread across it. A run
-//! is skipped if the previous one is still in progress.
+//! later runs keep that offset. Checks with the same interval therefore stay spread across it. A
+//! run is skipped if the previous one is still in progress.
 //!
-//! Checks that spawn a process and checks that probe over the network have separate queues, called
-//! lanes. Each has its own limit in `CheckConcurrency`, so that hung checks of one kind cannot
-//! block the other kind.
+//! Checks that spawn a process and checks that probe over the network have separate queues
+//! (`ProbeLane`). Each queue has its own limit in `CheckConcurrency`, so that hung checks of one
+//! kind cannot block the other kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -85,7 +85,8 @@ struct ScheduleEntry {
     /// The time of the next run.
     due: Now,
     lane: ProbeLane,
-    /// Runs up to this ID used an older definition of the check, so their results are discarded.
+    /// Runs with an ID up to this one started before the check was last redefined, so their results
+    /// are discarded.
     last_stale_run: RunId,
 }
 
@@ -169,8 +170,8 @@ impl CheckSchedule {
         self.entries.get(&run.id).is_some_and(|entry| entry.last_stale_run < run.run_id)
     }
 
-    /// Returns when to call `poll` next. `None` means that no run can start until one finishes or a
-    /// check is added.
+    /// Returns when to call `start_due_runs` next. `None` means that no run can start until one
+    /// finishes or a check is added.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         [self.scripts.next_deadline(), self.sockets.next_deadline()].into_iter().flatten().min()
     }
@@ -182,7 +183,8 @@ impl CheckSchedule {
         }
     }
 
-    /// Returns the check's deterministic offset within its interval.
+    /// Returns the offset of the check's runs within its interval. It is a hash of the check ID, so
+    /// that checks with the same interval do not all run at once.
     fn offset_within_interval(&self, id: &CheckId, interval: Duration) -> Duration {
         // FNV plus a mixing step is not cryptographic, but gives the same result on every host and
         // in every build.

@@ -132,8 +132,8 @@ fn hung_runs_do_not_block_other_lane() {
         assert!(schedule.next_deadline().is_some(), "{other:?} has free capacity");
         let starts = schedule.start_due_runs(Now(20_000));
         assert_eq!(starts.len(), 1, "all other checks are hung");
-        // A run counts against its original concurrency limit until it finishes, even if its check
-        // was redefined from a script check to a network check or vice versa.
+        // If a check is redefined from a script check to a network check or vice versa, a run in
+        // progress still counts against the concurrency limit of the old kind.
         schedule.insert(&check_id("other"), seconds(10), hung, Now(20_000));
         assert!(!schedule.finish_run(&starts[0]));
         assert_eq!(schedule.start_due_runs(Now(30_000)), []);

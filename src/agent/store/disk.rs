@@ -21,7 +21,9 @@ pub(crate) struct FileWrite {
 
 /// Creates `dir` if necessary, and returns its `NUMBER.json` files sorted by number. Deletes
 /// temporary files left by a crash.
-pub(super) fn clean_and_list_definition_files(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
+pub(super) fn clean_and_list_definition_files(
+    dir: &Path,
+) -> Result<Vec<(u64, PathBuf)>, AgentError> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700).create(dir).map_err(|error| {
         AgentError::Storage(format!("cannot create `{}`: {error}", dir.display()))
@@ -34,7 +36,8 @@ pub(super) fn clean_and_list_definition_files(dir: &Path) -> Result<Vec<(u64, Pa
         match (number, extension) {
             (Some(number), Some("json")) => files.push((number, path)),
             (_, Some("tmp")) => {
-                // The file was never renamed into place, so its write was never acknowledged.
+                // Delete this temporary file left by a crash. It was never renamed into place, so
+                // no API client received a success response for it.
                 let _ = fs::remove_file(&path);
             }
             _ => {}

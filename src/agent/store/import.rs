@@ -103,6 +103,6 @@ async fn run_checks_for_initial_status(
         .await
 }
 
-/// How long startup waits for the first run of the imported checks. It is short, because no agent
-/// serves this node until startup has finished.
+/// How long startup waits for the first run of the checks imported from Consul. It is short,
+/// because this node has no working agent until startup has finished.
 const INITIAL_RUN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -45,7 +45,8 @@ pub(crate) struct AgentStore {
     needs_sweep: bool,
 }
 
-/// A snapshot of the mapping from definitions to files, for rolling back after a failed write.
+/// A copy of the mapping from each persisted service or check to the number in its file name, for
+/// rolling back after a failed write.
 #[derive(Debug)]
 pub(crate) struct FileNumbers(OrdMap<PersistedId, u64>);
 
@@ -118,7 +119,9 @@ impl AgentStore {
         let files = disk::clean_and_list_definition_files(&definitions_dir(&root))?;
         for (number, path) in files {
             store.next_number = store.next_number.max(number.saturating_add(1));
-            match read_versioned_json_file::<PersistedDefinition<ServiceDefinition, CheckDefinition>>(&path) {
+            match read_versioned_json_file::<PersistedDefinition<ServiceDefinition, CheckDefinition>>(
+                &path,
+            ) {
                 Some(PersistedDefinition::Service(service)) => {
                     store.file_numbers.insert(PersistedId::Service(service.id.clone()), number);
                     persisted.services.push(service);
@@ -209,15 +212,15 @@ impl AgentStore {
         obsolete.iter().filter_map(|id| self.plan_file_removal(dir, id)).collect()
     }
 
-    /// Returns a snapshot of the file mapping, to be [restored](Self::restore_file_numbers) if the
-    /// planned writes fail.
+    /// Returns a copy of the mapping from services and checks to their files. Pass it to
+    /// `restore_file_numbers` if the planned writes fail.
     pub(crate) fn file_numbers(&self) -> FileNumbers {
         FileNumbers(self.file_numbers.clone())
     }
 
-    /// Restores the mapping from definitions to files after a batch of writes failed partway. Files
-    /// that were not removed stay tracked, and the next call to `plan_writes` removes files that
-    /// the batch created.
+    /// Rolls back the mapping from definitions to files after a batch of writes failed partway. A
+    /// file that the batch should have removed is then tracked again, and the next `plan_writes`
+    /// removes the files that the batch created.
     pub(crate) fn restore_file_numbers(&mut self, numbers: FileNumbers) {
         self.file_numbers.extend(numbers.0);
         self.needs_sweep = true;
@@ -265,7 +268,10 @@ pub(crate) async fn write_check_states(
         };
         let persisted: BTreeMap<&CheckId, PersistedCheckState> =
             local.checks.iter().map(state).collect();
-        disk::write_and_sync_files(&[FileWrite { path, bytes: Some(encode_versioned_json(persisted)?) }])
+        disk::write_and_sync_files(&[FileWrite {
+            path,
+            bytes: Some(encode_versioned_json(persisted)?),
+        }])
     };
     let done = tokio::task::spawn_blocking(write).await;
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))

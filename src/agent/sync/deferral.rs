@@ -16,7 +16,9 @@ use crate::sync::SyncScope;
 pub(super) struct DeferredOutputs {
     /// Checks whose output differs from the catalog, with the time at which to sync it.
     pending: CheckDeadlines,
-    /// Checks whose output was synced recently, with the earliest time for the next sync.
+    /// Checks whose output was synced recently, each with the earliest time at which its output may
+    /// be synced again. This rate-limits failing checks, whose output is otherwise synced
+    /// immediately.
     cooldowns: CheckDeadlines,
 }
 
@@ -53,12 +55,14 @@ impl DeferredOutputs {
         self.pending.due_checks(now)
     }
 
-    /// Updates the deadlines after a sync. `compared` is the set of entries that the sync compared
-    /// with the catalog, and `outputs` the checks among them whose output still differs.
+    /// Decides after a sync when the changed output of each check will be written to the catalog.
+    /// `compared` lists the services and checks that the sync compared, and `outputs` the checks
+    /// among them whose output still differs from the catalog.
     ///
-    /// As in Consul, changed output waits a random 0.5 to 1.5 times `check_update_interval`, so
-    /// that agents that started together drift apart. The output of a failing check waits only if
-    /// it was already synced within that period.
+    /// As in Consul, changed output is delayed by a random 0.5 to 1.5 times
+    /// `check_update_interval`, so that agents that started together do not write at the same time.
+    /// The output of a failing check is delayed only until that much time has passed since its
+    /// previous sync.
     pub(super) fn reschedule_after_sync(
         &mut self,
         compared: &SyncScope,

@@ -24,8 +24,9 @@ pub(crate) struct SyncLog {
     /// Suppresses "Synced service" and "Deregistered service" lines for services that change
     /// frequently. `ChangeLog` logs a summary for those services instead.
     services: RepeatSuppressor<ServiceId>,
-    /// The local view at the previous sync. If a deregistered service or check is missing from it,
-    /// anti-entropy removed the entry, not an API client.
+    /// The local services and checks at the previous sync, used to log why a catalog entry is
+    /// deregistered. If the entry is not among them, the cause is anti-entropy and not a local
+    /// deregistration.
     previous_view: LocalView,
 }
 

@@ -44,7 +44,8 @@ pub(crate) struct DesiredState<'a> {
     pub(crate) node: &'a NodeName,
     pub(crate) node_info: &'a NodeAttributes,
     pub(crate) local: &'a LocalView,
-    /// Checks whose output must be synced now, even if nothing else about them changed.
+    /// Checks whose changed output has been deferred long enough and must be synced now, even if
+    /// their status is unchanged.
     pub(crate) outputs_due: &'a BTreeSet<CheckId>,
 }
 
@@ -55,8 +56,8 @@ pub(crate) struct SyncPlan {
     pub(crate) node_registration: Option<Command>,
     /// Service and check updates, which may be applied in any order.
     pub(crate) commands: Vec<Command>,
-    /// Registrations of checks that did not fit into their service's command. Must be applied after
-    /// `commands`, in any order.
+    /// Further check registrations for services that have too many checks to fit into one command.
+    /// Must be applied after `commands`, in any order.
     pub(crate) overflow_commands: Vec<Command>,
     /// Checks that differ only in their output. Their sync is deferred by `check_update_interval`.
     pub(crate) deferred_outputs: BTreeSet<CheckId>,
@@ -67,7 +68,8 @@ pub(crate) struct SyncPlan {
 /// A service whose tags another client changed in the catalog, as `enable_tag_override` allows.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AdoptedTags {
-    /// The current local definition.
+    /// The local service definition at the time the sync was planned. The tags are replaced only if
+    /// the service still has this definition, so that a later re-registration is not overwritten.
     pub(crate) before: Arc<ServiceDefinition>,
     /// The local definition with the catalog's tags.
     pub(crate) after: Arc<ServiceDefinition>,
@@ -78,14 +80,17 @@ pub(crate) struct AdoptedTags {
 pub(crate) struct SyncScope {
     services: BTreeSet<ServiceId>,
     checks: BTreeSet<CheckId>,
-    /// Services that were re-registered locally. Their local tags are synced even if
-    /// `enable_tag_override` is set.
+    /// Services that were registered again on this agent and have not been synced successfully
+    /// since. Their local tags overwrite those in the catalog even if `enable_tag_override` is set.
     reregistered: BTreeSet<ServiceId>,
 }
 
 impl SyncScope {
     /// Selects every service and check in the node's catalog entry or in the local view.
-    pub(crate) fn all_services_and_checks(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
+    pub(crate) fn all_services_and_checks(
+        entry: Option<&Arc<NodeEntry>>,
+        local: &LocalView,
+    ) -> Self {
         let entry = entry.into_iter();
         let services = entry.clone().flat_map(|entry| entry.services.keys());
         let checks = entry.flat_map(|entry| entry.checks.keys());
@@ -115,7 +120,8 @@ impl SyncScope {
         self.reregistered.extend(before.services.diff(&after.services).map(key_of_diff_item));
     }
 
-    /// Sets `reregistered` to those services of `self` that `scope` lists as locally re-registered.
+    /// Marks a service of `self` as re-registered on this agent if `scope` marks it so. If its
+    /// write fails, the retry then still prefers the local tags to those in the catalog.
     pub(crate) fn copy_reregistered_services_from(&mut self, scope: &Self) {
         self.reregistered = self.services.intersection(&scope.reregistered).cloned().collect();
     }
@@ -200,8 +206,8 @@ pub(crate) fn plan_sync(
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
         let service = to_catalog_service(&local.definition, tags, before);
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
-        // `service` was built with the revisions of the catalog's entry, so the two structs can be
-        // compared as a whole. This also covers fields added in the future.
+        // `service` has the same create and modify revisions as the catalog's entry, so the two
+        // structs can be compared as a whole, including any fields that are added later.
         let is_same = before.is_some_and(|before| before.eq_case_sensitive(&service));
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
@@ -290,8 +296,9 @@ fn plan_deregistrations(
     let services = services.filter(|service| !service.is_leader_managed());
     let services = services.map(|service| DeregistrationTarget::Service(service.id.clone()));
     let checks = scope.checks.iter().filter_map(|id| entry.checks.get(id)).filter(|check| {
-        // Skip checks whose service is not registered locally. Deregistering that service removes
-        // them too, and the checks of a service that the leader manages must stay.
+        // Do not deregister a check separately if its service is not registered locally. Either the
+        // service is deregistered above, which also removes its checks, or the leader manages the
+        // service, and its checks must stay.
         let is_removed_with_service = match &check.service {
             Some(service) => !local.services.contains_key(&service.id),
             None => false,
@@ -325,7 +332,8 @@ fn has_same_node_info(node: &Node, node_info: &NodeAttributes) -> bool {
         && node.meta == *meta
 }
 
-/// Converts a local definition to its catalog form, using `tags` and the revisions of `before`.
+/// Converts a local service definition to a catalog `Service` with the given `tags`. The create and
+/// modify revisions are copied from `before`, the existing catalog entry.
 fn to_catalog_service(
     definition: &ServiceDefinition,
     tags: &[Tag],

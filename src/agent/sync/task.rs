@@ -36,15 +36,16 @@ pub(crate) struct Generation(pub(crate) u64);
 /// How far the catalog has caught up with the published [`LocalView`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SyncProgress {
-    /// The latest generation for which a sync was attempted, successfully or not.
+    /// The sequence number of the latest `LocalView` for which a catalog sync was attempted,
+    /// successfully or not.
     pub(crate) attempted: Generation,
-    /// The latest generation that was synced successfully.
+    /// The sequence number of the latest `LocalView` that was synced to the catalog successfully.
     pub(crate) synced: Generation,
 }
 
 impl SyncProgress {
-    /// The progress that the sync task publishes when it exits. It counts every generation as
-    /// synced, so that no caller keeps waiting.
+    /// The value that the sync task publishes when it exits. It reports every `LocalView` as
+    /// synced, so that no caller keeps waiting for a sync.
     pub(crate) const STOPPED: Self =
         Self { attempted: Generation(u64::MAX), synced: Generation(u64::MAX) };
 }
@@ -53,7 +54,7 @@ impl SyncProgress {
 pub(crate) struct CatalogSyncer {
     pub(crate) options: Arc<AgentOptions>,
     pub(crate) local: Arc<ArcSwap<LocalView>>,
-    /// The generation of the published view. A change triggers a sync.
+    /// The sequence number of the latest published `LocalView`. A change triggers a sync.
     pub(crate) generation: watch::Receiver<Generation>,
     pub(crate) progress: watch::Sender<SyncProgress>,
     pub(crate) reader: ViewReader,
@@ -104,7 +105,8 @@ pub(crate) async fn run(
                     continue;
                 }
             },
-            // A restored snapshot contains outdated data for this node, so run a full sync.
+            // The catalog was replaced, for example by a snapshot restore, so its data about this
+            // node may be outdated. Run a full sync.
             () = restored.changed() => is_restored = true,
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
@@ -124,7 +126,13 @@ pub(crate) async fn run(
             local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
         };
         let wait = || syncer.options.check_update_interval.mul_f64(0.5 + rng.f64());
-        deferred.reschedule_after_sync(&compared.scope, &compared.deferred_outputs, is_failing, now, wait);
+        deferred.reschedule_after_sync(
+            &compared.scope,
+            &compared.deferred_outputs,
+            is_failing,
+            now,
+            wait,
+        );
         let nodes = syncer.reader.load().node_count();
         timer.schedule_next_full_sync(compared.outcome, nodes, syncer.clock.now(), &mut rng);
         syncer.progress.send_modify(|progress| {
@@ -158,8 +166,8 @@ pub(crate) struct SyncBaseline {
     local: LocalView,
     /// The node's catalog entry.
     entry: Arc<NodeEntry>,
-    /// The entries that the previous sync tried to write. The next sync verifies that the writes
-    /// took effect.
+    /// The services and checks that the previous sync tried to write. The next sync compares them
+    /// with the catalog again, in case a write failed.
     pending: SyncScope,
 }
 
@@ -174,15 +182,18 @@ impl CatalogSyncer {
         if node_registration.is_none() && commands.is_empty() && overflow_commands.is_empty() {
             return SyncReport { outcome: SyncOutcome::InSync, deferred_outputs, scope };
         }
-        if !self.proposer.leader_contact().has_leader && !self.proposer.is_view_from_previous_cluster() {
+        if !self.proposer.leader_contact().has_leader
+            && !self.proposer.is_view_from_previous_cluster()
+        {
             return SyncReport { outcome: SyncOutcome::NoLeader, deferred_outputs, scope };
         }
         let mut outcome = SyncOutcome::InSync;
         if let Some(command) = node_registration {
             outcome = self.propose_and_log_command(command).await;
-            // Continue if the node update was refused but the node is already in the catalog. A
-            // token without `node:write` may still register services, and the servers register the
-            // node once they see the agent.
+            // Stop if there is no leader, or if the node could not be registered and is not in the
+            // catalog. If it is in the catalog, continue despite the refusal: a token without
+            // `node:write` may still register services, and the servers register the node
+            // themselves when its agent joins.
             if outcome == SyncOutcome::NoLeader
                 || (outcome == SyncOutcome::Refused && !self.is_node_registered())
             {
@@ -193,7 +204,8 @@ impl CatalogSyncer {
         // Register the checks that did not fit into their service's command even if an earlier
         // command was refused, since they may belong to other services.
         if result != SyncOutcome::NoLeader {
-            result = worst_outcome(result, self.propose_commands_concurrently(overflow_commands).await);
+            result =
+                worst_outcome(result, self.propose_commands_concurrently(overflow_commands).await);
         }
         if result == SyncOutcome::InSync
             && let Some(compared) = &mut self.baseline
@@ -228,8 +240,9 @@ impl CatalogSyncer {
         extent: SyncExtent,
     ) -> (SyncPlan, SyncScope) {
         let view = self.reader.load();
-        let entry =
-            view.node(self.options.node.folded()).filter(|_| !self.proposer.is_view_from_previous_cluster());
+        let entry = view
+            .node(self.options.node.folded())
+            .filter(|_| !self.proposer.is_view_from_previous_cluster());
         let local = LocalView::clone(&self.local.load());
         let compared = self.baseline.take();
         let mut scope = match (&compared, entry, extent) {
@@ -279,8 +292,8 @@ impl CatalogSyncer {
         let action = AgentAction::AdoptTags(adopted.to_vec());
         // If the channel is full, the next sync finds the same tags and retries.
         if requests.try_send(ActionRequest { action, done }).is_ok() {
-            // Apply the tags to the stored view of the previous sync too, so that the next sync
-            // does not mistake this change for a local re-registration.
+            // Also apply the tags to the baseline for the next sync. That sync would otherwise see
+            // a changed definition and assume that the service was re-registered on this agent.
             local::apply_catalog_tag_overrides(&mut compared.local, adopted);
         }
     }
@@ -325,8 +338,9 @@ impl CatalogSyncer {
         }
     }
 
-    /// Proposes a command as `principal`. If `Principal::Services` is denied, retries with the
-    /// agent token for backward compatibility.
+    /// Proposes a command as `principal`. If that is `Principal::Services` (the default identity
+    /// for service and check registrations) and ACLs deny the command, retries with the agent token
+    /// for backward compatibility.
     async fn propose_with_agent_token_retry(
         &self,
         principal: &Principal,

@@ -104,8 +104,8 @@ impl AgentTask {
         source: ChangeSource,
     ) -> Result<Option<Generation>, AgentError> {
         if after == self.local {
-            // Nothing changed, but return the current generation, since its sync may still be in
-            // progress.
+            // The action changed nothing. Still return the current view's sequence number, so that
+            // the caller waits for an earlier identical change that may not be in the catalog yet.
             return Ok(Some(*self.generation.borrow()));
         }
         let undo = self.store.file_numbers();
@@ -134,8 +134,9 @@ impl AgentTask {
         let ttl = ttl.ok_or_else(|| AgentError::NotTtl(id.to_string()))?;
         let output = truncate_output(output, self.output_bytes_max(&check.definition));
         self.tracker.renew_ttl(id, self.clock.now());
-        // Persist the new expiry time even if the status is unchanged, so that the remaining TTL
-        // survives a crash. The delay lets one write cover many updates.
+        // Persist the check's new expiry time even if its status is unchanged, so that the
+        // remaining TTL survives a crash. The write is delayed, so that many TTL updates need only
+        // one.
         self.schedule_persisting_check_states(
             (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
         );

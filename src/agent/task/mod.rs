@@ -78,7 +78,8 @@ pub(crate) struct AgentTask {
     local: LocalView,
     /// The latest snapshot of `local`, shared with readers.
     published: Arc<ArcSwap<LocalView>>,
-    /// The generation of the latest view that must be synced to the catalog.
+    /// The sequence number of the latest `LocalView` that must be synced to the catalog.
+    /// Incrementing it wakes the sync task.
     generation: watch::Sender<Generation>,
     tracker: CheckTracker,
     alias_index: alias::AliasIndex,
@@ -89,7 +90,8 @@ pub(crate) struct AgentTask {
     states_due: Option<Now>,
     /// The most recently started background write of the check states.
     states_write: Option<JoinHandle<Result<(), AgentError>>>,
-    /// When to next scan for services that have been critical for too long.
+    /// When to next look for services to deregister because a check has been critical for too long
+    /// (`deregister_critical_service_after`).
     reap_due: Now,
     /// Reads the catalog, for alias checks that refer to other nodes.
     reader: ViewReader,
@@ -98,7 +100,8 @@ pub(crate) struct AgentTask {
     aliased_nodes: (BTreeSet<NodeName>, Option<TopicWaiter>),
     clock: AgentClock,
     tasks: TaskTracker,
-    /// Set when `run` is first called, so that a later call knows that it follows a panic.
+    /// Whether `run` has been called before. `run` is called again only after a panic, and must
+    /// then rebuild the task's state.
     is_interrupted: bool,
 }
 
@@ -152,7 +155,8 @@ impl AgentTask {
             is_interrupted: false,
         };
         task.tracker.reconcile_with_local_view(&task.local, now);
-        // Resume TTL checks before the first publish, so that readers never see an expired status.
+        // Expire overdue TTL checks before the view is first published, so that readers never see a
+        // persisted status whose TTL ran out while the agent was down.
         task.resume_ttl_checks(&states);
         task.refresh_alias_checks();
         task.publish_local_view(PublishTo::Catalog);
@@ -208,7 +212,11 @@ impl AgentTask {
         fixed.into_iter().flatten().min()
     }
 
-    fn spawn_due_check_runs(&mut self, sender: &mpsc::Sender<FinishedRun>, stop: &CancellationToken) {
+    fn spawn_due_check_runs(
+        &mut self,
+        sender: &mpsc::Sender<FinishedRun>,
+        stop: &CancellationToken,
+    ) {
         for (due, definition, cancel) in self.tracker.take_due_runs(self.clock.now(), stop) {
             let output_bytes_max = self.output_bytes_max(&definition);
             let running =
@@ -226,8 +234,8 @@ impl AgentTask {
         }
     }
 
-    /// Handles the timers that are due: TTL expiry, service reaping, state persistence and log
-    /// summaries.
+    /// Runs the work that is due: expires TTL checks, deregisters services that have been critical
+    /// for too long, persists check states, and logs summaries of suppressed lines.
     async fn run_due_timers(&mut self) {
         let now = self.clock.now();
         let change = self.expire_ttl_checks(now);
@@ -245,8 +253,11 @@ impl AgentTask {
     }
 
     async fn reap_critical_services(&mut self, now: Now) {
-        let overdue =
-            reap::find_services_critical_too_long(&self.local, |id| self.tracker.critical_since(id), now);
+        let overdue = reap::find_services_critical_too_long(
+            &self.local,
+            |id| self.tracker.critical_since(id),
+            now,
+        );
         for id in overdue {
             let service = id.as_str();
             match self.deregister_critical_service(&id).await {
@@ -313,9 +324,9 @@ fn restore_local_view(
     catalog: &View,
 ) -> Result<LocalView, AgentError> {
     let mut view = LocalView::default();
-    // Insert all services before checks, because a check from a file may refer to a service
-    // registered through the API. Insert file definitions first, so that persisted ones cannot
-    // displace them.
+    // Insert all services before any checks, because a check from a configuration file may refer to
+    // a service registered through the API. Configuration files are applied first, because they
+    // take precedence over persisted API registrations.
     local::upsert_configured_services(&mut view, files.services, options.script_policy)?;
     restore_services(&mut view, persisted.services, options);
     warn_about_orphaned_checks(&local::upsert_configured_checks(
@@ -327,9 +338,9 @@ fn restore_local_view(
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
     }
-    // Prefer the catalog's status. On a server the catalog is updated before an API call returns,
-    // while the state file is written up to a second later, so after a crash the catalog is more
-    // recent.
+    // If the catalog has a status for a check, prefer it to the persisted one. On a server the
+    // catalog is updated before an API call returns, while `states.json` is written up to a second
+    // later, so after a crash the catalog is more recent.
     let Some(entry) = catalog.node(options.node.folded()) else { return Ok(view) };
     for (id, catalog_check) in &entry.checks {
         if view.checks.get(id).is_some_and(|check| check.status != catalog_check.status) {

@@ -59,7 +59,12 @@ impl AgentTask {
         change
     }
 
-    fn apply_check_result(&mut self, id: &CheckId, status: HealthStatus, output: String) -> CheckChange {
+    fn apply_check_result(
+        &mut self,
+        id: &CheckId,
+        status: HealthStatus,
+        output: String,
+    ) -> CheckChange {
         let hold = GoDuration(self.options.flap_hold);
         let (status, output) =
             if self.tracker.record_and_detect_flapping(id, status, hold.0, self.clock.now()) {
@@ -106,8 +111,11 @@ impl AgentTask {
         for (id, state) in states {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
-                Some(until) => self.tracker.resume_ttl_after_restart(id, Some(until.since(wall)), now),
-                // The check expired before the shutdown, and must not expire a second time.
+                Some(until) => {
+                    self.tracker.resume_ttl_after_restart(id, Some(until.since(wall)), now)
+                }
+                // The TTL had already expired before the shutdown. Do not start its timer, or the
+                // expiry would be reported twice.
                 None if (state.status, check.status)
                     == (HealthStatus::Critical, HealthStatus::Critical) =>
                 {
@@ -134,9 +142,12 @@ impl AgentTask {
         self.states_due = Some(self.states_due.map_or(due, |before| before.min(due)));
     }
 
-    /// Publishes the view after a check result. Returns the new generation if the change triggers a
-    /// catalog sync.
-    pub(super) fn publish_view_after_check_change(&mut self, change: CheckChange) -> Option<Generation> {
+    /// Makes the `LocalView` visible to readers after a check result. If the change also triggers a
+    /// catalog sync, returns the view's new sequence number, on which callers can wait.
+    pub(super) fn publish_view_after_check_change(
+        &mut self,
+        change: CheckChange,
+    ) -> Option<Generation> {
         let is_alias_changed = change != CheckChange::Unchanged && self.refresh_alias_checks();
         match change {
             CheckChange::Unchanged => None,
@@ -153,7 +164,11 @@ impl AgentTask {
 
     /// Re-evaluates the alias checks, and returns whether any changed.
     pub(super) fn refresh_alias_checks(&mut self) -> bool {
-        let nodes = alias::collect_aliased_remote_nodes(&self.local, &mut self.alias_index, &self.options.node);
+        let nodes = alias::collect_aliased_remote_nodes(
+            &self.local,
+            &mut self.alias_index,
+            &self.options.node,
+        );
         if nodes != self.aliased_nodes.0 {
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
             // Register the waiter before reading the catalog, so that no change is missed in

@@ -7,7 +7,8 @@ use lictor_base::model::health::HealthStatus;
 /// Counts consecutive probe results, and decides when a check's status changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StatusThreshold {
-    /// Consecutive non-critical results required before the check takes their status.
+    /// The number of consecutive passing or warning results after which the check changes to that
+    /// status (`success_before_passing`).
     success: u32,
     /// Consecutive failures required before the check becomes warning.
     warning: u32,

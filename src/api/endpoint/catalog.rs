@@ -45,13 +45,15 @@ pub(crate) fn routes() -> Routes {
 /// Registers a node, and optionally a service and checks.
 async fn catalog_register(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json_body_bytes(body).await?;
-    propose_or_forward_catalog_write(&api, &call, registration::parse_registration(&body)?, body).await
+    propose_or_forward_catalog_write(&api, &call, registration::parse_registration(&body)?, body)
+        .await
 }
 
 /// Deregisters a node, a service or a check.
 async fn catalog_deregister(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json_body_bytes(body).await?;
-    propose_or_forward_catalog_write(&api, &call, registration::parse_deregistration(&body)?, body).await
+    propose_or_forward_catalog_write(&api, &call, registration::parse_deregistration(&body)?, body)
+        .await
 }
 
 async fn propose_or_forward_catalog_write(
@@ -88,7 +90,8 @@ async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         let selected = view.nodes().filter(|entry| selection.matches(&entry.node));
         let selected = selected.filter(|entry| call.can_see_node(&entry.node.name));
         let selected = near::sort_by_rtt(&api, &call, selected, |entry| &entry.node.name);
-        let nodes = selected.iter().map(|entry| translate::translate_node_address(&call, &entry.node));
+        let nodes =
+            selected.iter().map(|entry| translate::translate_node_address(&call, &entry.node));
         let nodes: Vec<_> = nodes.collect();
         let output = nodes.iter().map(|node| NodeJson::new(node, datacenter));
         call.serialize_body(&filter.retain_matching(output)?)
@@ -114,7 +117,8 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             let tables = view.table_revisions();
             if is_filtered { tables.services.max(tables.nodes) } else { tables.services }
         },
-        // The response has only names and tags, so most service changes do not affect it.
+        // The response has only service names and tags, so a blocking query must keep waiting if
+        // other service fields change.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -144,7 +148,8 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        // Check updates advance the service's index, but checks are not in the response.
+        // A check update also advances the service's index, but this response has no checks, so a
+        // blocking query must keep waiting.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -218,7 +223,8 @@ async fn respond_with_node(
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.node_revision(&target.folded),
-        // Check updates advance the node's index, but checks are not in the response.
+        // A check update also advances the node's index, but this response has no checks, so a
+        // blocking query must keep waiting.
         scope: TopicScope::Partial,
     };
     respond_json(api, call, options, read_topics, |view| {

@@ -50,14 +50,21 @@ async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
 async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::Coordinates];
-    let (view, index) = read_view(&api, options, topics, |view| view.table_revisions().coordinates).await?;
-    let coordinates = view.nodes_with_coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
+    let (view, index) =
+        read_view(&api, options, topics, |view| view.table_revisions().coordinates).await?;
+    let coordinates =
+        view.nodes_with_coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
     let items: Vec<_> = coordinates
         .flat_map(|(entry, coordinates)| {
             coordinates_in_requested_segment(&call, entry.node.name.as_str(), coordinates)
         })
         .collect();
-    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(&call), &items)
+    json_response_with_headers(
+        call.pretty,
+        StatusCode::OK,
+        index.index_and_leader_headers(&call),
+        &items,
+    )
 }
 
 async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
@@ -78,7 +85,12 @@ async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
     if items.is_empty() {
         return Ok(not_found_response(index.index_and_leader_headers(&call)));
     }
-    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(&call), &items)
+    json_response_with_headers(
+        call.pretty,
+        StatusCode::OK,
+        index.index_and_leader_headers(&call),
+        &items,
+    )
 }
 
 async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {

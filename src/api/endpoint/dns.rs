@@ -49,7 +49,7 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
     }
 }
 
-/// For each critical instance in the explanation, appends to its reason text how often its check
+/// Adds a hint about flapping to a DNS explanation: for each critical instance, how often its check
 /// failed in the last 24 hours, if more than once.
 async fn annotate_check_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
     let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
@@ -60,8 +60,10 @@ async fn annotate_check_failure_counts(api: &Api, explanation: &mut DnsExplanati
     let backend = &api.services.backend;
     let ((history, _), now) = (backend.collect_change_history().await, backend.now());
     let mut counts: HashMap<_, usize> = HashMap::new();
-    for entry in
-        history.entries.into_iter().filter(|it| it.is_check_turning_critical() && now.since(it.time) < DAY)
+    for entry in history
+        .entries
+        .into_iter()
+        .filter(|it| it.is_check_turning_critical() && now.since(it.time) < DAY)
     {
         *counts.entry((entry.node.to_string(), Some(entry.id))).or_default() += 1;
     }
@@ -100,8 +102,8 @@ fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
         name: name.to_owned(),
         qtype: params.non_empty_value("type").unwrap_or("A").to_owned(),
         transport,
-        // 0 is not a payload size in RFC 6891 §6.2.3, so it is used here to mean a query without
-        // EDNS.
+        // `size=0` simulates a DNS query without EDNS. It cannot be confused with a real EDNS
+        // payload size (RFC 6891 §6.2.3).
         udp_size: Some(udp_size).filter(|size| 0 < *size),
         dnssec_ok: call.bool_param("dnssec")?,
         client,

@@ -42,8 +42,8 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
             })?
         }
     };
-    // TTLs are configured per agent, and resolvers may query this agent or the servers, so report
-    // the longest.
+    // Report the longest DNS TTL that a resolver may have cached. This agent and the servers can be
+    // configured with different TTLs, and resolvers may query any of them.
     let ttls = report.services.iter().map(|name| settings.service_ttl.lookup(name).0);
     report.ttl = ttls.fold(report.ttl, u32::max);
     json(call.pretty, &report)
@@ -64,8 +64,9 @@ async fn build_drain_report(
         None => call.acl.can_write_node(node).or_deny("node:write", node.as_str())?,
         Some(id) => deny_unless(match view.instance(node, id) {
             Some(instance) => call.acl.can_write_service(&instance.service.name),
-            // The report would reveal that no instance has this ID. Allow that only for callers
-            // that may register a service, since they could find it out by registering the ID.
+            // The service ID is unknown, which the report would reveal. Reveal it only to callers
+            // with some `service:write` permission, who could also find out by trying to register
+            // that ID.
             None => call.acl.has_any_service_write(),
         })?,
     }
@@ -92,7 +93,8 @@ async fn build_drain_report(
     Ok(DrainReport { ttl: prepared_query_ttl_max(&view, &report), ..report })
 }
 
-/// Returns the longest TTL among the prepared queries that may return one of the drained services.
+/// Returns the longest DNS TTL, in seconds, among the prepared queries that may return one of the
+/// services in `report`.
 fn prepared_query_ttl_max(view: &View, report: &DrainReport) -> u32 {
     let queries = view.prepared_queries().filter(|query| {
         let name = query.service.service.to_lowercase();

@@ -55,7 +55,8 @@ async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         });
         events
     };
-    let index = |events: &[Arc<UserEvent>]| events.last().map_or(1, |event| event.blocking_query_index());
+    let index =
+        |events: &[Arc<UserEvent>]| events.last().map_or(1, |event| event.blocking_query_index());
     // Subscribe before the first read, so that no event is missed in between.
     let mut count = agent.watch_event_count();
     let mut events = find();

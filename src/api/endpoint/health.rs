@@ -37,7 +37,8 @@ async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError>
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.node_checks_blocking_query_index(&target.folded),
-        // Service updates advance the node's index, but services are not in the response.
+        // A service update also advances the node's index, but this response has only checks, so a
+        // blocking query must keep waiting.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -58,7 +59,8 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        // Nodes and node checks advance the service's index, but are not in the response.
+        // Changes to nodes and node checks also advance the service's index, but this response has
+        // neither, so a blocking query must keep waiting.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -87,7 +89,9 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        scope: TopicScope::partial_if(selection.can_exclude_instances() || filter.can_exclude_items()),
+        scope: TopicScope::partial_if(
+            selection.can_exclude_instances() || filter.can_exclude_items(),
+        ),
     };
     respond_json(&api, &call, options, read_topics, |view| {
         let selected = selection.select_instances(&call, target.find_service(view, &call));

@@ -88,7 +88,7 @@ async fn list_keys(
     prefix: &[u8],
 ) -> Result<Response, ApiError> {
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
-    // Old clients misspell this parameter, and Consul accepts the misspelling.
+    // Also accept `seperator`, a misspelling that old clients send and Consul accepts.
     let separator = call
         .params
         .non_empty_value("separator")
@@ -107,7 +107,12 @@ async fn list_keys(
     if keys.is_empty() && !prefix.is_empty() {
         return Ok(not_found_response(index.index_and_leader_headers(call)));
     }
-    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(call), &keys)
+    json_response_with_headers(
+        call.pretty,
+        StatusCode::OK,
+        index.index_and_leader_headers(call),
+        &keys,
+    )
 }
 
 /// Returns the keys under `prefix` that the caller may read, each truncated after the first
@@ -158,8 +163,8 @@ async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiErro
         match parse_lock_session_id(text) {
             Ok(session) => Command::KvRelease(KvLock { key, value, flags, session }),
             Err(error) if text.is_empty() => return Err(error),
-            // A malformed session ID cannot hold the lock. Return `false` like Consul, which lock
-            // libraries treat as a normal result.
+            // A malformed session ID cannot be the lock's holder, so the release fails. Like
+            // Consul, respond with `false` instead of an error, because lock libraries expect that.
             Err(_) => return json(call.pretty, &false),
         }
     } else {
@@ -176,8 +181,7 @@ async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     if call.params.has("recurse") {
         call.acl.can_write_key_prefix(&path).or_deny("key:write", &path)?;
         let prefix = KvPrefix::new(path);
-        return propose_kv_write(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix }))
-            .await;
+        return propose_kv_write(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await;
     }
     let key = parse_key(&path)?;
     call.acl.can_write_key(&key).or_deny("key:write", &key)?;

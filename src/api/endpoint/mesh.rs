@@ -25,8 +25,9 @@ use crate::router::{Routes, get, post, put};
 
 /// Returns the mesh routes, with the same HTTP methods as in Consul.
 pub(crate) fn routes() -> Routes {
-    let intention =
-        get(respond_intention_not_found).put(reject_connect_request).delete(respond_intention_not_found);
+    let intention = get(respond_intention_not_found)
+        .put(reject_connect_request)
+        .delete(respond_intention_not_found);
     Routes::default()
         .route("/v1/agent/connect/ca/roots", get(reject_connect_request))
         .route("/v1/agent/connect/ca/leaf/", get(reject_connect_request))
@@ -97,5 +98,10 @@ async fn respond_with_unchanging_json<T: Serialize>(
 ) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let (_, index) = read_view(api, options, Vec::new(), |_| Revision(1)).await?;
-    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(call), value)
+    json_response_with_headers(
+        call.pretty,
+        StatusCode::OK,
+        index.index_and_leader_headers(call),
+        value,
+    )
 }

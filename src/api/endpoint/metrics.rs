@@ -41,10 +41,10 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct MetricsSnapshotJson<'a> {
-    /// Start of the interval.
+    /// Start of the ten-second interval over which the metrics were aggregated.
     timestamp: &'a str,
     gauges: Vec<GaugeJson<'a>>,
-    /// Part of Consul's format; always empty.
+    /// Always empty. Included because Consul's response has this field.
     points: [u8; 0],
     counters: Vec<SampleJson<'a>>,
     samples: Vec<SampleJson<'a>>,
@@ -64,7 +64,7 @@ struct GaugeJson<'a> {
 struct SampleJson<'a> {
     name: &'a str,
     count: GoNumber,
-    /// `sum` per second.
+    /// `sum` divided by the length of the aggregation interval in seconds.
     rate: GoNumber,
     sum: GoNumber,
     min: GoNumber,

@@ -43,8 +43,8 @@ async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response,
     json(call.pretty, &SessionCreatedJson { id: id.to_string() })
 }
 
-/// Destroys a session. An unknown session ID succeeds only if the caller has all permissions. Other
-/// callers get an error, because their ACL check needs the session's node.
+/// Destroys a session. If the session does not exist, there is no node to check `session:write`
+/// against, so the request fails unless the caller has all permissions.
 async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let id = session_id_from_path(&call)?.1;
     call.require_local_datacenter(&api.options)?;
@@ -121,14 +121,17 @@ pub(crate) fn parse_lock_session_id(text: &str) -> Result<SessionId, ApiError> {
 }
 
 /// Parses a session ID. The session does not have to exist.
+///
 /// # Errors
-/// Returns [`ApiError::Refused`] if the ID is malformed, like [`parse_lock_session_id`].
+/// Returns `ApiError::Refused` if the ID is malformed.
 pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, ApiError> {
-    parse_session_id_leniently(text)?.ok_or_else(|| ApiError::Refused(format!("invalid session {text:?}")))
+    parse_session_id_leniently(text)?
+        .ok_or_else(|| ApiError::Refused(format!("invalid session {text:?}")))
 }
 
-/// Returns the session ID in the path, both raw and parsed. The parsed ID is `None` if no session
-/// can have that ID.
+/// Returns the session ID in the path, both as a string and parsed. The parsed ID is `None` if the
+/// string has too few hyphens to be a UUID, which is treated as an unknown session rather than an
+/// error.
 fn session_id_from_path(call: &ApiCall) -> Result<(String, Option<SessionId>), ApiError> {
     let text = call.required_path_suffix("Missing session")?;
     let id = parse_session_id_leniently(&text)?;
@@ -165,5 +168,10 @@ fn sessions_response<'a>(
         .into_iter()
         .filter(|found| call.record_if_hidden_by_acl(call.acl.can_read_session(&found.node)));
     let items: Vec<_> = visible.map(|session| SessionJson::new(session)).collect();
-    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(call), &items)
+    json_response_with_headers(
+        call.pretty,
+        StatusCode::OK,
+        index.index_and_leader_headers(call),
+        &items,
+    )
 }

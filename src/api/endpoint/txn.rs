@@ -90,15 +90,18 @@ async fn dry_run_txn(
     let (view, index) = read_view(api, options, Vec::new(), View::revision).await?;
     let result = view.dry_run_transaction(operations);
     record_elapsed_ms("consul.txn.read", started);
-    // Only a read-only transaction reports query metadata.
+    // Include the index and leader contact metadata only if all operations are reads.
     let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
     match &result {
         Ok(found) => build_txn_response(api, call, Ok(found), index),
-        Err(failed) => build_txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index),
+        Err(failed) => {
+            build_txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index)
+        }
     }
 }
 
-/// Builds the response to a transaction. `index` is set only for read-only transactions.
+/// Builds the response to a transaction. `index` holds the read metadata (index and leader
+/// contact), which only read-only transactions report.
 fn build_txn_response(
     api: &Api,
     call: &ApiCall,
@@ -122,7 +125,12 @@ fn build_txn_response(
     });
     let headers =
         index.map_or_else(|| acl_filter_headers(call), |index| index.leader_contact_headers(call));
-    json_response_with_headers(call.pretty, status, headers, &TxnResponseJson { results, errors, meta })
+    json_response_with_headers(
+        call.pretty,
+        status,
+        headers,
+        &TxnResponseJson { results, errors, meta },
+    )
 }
 
 /// Returns whether the caller's token may read an operation's result.

@@ -19,7 +19,10 @@ use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
-use crate::response::{acl_filter_headers, response_from_json_bytes, json_response_without_index, json_response_with_headers, not_found_response};
+use crate::response::{
+    acl_filter_headers, json_response_with_headers, json_response_without_index,
+    not_found_response, response_from_json_bytes,
+};
 use crate::router::{Routes, get};
 
 pub(crate) fn routes() -> Routes {
@@ -89,7 +92,12 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
             // Build the body before the headers, because a header reports whether ACLs filtered
             // anything out of the body.
             let dump = build_node_dump(&call, entry);
-            json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(&call), &dump)
+            json_response_with_headers(
+                call.pretty,
+                StatusCode::OK,
+                index.index_and_leader_headers(&call),
+                &dump,
+            )
         }
         None => Ok(not_found_response(acl_filter_headers(&call))),
     }
@@ -132,8 +140,9 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
     respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
-/// Performs a possibly blocking read of nodes, services and checks, and responds with the JSON from
-/// `build_body`. As in Consul, the effective consistency and cache headers are omitted.
+/// Performs a read of nodes, services and checks, which may be a blocking query, and responds with
+/// the JSON from `build_body`. As in Consul, the response has no `X-Consul-Effective-Consistency`
+/// or `X-Cache` header.
 async fn respond_from_catalog(
     api: &Api,
     call: &ApiCall,

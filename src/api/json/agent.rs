@@ -31,11 +31,12 @@ pub(crate) struct MemberJson<'a> {
     protocol_max: u8,
     /// Gossip protocol version in use.
     protocol_cur: u8,
-    /// Oldest supported message format version.
+    /// Oldest supported version of Serf's message format, which memberlist calls the delegate
+    /// protocol.
     delegate_min: u8,
-    /// Newest supported message format version.
+    /// Newest supported version of Serf's message format.
     delegate_max: u8,
-    /// Message format version in use.
+    /// Version of Serf's message format in use.
     delegate_cur: u8,
 }
 
@@ -61,7 +62,8 @@ impl<'a> MemberJson<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AgentSelfJson<'a> {
-    /// The part of the configuration that clients rely on.
+    /// The basic settings, such as node name and datacenter, which clients read from the `Config`
+    /// field.
     pub config: AgentSelfConfigJson<'a>,
     pub debug_config: serde_json::Value,
     /// The node's network coordinate, or `null` if coordinates are disabled.

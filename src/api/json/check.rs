@@ -33,7 +33,8 @@ pub(crate) struct CheckJson<'a> {
     service_tags: TagsJson<'a>,
     /// The kind of probe, such as `http` or `ttl`.
     r#type: &'a str,
-    /// The probe definition registered in the catalog. Empty for checks that an agent runs.
+    /// How to run the check (URL, interval, etc.), if that was given in a catalog registration.
+    /// Empty for checks that an agent runs.
     definition: CheckDefinitionJson<'a>,
     create_index: Revision,
     modify_index: Revision,
@@ -59,8 +60,8 @@ impl<'a> CheckJson<'a> {
         }
     }
 
-    /// Converts a check of the local agent on `node`. The indexes are 0, because only the catalog
-    /// assigns them.
+    /// Converts a check that is registered with the local agent, whose node is `node`.
+    /// `CreateIndex` and `ModifyIndex` are 0, because only the catalog assigns them.
     pub(crate) fn from_local(check: &'a LocalCheck, local: &'a LocalView, node: &'a str) -> Self {
         let definition = &*check.definition;
         let id = definition.id.as_str();

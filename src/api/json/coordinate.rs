@@ -19,7 +19,8 @@ pub(crate) struct CoordinateJson {
     /// The estimated error of the coordinate.
     error: GoNumber,
     adjustment: GoNumber,
-    /// Distance from the node to the core of the network.
+    /// The Vivaldi height: the latency of the node's access link, which is added to its distance
+    /// from every other node.
     height: GoNumber,
 }
 

@@ -73,7 +73,8 @@ impl<'a> JsonObject<'a> {
     /// Rejects any field that is not in `keys`, so that a misspelled field cannot silently change
     /// the request's meaning.
     pub(crate) fn reject_unknown_fields(self, keys: &[&str]) -> Result<Self, ApiError> {
-        let is_unknown = |found: &&String| !keys.iter().any(|key| matches_field_name_loosely(found, key));
+        let is_unknown =
+            |found: &&String| !keys.iter().any(|key| matches_field_name_loosely(found, key));
         match self.fields.keys().find(is_unknown) {
             None => Ok(self),
             Some(unknown) => Err(ApiError::Decode(format!("json: unknown field {unknown:?}"))),
@@ -113,7 +114,9 @@ impl<'a> JsonObject<'a> {
     pub(crate) fn get_f64(&self, key: &str) -> Result<f64, ApiError> {
         match self.find_field(key) {
             None => Ok(0.0),
-            Some(value) => value.as_f64().ok_or_else(|| self.field_type_error(key, value, "float64")),
+            Some(value) => {
+                value.as_f64().ok_or_else(|| self.field_type_error(key, value, "float64"))
+            }
         }
     }
 

@@ -63,7 +63,7 @@ pub(crate) struct AutopilotConfigJson {
     last_contact_threshold: String,
     /// Maximum number of log entries by which a healthy server may lag.
     max_trailing_logs: u64,
-    /// Servers are not removed if that would leave fewer than this many.
+    /// Autopilot does not remove a failed server if that would leave fewer than this many servers.
     min_quorum: u64,
     /// How long a new server must be healthy before it counts as stable.
     server_stabilization_time: String,
@@ -148,7 +148,8 @@ pub(crate) struct AutopilotStateJson {
     healthy: bool,
     /// Number of voters that can fail without the cluster losing quorum.
     failure_tolerance: usize,
-    /// The best-case failure tolerance. Always equal to `failure_tolerance`.
+    /// Consul Enterprise counts standby servers here. In lictor it always equals
+    /// `failure_tolerance`.
     optimistic_failure_tolerance: usize,
     /// Keyed by server ID.
     servers: BTreeMap<String, ServerStateJson>,

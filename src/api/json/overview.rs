@@ -17,7 +17,8 @@ pub(crate) struct OverviewJson<'a> {
     nodes: FailureCounts,
     services: FailureCounts,
     instances: FailureCounts,
-    /// When the most recent failure began. Failures that did not fit in `urgent` count too.
+    /// When the most recent failure of a node or service began, including failures that were cut
+    /// from the size-limited `urgent` list.
     last_failure: Option<String>,
     urgent: Vec<OverviewFailureJson<'a>>,
 }
@@ -29,8 +30,8 @@ struct FailureCounts {
     failing: usize,
 }
 
-/// A failing node, or a failing service represented by its worst instance. For a node, the service
-/// fields are empty.
+/// One entry in the list of urgent failures: a failing node, or a failing service with the details
+/// of its least healthy instance. For a node, the service fields are empty.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct OverviewFailureJson<'a> {

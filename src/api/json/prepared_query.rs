@@ -18,11 +18,13 @@ use crate::request::call::ApiCall;
 
 /// A prepared query parsed from a request body.
 pub(crate) struct PreparedQueryInput {
-    /// The `ID` field of the body. Clients may not choose a query's ID.
+    /// The `ID` field of the request body. It is not used as the query's ID, which clients may not
+    /// choose.
     pub id: String,
-    /// The template type from the body, if it is not a supported one.
+    /// `Template.Type` from the request body if lictor does not support that type, so that
+    /// validation can report it.
     pub unknown_template: Option<String>,
-    /// The parsed query, with the ID that was passed to `parse_query`.
+    /// The parsed query, with the ID that was passed to `parse_prepared_query`.
     pub query: PreparedQuery,
 }
 
@@ -259,7 +261,8 @@ impl<'a> PreparedQueryJson<'a> {
     }
 }
 
-/// Read metadata, which prepared query responses include in the body as well as in the headers.
+/// The index and leader contact of a read. Prepared query responses repeat these `X-Consul-*`
+/// header values in the JSON body.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct QueryMetaJson {
@@ -289,7 +292,8 @@ pub(crate) struct QueryResultJson<'a> {
 }
 
 impl<'a> QueryResultJson<'a> {
-    /// Builds a result with a failover count of 0.
+    /// Builds the result of executing a prepared query, with `failovers` (the number of remote
+    /// datacenters queried) set to 0.
     pub(crate) fn new(
         query: &'a PreparedQuery,
         nodes: Vec<InstanceJson<'a>>,
@@ -322,8 +326,8 @@ pub(crate) struct QueryExplanationJson<'a> {
 /// The only supported template type.
 const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
-/// The fields accepted in a query body. Read-only fields are included because clients send back
-/// what they read.
+/// The JSON fields accepted in a prepared query. Read-only fields are included because clients
+/// often read a query, edit it and send all of it back.
 const QUERY_KEYS: &[&str] =
     &["ID", "Name", "Session", "Token", "Template", "Service", "DNS", "CreateIndex", "ModifyIndex"];
 

@@ -36,8 +36,8 @@ pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiEr
     let root =
         JsonObject::from_value(&value, "RegisterRequest")?.reject_unknown_fields(REGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
-    // Even with `SkipNodeUpdate`, an unknown node is created from the given fields, which may be
-    // just its name.
+    // `SkipNodeUpdate` only protects an existing node. An unknown node is still created from the
+    // request's fields, even if they contain only its name.
     let skip_node_update = root.get_bool("SkipNodeUpdate")?;
     if !skip_node_update && root.get_str("Address")?.is_empty() {
         let text = "Must provide address if SkipNodeUpdate is not set";
@@ -74,7 +74,10 @@ pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, Api
     let node = parse_node_name(&root)?;
     let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
     let target = if !service_id.is_empty() {
-        DeregistrationTarget::Service(map_to_invalid_error(ServiceId::new(service_id), "service ID")?)
+        DeregistrationTarget::Service(map_to_invalid_error(
+            ServiceId::new(service_id),
+            "service ID",
+        )?)
     } else if !check_id.is_empty() {
         DeregistrationTarget::Check(map_to_invalid_error(CheckId::new(check_id), "check ID")?)
     } else {
@@ -113,7 +116,10 @@ pub(crate) fn parse_node_attributes(
     validate_entry_count("TaggedAddresses", tagged_addresses.len())?;
     Ok(NodeAttributes {
         id: id.to_ascii_lowercase(),
-        address: map_to_invalid_error(Address::parse_lenient(root.get_str("Address")?), "node address")?,
+        address: map_to_invalid_error(
+            Address::parse_lenient(root.get_str("Address")?),
+            "node address",
+        )?,
         tagged_addresses,
         meta: map_to_invalid_error(meta::parse_lenient(root.get_string_map(meta_key)?), meta_key)?,
     })
@@ -195,7 +201,8 @@ fn parse_tagged_addresses(
 
 fn parse_service_port(object: &JsonObject<'_>) -> Result<u16, ApiError> {
     let number = object.get_i64("Port")?.unwrap_or(0);
-    // Some clients send -1 for a service without a port.
+    // Treat an out-of-range port as no port (0), because some clients send -1 for a service without
+    // one.
     Ok(parse_port(number).unwrap_or(0))
 }
 
@@ -205,8 +212,8 @@ fn parse_weights(object: &JsonObject<'_>) -> Result<Weights, ApiError> {
     };
     let passing = weights.get_i64("Passing")?.unwrap_or(0);
     let warning = weights.get_i64("Warning")?.unwrap_or(0);
-    // 0 is Go's zero value. Consul rejects it in the agent API, but in a catalog registration it
-    // means that no weights are set.
+    // Go clients send `Passing: 0` if they set no weights, so use the defaults. Consul does the
+    // same for catalog registrations, although its agent API rejects 0.
     if passing == 0 {
         return Ok(Weights::default());
     }
@@ -353,8 +360,8 @@ const REGISTER_KEYS: &[&str] = &[
     "Locality",
 ];
 
-/// The fields accepted for a service. Read-only fields are included because clients send back what
-/// they read.
+/// The JSON fields accepted for a service. Read-only fields are included because clients often read
+/// a service, edit it and send all of it back.
 pub(crate) const SERVICE_KEYS: &[&str] = &[
     "Kind",
     "ID",

@@ -38,7 +38,8 @@ impl Serialize for ServiceAddressJson<'_> {
     }
 }
 
-/// A service's addresses, keyed by network. The field is omitted if there are none.
+/// A service's alternative addresses, keyed by a tag such as `lan` or `wan`. The field is omitted
+/// if there are none.
 struct TaggedAddressesJson<'a>(&'a BTreeMap<String, TaggedAddress>);
 
 impl TaggedAddressesJson<'_> {
@@ -115,7 +116,8 @@ impl ConnectJson {
     }
 }
 
-/// Returns the service's mesh kind, which is empty for an ordinary service.
+/// Returns the service's `Kind`, such as `connect-proxy`, or an empty string for a service that is
+/// not part of a service mesh.
 fn mesh_kind(mesh: Option<&MeshConfig>) -> &str {
     mesh.map_or("", |mesh| &mesh.kind)
 }
@@ -124,7 +126,7 @@ fn mesh_kind(mesh: Option<&MeshConfig>) -> &str {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServiceJson<'a> {
-    /// The mesh kind; empty for an ordinary service.
+    /// The service mesh role, such as `connect-proxy`; empty for an ordinary service.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
     /// The service ID, unique per node.
@@ -136,8 +138,8 @@ pub(crate) struct ServiceJson<'a> {
     address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
-    /// The service's metadata, serialized as `{}` if empty. Consul writes either `null` or `{}`,
-    /// depending on how the service was registered, so every client accepts `{}`.
+    /// The service's metadata. Empty metadata is always serialized as `{}`. Consul returns `null`
+    /// or `{}` depending on how the service was registered, so clients accept both.
     meta: &'a Meta,
     port: u16,
     weights: WeightsJson,
@@ -181,10 +183,10 @@ pub(crate) struct CatalogServiceJson<'a> {
     node: &'a str,
     address: AsDisplay<'a, Address>,
     datacenter: &'a str,
-    /// The node's addresses, keyed by network.
+    /// The node's alternative addresses, keyed by a tag such as `lan` or `wan`.
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     node_meta: Option<&'a Meta>,
-    /// The mesh kind; empty for an ordinary service.
+    /// The service mesh role, such as `connect-proxy`; empty for an ordinary service.
     service_kind: &'a str,
     /// The service ID, unique per node.
     #[serde(rename = "ServiceID")]
@@ -266,7 +268,7 @@ impl Serialize for InstanceChecksJson<'_> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AgentServiceJson<'a> {
-    /// The mesh kind; empty for an ordinary service.
+    /// The service mesh role, such as `connect-proxy`; empty for an ordinary service.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
     /// The service ID, unique per agent.

@@ -113,8 +113,8 @@ pub(crate) fn parse_session(
     };
     let behavior = root.get_str("Behavior")?;
     let mut checks = parse_check_ids(&root, "Checks")?;
-    // An explicit `NodeChecks`, or an explicitly empty `Checks`, replaces the default `serfHealth`
-    // check. An empty list means no checks.
+    // By default, a session depends on the node's `serfHealth` check. A request overrides that by
+    // setting `NodeChecks`, or by setting `Checks` to an empty list.
     let overrides_default_check =
         root.has_field("NodeChecks") || (root.has_field("Checks") && checks.is_empty());
     let node_checks = if overrides_default_check {
@@ -166,10 +166,10 @@ fn parse_service_checks(root: &JsonObject<'_>) -> Result<Vec<SessionServiceCheck
     objects.into_iter().map(read).collect()
 }
 
-/// Parses `LockDelay`, which is a duration string or a number of nanoseconds.
+/// Parses `LockDelay`, which is a duration string or a number, and returns nanoseconds.
 ///
-/// As in Consul, a number too small to be meant as nanoseconds is taken as seconds, and a negative
-/// value or a value of another type means no delay.
+/// As in Consul, a number below 1000 means seconds and a larger one nanoseconds. A negative value
+/// or a value of another type means no delay.
 fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
     let key = "LockDelay";
     let Some(value) = root.get_value(key) else { return Ok(LOCK_DELAY_DEFAULT_NS) };

@@ -27,7 +27,8 @@ use crate::json::service::ServiceJson;
 pub(crate) struct ParsedTxnOp {
     /// The operation's index in the client's list.
     pub position: usize,
-    /// The operation, or the error that Consul reports before executing any operation.
+    /// The parsed operation, or the message of a validation error, which fails the transaction
+    /// before any operation is executed.
     pub operation: Result<TxnOperation, String>,
 }
 
@@ -123,7 +124,8 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
         "unlock" => match parse_lock_session_id(object.get_str("Session")?) {
             Ok(session) => lock(session).map(TxnOperation::KvRelease),
             Err(error) if object.get_str("Session")?.is_empty() => Err(error),
-            // A malformed session ID cannot hold the lock.
+            // A malformed session ID cannot be the lock's holder, so report that the lock is not
+            // held.
             Err(_) => Err(validation_error(&TxnConflict::LockNotHeld(key).to_string())),
         },
         "get" => Ok(TxnOperation::KvGet { key }),
@@ -169,7 +171,8 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
 /// Parses a node operation. Its `Datacenter` field is ignored, as in Consul.
 fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input = get_required_object(object, "Node", "api.Node")?.reject_unknown_fields(NODE_KEYS)?;
+    let input =
+        get_required_object(object, "Node", "api.Node")?.reject_unknown_fields(NODE_KEYS)?;
     let id = input.get_str("ID")?;
     if verb == "get" && !id.is_empty() {
         return Ok(TxnOperation::GetNodeById { id: id.to_ascii_lowercase() });
@@ -211,8 +214,8 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
 
 fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input =
-        get_required_object(object, "Check", "api.HealthCheck")?.reject_unknown_fields(CHECK_KEYS)?;
+    let input = get_required_object(object, "Check", "api.HealthCheck")?
+        .reject_unknown_fields(CHECK_KEYS)?;
     let node = input.get_str("Node")?;
     if node.is_empty() {
         return Err(validation_error("Missing node registration"));
@@ -233,8 +236,8 @@ fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     build_catalog_op(&input, verb, "Check", TxnSubject::Check(node.clone(), id), register)
 }
 
-/// Builds the operation that `verb` selects for a node, service or check. `register` parses the
-/// registration for `set` and `cas`.
+/// Builds the transaction operation for `verb` (`get`, `set`, `cas`, etc.) on a node, service or
+/// check. For `set` and `cas`, calls `register` to parse the data to be written.
 fn build_catalog_op(
     input: &JsonObject<'_>,
     verb: &str,
@@ -328,7 +331,8 @@ pub(crate) struct TxnResponseJson<'a> {
     pub meta: Option<TxnQueryMetaJson>,
 }
 
-/// Read metadata, which Consul includes in the body of a read-only transaction's response.
+/// The index and leader contact of a read. Consul repeats these `X-Consul-*` header values in the
+/// JSON response to a read-only transaction.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TxnQueryMetaJson {
@@ -340,8 +344,9 @@ pub(crate) struct TxnQueryMetaJson {
     pub consistency_level: &'static str,
 }
 
-/// Prefixes of the errors that Consul detects before executing any operation. If one occurs,
-/// execution errors are not reported.
+/// Prefixes of the validation errors that Consul detects before it executes a transaction. If any
+/// operation has such an error, the response omits the errors that executing the operations would
+/// cause.
 const PRECHECK_ERROR_PREFIXES: &[&str] = &[
     "Must provide key",
     "Must provide node",
@@ -357,8 +362,8 @@ const OP_KEYS: &[&str] = &["KV", "Node", "Service", "Check", "Session"];
 const KV_KEYS: &[&str] =
     &["Verb", "Key", "Value", "Flags", "Index", "Session", "Namespace", "Partition"];
 
-/// The fields accepted for a node. Read-only fields are included because clients send back what
-/// they read.
+/// The JSON fields accepted for a node. Read-only fields are included because clients often read a
+/// node, edit it and send all of it back.
 const NODE_KEYS: &[&str] = &[
     "ID",
     "Node",

@@ -34,7 +34,7 @@ pub(in crate::login) struct FetchError {
     pub(in crate::login) is_unavailable: bool,
 }
 
-/// Builds the error for an invalid response.
+/// Converts a message into the error for a provider that is reachable but sent an invalid response.
 impl From<&str> for FetchError {
     fn from(reason: &str) -> Self {
         Self { reason: reason.to_owned(), is_unavailable: false }
@@ -73,16 +73,20 @@ impl HttpsClient {
         if let Some(body) = request.body {
             builder = builder.header("Content-Type", "application/json").body(body.to_string());
         }
-        let mut response =
-            builder.send().await.map_err(|error| provider_unavailable_error(root_cause_message(&error)))?;
+        let mut response = builder
+            .send()
+            .await
+            .map_err(|error| provider_unavailable_error(root_cause_message(&error)))?;
         let status = response.status();
         if !status.is_success() {
             let reason = format!("the server returned {status}");
             return Err(FetchError { reason, is_unavailable: status.is_server_error() });
         }
         let mut body = Vec::new();
-        while let Some(chunk) =
-            response.chunk().await.map_err(|error| provider_unavailable_error(root_cause_message(&error)))?
+        while let Some(chunk) = response
+            .chunk()
+            .await
+            .map_err(|error| provider_unavailable_error(root_cause_message(&error)))?
         {
             body.extend_from_slice(&chunk);
             if RESPONSE_BYTES_MAX < body.len() {

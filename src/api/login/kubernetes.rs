@@ -67,7 +67,8 @@ impl KubernetesVerifier {
         let name = text("/status/user/username");
         let name =
             name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
-        let Some((namespace, name)) = name.filter(|(a, b)| is_valid_kubernetes_name(a) && is_valid_kubernetes_name(b))
+        let Some((namespace, name)) =
+            name.filter(|(a, b)| is_valid_kubernetes_name(a) && is_valid_kubernetes_name(b))
         else {
             return Err(rejected("unexpected username format"));
         };
@@ -84,7 +85,11 @@ impl KubernetesVerifier {
         Ok(VerifiedIdentity::ServiceAccount { serviceaccount })
     }
 
-    async fn call_kubernetes_api(&self, path: &str, body: Option<&Value>) -> Result<Value, LoginError> {
+    async fn call_kubernetes_api(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, LoginError> {
         let url = format!("{}{path}", self.host);
         let response = self
             .client
@@ -106,5 +111,5 @@ fn is_valid_kubernetes_name(name: &str) -> bool {
 /// Consul's annotation that maps a service account to a different service name.
 const SERVICE_NAME_ANNOTATION: &str = "consul.hashicorp.com/service-name";
 
-/// Appended to the error if the API server responds with 403.
+/// Advice that is appended to the login error if the Kubernetes API server responds with 403.
 const FORBIDDEN_HINT: &str = ": check that the account of `ServiceAccountJWT` can create token reviews and read service accounts";

@@ -57,7 +57,8 @@ pub enum VerifiedIdentity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ServiceAccount {
     pub namespace: String,
-    /// The account's name, unless the service-name annotation overrides it.
+    /// The service account's name, or the value of its `consul.hashicorp.com/service-name`
+    /// annotation if it has one.
     pub name: String,
     pub uid: String,
 }
@@ -123,8 +124,8 @@ impl LoginVerifier {
         }
     }
 
-    /// Returns whether identities can have this string field, e.g. `value.team` or
-    /// `serviceaccount.name`.
+    /// Returns whether the identities that this auth method produces can have the string field
+    /// `name`, e.g. `value.team` or `serviceaccount.name`.
     #[must_use]
     pub fn provides_identity_field(&self, name: &str) -> bool {
         match &self.0 {

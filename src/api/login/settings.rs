@@ -22,14 +22,16 @@ impl AuthMethodSettings {
         }
     }
 
-    /// Fails if any setting has not been consumed.
+    /// Fails if any setting remains after the `take_*` methods have removed all known ones.
     pub(in crate::login) fn reject_unknown_keys(self) -> Result<(), LoginError> {
         let unknown: Vec<String> = self.0.into_iter().map(|(key, _)| key).collect();
         if unknown.is_empty() {
             return Ok(());
         }
         let unknown = unknown.join(", ");
-        Err(settings_decode_error(&format!("1 error(s) decoding:\n\n* '' has invalid keys: {unknown}")))
+        Err(settings_decode_error(&format!(
+            "1 error(s) decoding:\n\n* '' has invalid keys: {unknown}"
+        )))
     }
 
     /// Takes a string setting; returns an empty string if it is absent.
@@ -41,8 +43,9 @@ impl AuthMethodSettings {
         }
     }
 
-    /// Removes and returns a list of strings. Blank items are rejected, because an unset template
-    /// variable could leave one and silently disable a restriction.
+    /// Removes and returns a list of strings. Blank items are rejected: an unset variable in a
+    /// configuration template can produce `[""]`, which could silently disable a restriction such
+    /// as `BoundAudiences`.
     pub(in crate::login) fn take_string_list(
         &mut self,
         key: &str,
@@ -54,7 +57,9 @@ impl AuthMethodSettings {
         };
         let text = |value| match value {
             Value::String(text) if !text.trim().is_empty() => Ok(text),
-            Value::String(_) => Err(settings_decode_error(&format!("'{key}' contains an empty string"))),
+            Value::String(_) => {
+                Err(settings_decode_error(&format!("'{key}' contains an empty string")))
+            }
             _ => Err(settings_decode_error(&format!("'{key}' is not a list of strings"))),
         };
         values.into_iter().map(text).collect()

@@ -26,8 +26,8 @@ pub(super) static ASSETS_DIR: LazyLock<String> = LazyLock::new(|| {
     format!("assets/{:.16}/", HEXLOWER.encode(&hasher.finalize()))
 });
 
-/// Extracts `main.js` from `assets/HASH/main.js`. Any hash is accepted, because during an upgrade a
-/// proxy sends requests to both old and new agents.
+/// Extracts `main.js` from `assets/HASH/main.js`. The hash is not checked: during a rolling upgrade
+/// behind a load balancer, the HTML and its assets may be served by agents of different versions.
 fn asset_name_from_path(path: &str) -> Option<&str> {
     Some(path.strip_prefix("assets/")?.split_once('/')?.1)
 }
@@ -48,7 +48,9 @@ fn read_file_blocking(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
     if path.split('/').any(|segment| segment.is_empty() || segment.starts_with('.')) {
         return Ok(None);
     }
-    for file in [Some(path), asset_name_from_path(path)].into_iter().flatten().map(|name| dir.join(name)) {
+    for file in
+        [Some(path), asset_name_from_path(path)].into_iter().flatten().map(|name| dir.join(name))
+    {
         match fs_err::metadata(&file) {
             Ok(metadata) if UI_FILE_BYTES_MAX < metadata.len() => {
                 return Err(io::ErrorKind::FileTooLarge.into());

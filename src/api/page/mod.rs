@@ -76,8 +76,8 @@ async fn route_ui_request(api: &Api, head: &Parts) -> Response {
     }
 }
 
-/// Redirects browsers to the web UI. Other clients get 200, which load balancer health checks rely
-/// on.
+/// Responds to `/`. Browsers are redirected to the web UI. Other clients get 200, which load
+/// balancer health checks rely on.
 fn respond_to_root_path(api: &Api, head: &Parts) -> Response {
     let ui = &api.options.ui;
     let accepted = head.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
@@ -119,8 +119,8 @@ async fn serve_file_or_index(api: &Api, subpath: &str) -> io::Result<Response> {
     })
 }
 
-/// Fills in the placeholders of `index.html`. `subpath` is never copied into the HTML: only its
-/// number of slashes is used, to build the relative base URL.
+/// Fills in the placeholders of `index.html`. `subpath`, the request path below the UI's root, only
+/// determines how many `../` the relative base URL needs. It is never copied into the HTML.
 fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
     let agent = serde_json::json!({
         "datacenter": api.options.datacenter.folded(),
@@ -140,8 +140,8 @@ fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
             &utf8_percent_encode(&agent.to_string(), NON_ALPHANUMERIC).to_string(),
         );
     let mut response = file_response(INDEX, NO_CACHE, html.into());
-    // Send the Content Security Policy only for templates that contain `{{agent}}`, as lictor's own
-    // does. It could break a third-party UI in `ui_config.dir`.
+    // Only lictor's own web UI, recognized by its `{{agent}}` placeholder, gets the Content
+    // Security Policy. The policy could break a third-party UI in `ui_config.dir`.
     if template.contains("{{agent}}") {
         response.headers_mut().insert(
             header::CONTENT_SECURITY_POLICY,

@@ -18,26 +18,30 @@ use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 use crate::response::{QueryMeta, response_from_json_bytes};
 use crate::telemetry::count_read_request;
 
-/// Describes the data that a read depends on.
+/// Describes which catalog data a read depends on, so that a blocking query can wait for that data
+/// to change.
 pub(crate) struct BlockingQuery<R> {
-    /// A change to any of these topics may change the response.
+    /// The parts of the catalog to watch, such as one service or one node. A change to any of them
+    /// wakes the query.
     pub topics: Vec<Topic>,
     /// Returns the revision at which the queried data last changed.
     pub revision_of: R,
     pub scope: TopicScope,
 }
 
-/// Whether every change to a blocking query's topics also changes its response. If not, the query
-/// compares responses before it returns.
+/// Whether every change to the catalog data that a blocking query watches also changes its
+/// response. If not, the query renders the response after each wake-up and keeps waiting while it
+/// is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TopicScope {
-    /// Every change to the topics changes the response.
+    /// Every change to the watched data changes the response, so the query returns as soon as the
+    /// index advances.
     Full,
-    /// A change to the topics may leave the response the same, in which case the query keeps
-    /// waiting.
+    /// The response contains only part of the watched data, so the query keeps waiting until the
+    /// rendered response differs.
     Partial,
-    /// Like `Partial`, but rendering scans the whole catalog, so the query pauses between
-    /// evaluations.
+    /// Like `Partial`, but rendering the response scans the whole catalog, so the query sleeps
+    /// between renderings to limit its CPU use.
     Summary,
 }
 
@@ -106,7 +110,8 @@ pub(crate) async fn read_view_for_query(
             loop {
                 let started = (scope == TopicScope::Summary).then(Instant::now);
                 {
-                    // Drop the View before waiting, because it keeps old state alive.
+                    // Release the catalog view at the end of this block, so that a waiting query
+                    // does not keep an old version of the catalog in memory.
                     let view = api.services.reader.load();
                     if has_query_result_changed(
                         &view,
@@ -133,8 +138,9 @@ pub(crate) async fn read_view_for_query(
     }
     let contact = api.services.proposer.leader_contact();
     let index = QueryMeta {
-        // Clients ignore a response whose index they have already seen, so raise the index if the
-        // caller's permissions changed during the wait.
+        // A change of the caller's permissions can change the response even though the data's
+        // revision is the same. Report the revision of the ACL change then, because clients ignore
+        // a response whose index they have already seen.
         revision: revision_to_report(&revision_of, &view).max(acl_changed_at.unwrap_or_default()),
         has_leader: contact.has_leader,
         last_contact_ms: contact.last_contact.as_millis(),
@@ -144,8 +150,9 @@ pub(crate) async fn read_view_for_query(
     Ok((view, index))
 }
 
-/// Returns whether a blocking query should return. `last_digest` holds the digest of the response
-/// that the client already has.
+/// Returns whether a blocking query's result has changed since the client's `index`. Unless `scope`
+/// is `Full`, the first call stores a hash of the rendered response in `last_digest`, and later
+/// calls also require that hash to differ.
 fn has_query_result_changed(
     view: &View,
     index: Revision,
@@ -157,7 +164,8 @@ fn has_query_result_changed(
     let is_newer = index < revision_to_report(revision_of, view);
     match (scope, *last_digest) {
         (TopicScope::Full, _) => Ok(is_newer),
-        // The client's data was already outdated when the request arrived.
+        // First evaluation, and the data is already newer than the client's index. There is no
+        // earlier response to compare with, so assume that it has changed.
         (_, None) if is_newer => Ok(true),
         (_, None) => {
             *last_digest = Some(hash_response_body(&render_body(view)?));
@@ -174,14 +182,16 @@ fn hash_response_body(body: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Returns the index to report to clients. It is never 0, which would make blocking queries spin,
-/// and never older than the last snapshot restore, because an index must not decrease.
+/// Returns the value for `X-Consul-Index`. It is at least 1, because a query with `index=0` does
+/// not block and the client would busy-loop. It is also at least the revision of the last snapshot
+/// restore, so that restoring older data does not decrease it.
 fn revision_to_report(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
     revision_of(view).max(view.table_revisions().restored).max(Revision(1))
 }
 
-/// Waits until the local View meets `freshness`. Returns the consistency achieved and, for
-/// `?cached` reads, the cache status.
+/// Waits, if necessary, until this server's catalog is as up to date as `freshness` requires.
+/// Returns the consistency mode that was achieved and, for `?cached` reads, whether it was a hit or
+/// a miss.
 pub(crate) async fn wait_for_read_consistency(
     api: &Api,
     freshness: ReadFreshness,
@@ -214,7 +224,8 @@ async fn enforce_cache_control_age(
     let proposer = &api.services.proposer;
     let hit = || {
         let cluster = proposer.cluster_status();
-        // On the leader, local state is as fresh as a leader read.
+        // Report the `leader` consistency mode if this server is the leader, even though the read
+        // was served without a leader check.
         let consistency =
             if cluster.is_leader { ReadConsistency::Lease } else { ReadConsistency::Stale };
         (consistency, CacheStatus::Hit { age: cluster.last_contact })
@@ -225,7 +236,11 @@ async fn enforce_cache_control_age(
     }
     match proposer.read_barrier(ReadConsistency::Lease).await {
         Ok(()) => Ok((ReadConsistency::Lease, CacheStatus::Miss)),
-        Err(_) if control.allows_age_if_leader_unreachable(proposer.leader_contact().last_contact) => Ok(hit()),
+        Err(_)
+            if control.allows_age_if_leader_unreachable(proposer.leader_contact().last_contact) =>
+        {
+            Ok(hit())
+        }
         Err(error) => Err(ApiError::Propose(error)),
     }
 }
@@ -260,6 +275,7 @@ fn add_jitter(wait: Duration) -> Duration {
 /// Jitter adds at most the wait divided by this value (Consul's `JitterFraction`).
 const JITTER_FRACTION: u32 = 16;
 
-/// A blocking query with `TopicScope::Summary` sleeps this many times as long as its last
-/// evaluation took, which limits it to 5% of a core.
+/// After rendering its response, a blocking query that scans the whole catalog
+/// (`TopicScope::Summary`) sleeps this many times as long as the rendering took. That limits it to
+/// 5% of a core.
 const SUMMARY_BACKOFF_FACTOR: u32 = 20;

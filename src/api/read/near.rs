@@ -27,7 +27,8 @@ pub(crate) fn sort_by_rtt<T>(
     items
 }
 
-/// Returns the agent and client address that `_agent` and `_ip` refer to.
+/// Returns the node that `?near=_agent` refers to and the client address that `?near=_ip` refers
+/// to.
 pub(crate) fn build_near_context<'a>(api: &'a Api, call: &'a ApiCall) -> NearContext<'a> {
     NearContext { agent: call.origin_agent_node(&api.options), client: call.client }
 }

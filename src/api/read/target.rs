@@ -1,5 +1,5 @@
-//! Resolves the service or node in a request path to a lookup key and topics, and applies ACLs to
-//! the lookup.
+//! Looks up the service or node that a request path names, subject to ACLs, and determines what a
+//! blocking query on it must watch.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::request::call::ApiCall;
 pub(crate) struct PathTarget {
     /// The case-folded name.
     pub folded: String,
-    /// The topics that a blocking query on this target waits for.
+    /// The change notifications that wake a blocking query on this service or node.
     pub topics: Vec<Topic>,
 }
 
@@ -24,7 +24,8 @@ pub(crate) struct PathTarget {
 /// # Errors
 /// Returns an error if the name is missing.
 pub(crate) fn service_from_path(call: &ApiCall) -> Result<PathTarget, ApiError> {
-    let (folded, topics) = service_key_and_topics(&call.required_path_suffix("Missing service name")?);
+    let (folded, topics) =
+        service_key_and_topics(&call.required_path_suffix("Missing service name")?);
     Ok(PathTarget { folded, topics })
 }
 
@@ -36,7 +37,8 @@ pub(crate) fn node_from_path(
     call: &ApiCall,
     resolve: impl FnOnce(String) -> String,
 ) -> Result<PathTarget, ApiError> {
-    let (folded, topics) = node_key_and_topics(&resolve(call.required_path_suffix("Missing node name")?));
+    let (folded, topics) =
+        node_key_and_topics(&resolve(call.required_path_suffix("Missing node name")?));
     Ok(PathTarget { folded, topics })
 }
 

@@ -39,8 +39,8 @@ pub trait Relay: Send + Sync {
 pub trait DatacenterDirectory: Send + Sync {
     /// Returns all datacenters: the local one first, then by distance.
     fn list_datacenters(&self) -> Vec<DatacenterServers>;
-    /// Returns a relay to another datacenter, given its case-folded name. Returns `None` if none of
-    /// its servers is alive.
+    /// Returns a handle that forwards HTTP requests to another datacenter, given its lowercase
+    /// name. Returns `None` if none of that datacenter's servers is alive.
     fn relay_to_datacenter(&self, datacenter: &str) -> Option<Arc<dyn Relay>>;
 }
 
@@ -85,8 +85,8 @@ pub struct RelayingAgent {
     pub(crate) node: Option<NodeName>,
     /// The agent's `discovery_max_stale` setting.
     pub(crate) discovery_stale_max: Option<Duration>,
-    /// The forwarding agent's HTTP settings. Only `allows_unprintable` and `allows_cached` are sent
-    /// to the server; the agent enforces the others itself.
+    /// The forwarding agent's HTTP settings. The server receives only `allows_unprintable` and
+    /// `allows_cached`, because the forwarding agent enforces the other settings itself.
     pub(crate) rules: Arc<HttpRules>,
     /// The agent's `translate_wan_addrs` setting.
     pub(crate) translates_wan: bool,
@@ -96,8 +96,9 @@ pub struct RelayingAgent {
     pub(crate) default_secret: Option<TokenSecret>,
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
-    /// The permissions of the agent's DNS server, sent with `/v1/dns/*` requests so that the server
-    /// evaluates them as the agent would.
+    /// The ACL permissions with which the forwarding agent answers DNS queries. They are sent with
+    /// `/v1/dns/*` requests, so that the receiving server computes the answer that the agent would
+    /// give.
     pub(crate) dns_permissions: Option<Arc<DnsPermissions>>,
 }
 
@@ -180,7 +181,8 @@ pub(crate) async fn relay_request(
     Ok(relay.relay(request.map(|()| relay_body)).await?)
 }
 
-/// Describes this agent for the servers that it forwards requests to.
+/// Collects this agent's node name and settings, which are sent along with each request that it
+/// forwards to a server.
 pub(crate) fn describe_agent_for_forwarding(api: &Api, rules: Arc<HttpRules>) -> RelayingAgent {
     RelayingAgent {
         node: Some(api.options.node.clone()),
@@ -194,11 +196,12 @@ pub(crate) fn describe_agent_for_forwarding(api: &Api, rules: Arc<HttpRules>) ->
     }
 }
 
-/// Returns a relay to another datacenter, and the description of the forwarding agent to send with
-/// the request: `caller` if set, otherwise this agent.
+/// Prepares forwarding to another datacenter. Returns the relay to its servers, and the details of
+/// the agent that first received the request: `caller` if the request was already forwarded,
+/// otherwise this agent.
 ///
-/// Returns `None` if the datacenter is unknown or unreachable, or if the request already came from
-/// another datacenter: two datacenters could otherwise forward it to each other in a loop.
+/// Returns `None` if the datacenter is unknown or unreachable. Also does so if the request already
+/// came from another datacenter, which prevents forwarding loops.
 pub(crate) fn prepare_cross_datacenter_forward(
     api: &Api,
     caller: Option<&RelayingAgent>,
@@ -235,9 +238,11 @@ pub(crate) async fn forward_to_primary(
         return Err(ApiError::Refused(text.to_owned()));
     }
     let directory = api.services.datacenters.as_ref().zip(api.options.primary_datacenter.as_ref());
-    let relay = directory.and_then(|(directory, primary)| directory.relay_to_datacenter(primary.folded()));
+    let relay =
+        directory.and_then(|(directory, primary)| directory.relay_to_datacenter(primary.folded()));
     let agent = call.agent().cloned();
-    let agent = agent.unwrap_or_else(|| describe_agent_for_forwarding(api, api.services.rules.load_full()));
+    let agent =
+        agent.unwrap_or_else(|| describe_agent_for_forwarding(api, api.services.rules.load_full()));
     let relay =
         (relay.ok_or(ApiError::NoPathToDatacenter)?, RelayingAgent { is_cross_dc: true, ..agent });
     let mut target = format!("{}?{FOR_PRIMARY}", call.path());
@@ -250,8 +255,8 @@ pub(crate) async fn forward_to_primary(
     forward_with_caller_token(call, relay, (method, &target), body).await
 }
 
-/// Forwards a `/v1/dns/*` GET request to a server, along with the ACL permissions of this agent's
-/// DNS server.
+/// Forwards a `/v1/dns/*` GET request to a lictor server, along with the ACL permissions that this
+/// agent uses to answer DNS queries.
 pub(crate) async fn forward_dns_api_request(
     api: &Api,
     call: &ApiCall,
@@ -263,7 +268,13 @@ pub(crate) async fn forward_dns_api_request(
         dns_permissions: dns_rights,
         ..describe_agent_for_forwarding(api, api.services.rules.load_full())
     };
-    forward_with_caller_token(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
+    forward_with_caller_token(
+        call,
+        (Arc::clone(servers), agent),
+        (Method::GET, &target),
+        Bytes::new(),
+    )
+    .await
 }
 
 /// Forwards the request through `relay` to the same path, with the given method and body.
@@ -294,7 +305,11 @@ async fn forward_with_caller_token(
 
 /// Builds the request head to forward to a server. It is a deep copy, because slices of the
 /// client's head would keep its whole read buffer alive while a query blocks.
-pub(crate) fn build_forwarded_request_head(agent: &RelayingAgent, client: IpAddr, head: &Parts) -> Request<()> {
+pub(crate) fn build_forwarded_request_head(
+    agent: &RelayingAgent,
+    client: IpAddr,
+    head: &Parts,
+) -> Request<()> {
     let mut request = Request::new(());
     *request.method_mut() = head.method.clone();
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
@@ -363,11 +378,12 @@ const UNFORWARDED_HEADERS: [HeaderName; 11] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// The query parameter that keeps a request for the primary datacenter from being forwarded in a
-/// loop.
+/// A query parameter that is added when a request is forwarded to the primary datacenter. A request
+/// that has it is never forwarded to a primary again, which prevents a loop if datacenters disagree
+/// about `primary_datacenter`.
 const FOR_PRIMARY: &str = "for-primary";
 
-/// The header in which the forwarding agent describes itself.
+/// The header that carries the forwarding agent's node name and settings as JSON.
 const RELAYED_BY: HeaderName = HeaderName::from_static("x-lictor-relayed-by");
 
 #[cfg(test)]

@@ -37,7 +37,8 @@ pub(crate) fn authorize_catalog_write(
     }
 }
 
-/// Returns whether `acl` allows a command that a client agent proposes.
+/// Returns whether `acl` permits a write that a client agent has sent to a server as a Raft
+/// command.
 pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> bool {
     acl.allows_all()
         || match command {
@@ -56,8 +57,8 @@ pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> b
             Command::Transact(transaction) => {
                 find_denied_operations(acl, view, &transaction.operations).is_empty()
             }
-            // Of the remaining commands, only catalog writes can be allowed. The others come only
-            // from HTTP requests, which client agents forward to a server.
+            // Of the remaining commands, allow only catalog writes. A client agent never sends the
+            // others as commands: it forwards the HTTP request to a server instead.
             _ => authorize_catalog_write(acl, view, command).is_ok(),
         }
 }
@@ -168,8 +169,9 @@ pub(crate) fn find_denied_operations(
     operations.iter().enumerate().filter_map(authorize).collect()
 }
 
-/// Checks one transaction operation, given the operations `before` it. Single-item reads are always
-/// allowed here; their results are filtered instead.
+/// Checks the caller's permissions for one transaction operation. `before` holds the preceding
+/// operations, which may register a service that this one refers to. Reads of a single item always
+/// pass, because ACLs filter their results later.
 fn authorize_txn_operation(
     acl: &Authorizer,
     view: &View,

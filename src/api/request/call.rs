@@ -40,7 +40,8 @@ pub(crate) struct ApiCall {
     pub prefers_text: bool,
     /// `None` if the `Cache-Control` header is malformed.
     cache_control: Option<CacheControl>,
-    /// The caller's identity, on whose behalf writes are proposed.
+    /// The caller's identity (its token, if any), which accompanies each write that this request
+    /// proposes to Raft.
     pub principal: Principal,
     /// The caller's permissions.
     pub acl: Authorizer,
@@ -50,8 +51,8 @@ pub(crate) struct ApiCall {
     allows_unprintable: bool,
     /// Whether `?cached` is honored.
     allows_cached: bool,
-    /// Set if the caller's permissions changed while this blocking query was waiting: the revision
-    /// of that change.
+    /// If the caller's permissions changed while this blocking query was waiting, the catalog
+    /// revision at that time. The query then returns immediately.
     pub(crate) acl_changed_at: Option<Revision>,
     /// The agent that forwarded the request, if any.
     agent: Option<Arc<RelayingAgent>>,
@@ -83,8 +84,8 @@ pub(crate) struct BlockingOptions {
     pub index: Revision,
     /// Maximum time to block.
     pub wait: Duration,
-    /// The revision at which the caller's permissions changed during the wait, which may have
-    /// changed the response.
+    /// If the caller's permissions changed during the wait, the catalog revision at that time. The
+    /// query then returns immediately, because the caller may now see different results.
     pub acl_changed_at: Option<Revision>,
 }
 
@@ -102,7 +103,9 @@ impl ApiCall {
         let params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
         let principal = principal_from_params(&params, &head.headers);
         let acl = match api.services.tokens.authorizer(&principal) {
-            Err(TokenError::Unknown | TokenError::Denied) if path_ignores_invalid_token(head.uri.path()) => {
+            Err(TokenError::Unknown | TokenError::Denied)
+                if path_ignores_invalid_token(head.uri.path()) =>
+            {
                 Authorizer::deny_all()
             }
             result => result?,
@@ -210,7 +213,8 @@ impl ApiCall {
         self.agent.as_ref().is_some_and(|agent| agent.is_cross_dc && agent.translates_wan)
     }
 
-    /// Returns the node of the agent that originally received the request.
+    /// Returns the node name of the agent that the client sent its request to: the forwarding agent
+    /// if there is one, otherwise this agent.
     pub(crate) fn origin_agent_node<'a>(&'a self, options: &'a ApiOptions) -> &'a NodeName {
         self.agent.as_ref().and_then(|agent| agent.node.as_ref()).unwrap_or(&options.node)
     }
@@ -332,14 +336,17 @@ impl ApiCall {
         &self,
         options: &ApiOptions,
     ) -> Result<Option<(&str, Duration)>, ApiError> {
-        // `?index` is not used here, but must still be valid.
+        // A query that blocks on `?hash` ignores `?index`, but a malformed index is still an error.
         self.parse_blocking_options(options)?;
         let wait =
             self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
         Ok(self.params.non_empty_value("hash").map(|hash| (hash, wait)))
     }
 
-    fn parse_blocking_options(&self, options: &ApiOptions) -> Result<Option<BlockingOptions>, ApiError> {
+    fn parse_blocking_options(
+        &self,
+        options: &ApiOptions,
+    ) -> Result<Option<BlockingOptions>, ApiError> {
         let wait = self.parse_wait_time(options)?.unwrap_or(options.wait_default);
         let Some(index) = self.params.non_empty_value("index") else { return Ok(None) };
         // Rust's parser accepts a leading plus sign, but Go's does not.
@@ -375,7 +382,10 @@ impl ApiCall {
 }
 
 /// Fails if `requested` names another datacenter. An empty string means the local one.
-pub(crate) fn require_local_datacenter(requested: &str, options: &ApiOptions) -> Result<(), ApiError> {
+pub(crate) fn require_local_datacenter(
+    requested: &str,
+    options: &ApiOptions,
+) -> Result<(), ApiError> {
     if requested.is_empty() || requested == options.datacenter.folded() {
         Ok(())
     } else {

@@ -42,23 +42,27 @@ pub(crate) fn add_preflight_headers(head: &Parts, response: &mut HeaderMap) {
     }
 }
 
-/// Returns whether a request comes from a page of another website.
+/// Returns whether a browser sent this request on behalf of another website.
 ///
-/// Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost. Without it, `Origin` is
-/// compared with `Host`, but only for requests that need no preflight: a proxy may have rewritten
-/// `Host`, and the preflight already blocks all other cross-site requests.
+/// `Sec-Fetch-Site` decides if it is present, but browsers send it only over HTTPS and to
+/// localhost. The fallback compares `Origin` with `Host`, which gives false positives behind a
+/// proxy that rewrites `Host`. It is therefore used only for form-like POST requests. For other
+/// writes, the browser's CORS preflight already provides the protection.
 fn is_cross_site(head: &Parts) -> bool {
     let headers = &head.headers;
     if let Some(site) = headers.get(FETCH_SITE) {
         return site == "cross-site" || site == "same-site";
     }
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let Some(origin) = text(ORIGIN).filter(|_| is_post_without_preflight(head)) else { return false };
+    let Some(origin) = text(ORIGIN).filter(|_| is_post_without_preflight(head)) else {
+        return false;
+    };
     let origin_host = origin.split_once("://").map_or(origin, |(_, origin_host)| origin_host);
     !origin_host.eq_ignore_ascii_case(text(HOST).unwrap_or_default())
 }
 
-/// Returns whether an HTML form on any website could send this request.
+/// Returns whether this is a POST that a browser sends without a CORS preflight, as it does for an
+/// HTML form: it has a form content type or none, and no token header.
 fn is_post_without_preflight(head: &Parts) -> bool {
     let content_type =
         head.headers.get(CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
@@ -75,8 +79,8 @@ fn is_origin_allowed(request: &HeaderMap, response: &HeaderMap) -> bool {
     request.get(ORIGIN).is_some_and(|origin| allowed.any(|allowed| allowed == origin))
 }
 
-/// Returns whether every origin may write. `*` alone allows only reads; writes also require
-/// `Access-Control-Allow-Methods`.
+/// Returns whether the configured response headers let every website write. That requires both
+/// `Access-Control-Allow-Origin: *` and an `Access-Control-Allow-Methods` header.
 fn allows_any_origin_to_write(response: &HeaderMap) -> bool {
     response.get(ACCESS_CONTROL_ALLOW_ORIGIN).is_some_and(|allowed| allowed == "*")
         && response.contains_key(ACCESS_CONTROL_ALLOW_METHODS)

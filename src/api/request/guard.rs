@@ -17,10 +17,10 @@ use crate::request::call::ApiCall;
 
 /// Converts the boolean result of an ACL check into a `Result`.
 pub(crate) trait PermissionExt {
-    /// Fails with an error that names the missing permission:
-    /// `call.acl.can_write_key(&key).or_deny("key:write", &key)?`. The error reveals `name`, so it
-    /// must be a name that the caller already knows, such as one from the request. Pass `""` for
-    /// unnamed resources.
+    /// Returns a 403 error if the ACL check was false, e.g.
+    /// `call.acl.can_write_key(&key).or_deny("key:write",
+    /// &key)?`. The message contains `permission` and the resource's `name`, so pass only a name
+    /// that the caller already knows, or `""` for a resource without one.
     ///
     /// # Errors
     /// Returns `ApiError::MissingPermission` if `self` is false.
@@ -47,7 +47,8 @@ pub(crate) fn deny_unless(is_allowed: bool) -> Result<(), ApiError> {
 }
 
 impl ApiCall {
-    /// Returns `is_allowed`, and marks the response as ACL-filtered if it is false.
+    /// Passes through the result of an ACL check on a list item. If it is false, records that ACLs
+    /// hid an item, which a response header then reports.
     pub(crate) fn record_if_hidden_by_acl(&self, is_allowed: bool) -> bool {
         if !is_allowed {
             self.is_filtered.store(true, Ordering::Relaxed);
@@ -55,8 +56,8 @@ impl ApiCall {
         is_allowed
     }
 
-    /// Returns whether the response should report that ACLs filtered its results. A caller without
-    /// its own token must not learn that hidden items exist.
+    /// Returns whether to send `X-Consul-Results-Filtered-By-ACLs`: ACLs hid an item, and the
+    /// client sent a token. Anonymous clients must not learn that hidden items exist.
     pub(crate) fn is_filtered(&self) -> bool {
         self.is_filtered.load(Ordering::Relaxed)
             && self.token_sent_by_client().is_some_and(|secret| secret != ANONYMOUS_SECRET)

@@ -41,10 +41,10 @@ pub(crate) const TOKEN_HEADER: HeaderName = HeaderName::from_static("x-consul-to
 
 /// Endpoints that Consul serves regardless of the token. Some are used as agent liveness checks.
 const TOKEN_EXEMPT_PATHS: [&str; 7] = [
-    // An operator who bootstraps ACLs again after losing the management token may still be sending
-    // a deleted token.
+    // After the management token is lost, ACLs are bootstrapped again. The operator's client may
+    // then still send a token that no longer exists.
     "/v1/acl/bootstrap",
-    // A new login does not depend on the token from a previous one.
+    // A client that logs in again may still send the expired token from its previous login.
     "/v1/acl/login",
     "/v1/status/leader",
     "/v1/status/peers",

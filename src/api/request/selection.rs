@@ -15,9 +15,11 @@ use crate::request::call::ApiCall;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSelection {
-    /// A node must have all of this metadata. If a key is repeated, the last value wins.
+    /// The `?node-meta=key:value` pairs, all of which a node must have. If a key is repeated, the
+    /// last value applies.
     meta: BTreeMap<String, String>,
-    /// Whether `?peer` selects another cluster, in which case no node matches.
+    /// Whether `?peer` requests nodes of a peered cluster. lictor has no cluster peering, so no
+    /// node matches then.
     targets_peer: bool,
 }
 
@@ -32,19 +34,20 @@ impl NodeSelection {
         Self { meta, targets_peer: call.has_peer_param() }
     }
 
-    /// Returns whether the selection can exclude any node.
+    /// Returns whether the request filters nodes at all, by `?node-meta` or `?peer`.
     pub(crate) fn can_exclude_nodes(&self) -> bool {
         self.targets_peer || !self.meta.is_empty()
     }
 
-    /// Returns the topics that a blocking query must wait on: `base`, plus `Topic::Nodes` if it
-    /// filters by node metadata.
+    /// Returns the catalog changes that must wake a blocking query: `base`, plus any change to
+    /// nodes if the request filters by node metadata.
     pub(crate) fn topics_to_watch(&self, base: Topic) -> Vec<Topic> {
         if self.meta.is_empty() { vec![base] } else { vec![base, Topic::Nodes] }
     }
 
-    /// Returns the revision of a query's result: `base`, or the node table's revision if that is
-    /// newer and the query filters by node metadata.
+    /// Returns the index for the response, given `base`, the revision of the listed data. With
+    /// `?node-meta`, a change to any node can change the result, so the node table's revision is
+    /// used if it is newer.
     pub(crate) fn result_revision(&self, base: Revision, view: &View) -> Revision {
         if self.meta.is_empty() { base } else { base.max(view.table_revisions().nodes) }
     }
@@ -79,9 +82,11 @@ impl InstanceSelection {
         }
     }
 
-    /// Returns whether the selection can exclude any instance.
+    /// Returns whether the request's parameters filter instances at all, by node, tag or health.
     pub(crate) fn can_exclude_instances(&self) -> bool {
-        self.nodes.can_exclude_nodes() || !self.tags.is_empty() || self.health == HealthSelection::Passing
+        self.nodes.can_exclude_nodes()
+            || !self.tags.is_empty()
+            || self.health == HealthSelection::Passing
     }
 
     /// Parses the `node-meta`, `tag` and `passing` parameters.

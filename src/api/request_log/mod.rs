@@ -15,8 +15,9 @@ use crate::not_found::collapse_slashes;
 use crate::request::params::decode_percent_lossy;
 use crate::router::ResponseFuture;
 
-/// Logs a request when dropped. The log line has no HTTP status if the client disconnected first,
-/// or if the request was a blocking query that was answered with the response to an identical one.
+/// Logs a request when dropped. The log line has no HTTP status if this request's handler never
+/// finished: either the client disconnected, or identical blocking queries were coalesced and
+/// another one produced the response.
 pub(crate) struct RequestLog {
     method: Method,
     /// Path and query string, with secrets redacted.

@@ -1,8 +1,9 @@
-//! Keeps a guard, such as a budget reservation or a completion notifier, alive until a response
-//! body has been written.
+//! Keeps a guard value, such as a memory budget reservation, alive until a response body has been
+//! written to the socket.
 //!
-//! hyper drops a body as soon as it has taken the last bytes, however long the client takes to read
-//! them. The bytes therefore hold the guard too.
+//! Storing the guard in the body alone is not enough: hyper drops the body once it has buffered the
+//! last chunk, which may be long before the client reads it. Each chunk therefore shares ownership
+//! of the guard.
 
 use std::pin::Pin;
 use std::sync::Arc;

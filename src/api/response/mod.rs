@@ -37,7 +37,8 @@ pub(crate) struct QueryMeta {
 }
 
 impl QueryMeta {
-    /// Returns the index, leader contact and ACL filter headers.
+    /// Returns `X-Consul-Index`, `X-Consul-KnownLeader` and `X-Consul-LastContact`, plus the header
+    /// that reports that ACLs hid results, if they did.
     pub(crate) fn index_and_leader_headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.leader_contact_headers(call);
         headers.insert(INDEX, HeaderValue::from(self.revision.0));
@@ -54,8 +55,9 @@ impl QueryMeta {
         headers
     }
 
-    /// Returns `headers` plus the effective consistency and cache status, which Consul omits for KV
-    /// reads.
+    /// Returns the index and leader contact headers, plus `X-Consul-Effective-Consistency` and, for
+    /// `?cached` reads, `X-Cache` and `Age`. Not used for KV reads, where Consul omits these
+    /// additions.
     pub(crate) fn headers_with_consistency(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.index_and_leader_headers(call);
         let consistency = HeaderValue::from_static(self.consistency_name());
@@ -88,7 +90,12 @@ impl QueryMeta {
         call: &ApiCall,
         value: &T,
     ) -> Result<Response, ApiError> {
-        json_response_with_headers(call.pretty, StatusCode::OK, self.headers_with_consistency(call), value)
+        json_response_with_headers(
+            call.pretty,
+            StatusCode::OK,
+            self.headers_with_consistency(call),
+            value,
+        )
     }
 }
 
@@ -98,8 +105,12 @@ pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, Ap
     json_response_with_headers(pretty, StatusCode::OK, HeaderMap::new(), value)
 }
 
-/// Builds a JSON response for a list that does not come from a View, and so has no index headers.
-pub(crate) fn json_response_without_index<T: Serialize>(call: &ApiCall, value: &T) -> Result<Response, ApiError> {
+/// Builds a JSON response for a list that does not come from the catalog, such as the agent's local
+/// services. It has no index headers, but reports whether ACLs hid any items.
+pub(crate) fn json_response_without_index<T: Serialize>(
+    call: &ApiCall,
+    value: &T,
+) -> Result<Response, ApiError> {
     json_response_with_headers(call.pretty, StatusCode::OK, acl_filter_headers(call), value)
 }
 
@@ -164,14 +175,15 @@ pub(crate) fn not_found_response(headers: HeaderMap) -> Response {
     (StatusCode::NOT_FOUND, headers).into_response()
 }
 
-/// Initial capacity of a response buffer. It fits one key or a few instances, and is cheap to
-/// allocate.
+/// Initial capacity of the buffer for a JSON response. It is cheap to allocate, yet fits one KV
+/// entry or a few service instances.
 const BODY_CAPACITY_BYTES: usize = 1_000;
 
-/// Explains the status code of a health response.
+/// The header in which `/v1/agent/health/service/*` explains its status code.
 pub(crate) const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 
-/// A hash of an agent service's definition.
+/// The header with the hash of a local service's definition, which the client passes as `?hash` to
+/// block until the service changes.
 pub(crate) const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 
 /// The index that the client passes to its next blocking query.

@@ -23,8 +23,9 @@ pub(crate) fn add_translate_addresses_header(api: &Api, response: &mut Response)
     }
 }
 
-/// Returns the instances with WAN addresses if the client needs them. `storage` owns the translated
-/// copies.
+/// Replaces the instances' addresses with their WAN addresses if the client is in another
+/// datacenter and uses `translate_wan_addrs`. The modified copies are put in `storage`, which the
+/// result borrows from.
 pub(crate) fn translate_instance_addresses<'a>(
     call: &ApiCall,
     instances: Vec<&'a Arc<Instance>>,
@@ -34,13 +35,15 @@ pub(crate) fn translate_instance_addresses<'a>(
         return instances;
     }
     storage.extend(instances.into_iter().map(|instance| {
-        let (node, service) = (node_with_wan_address(&instance.node), service_with_wan_address(&instance.service));
+        let (node, service) =
+            (node_with_wan_address(&instance.node), service_with_wan_address(&instance.service));
         Arc::new(Instance { node, service, ..(**instance).clone() })
     }));
     storage.iter().collect()
 }
 
-/// Returns the node with its WAN address if the client needs it.
+/// Replaces the node's address with its WAN address if the client is in another datacenter and uses
+/// `translate_wan_addrs`.
 pub(crate) fn translate_node_address(call: &ApiCall, node: &Arc<Node>) -> Arc<Node> {
     if call.wants_wan_addresses() { node_with_wan_address(node) } else { Arc::clone(node) }
 }

@@ -27,8 +27,9 @@ use crate::{Api, HttpCaller, page};
 pub trait HttpService: Send + Sync {
     fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture;
 
-    /// Returns whether `http_config.block_endpoints` covers `path`. Used for DNS over HTTPS, which
-    /// can share a port with the API.
+    /// Returns whether `path` starts with a prefix in `http_config.block_endpoints`. The
+    /// DNS-over-HTTPS handler calls this, because it can share a port with the API and must obey
+    /// the same setting.
     fn is_endpoint_blocked(&self, _path: &str) -> bool {
         false
     }
@@ -151,7 +152,8 @@ impl HttpService for Router {
         }
         let log = RequestLog::start(&request, caller.client);
         let path = request.uri().path();
-        // Unknown paths skip access rules, timing and compression.
+        // A path without a route is answered directly, without access checks, latency metrics or
+        // compression.
         let future: ResponseFuture = match self.match_path(path) {
             Some(RouteMatch::Route(route)) => {
                 Box::pin(serve_request(&self.api, route, request, caller))
@@ -259,12 +261,13 @@ fn truncate_path(path: &str, bytes_max: usize) -> &str {
     ends.find_map(|end| path.get(..end)).unwrap_or_default()
 }
 
-/// The path segments after `/v1/` that every agent serves itself. `agent` must not be reachable
-/// through the server port, or another agent could register checks that run programs.
+/// Every agent handles `/v1/agent`, `/v1/dns` and `/v1/event` itself instead of forwarding them to
+/// a server. A server must reject forwarded `/v1/agent` requests, or another agent could register
+/// script checks on it and so run programs there.
 const AGENT_LOCAL_FAMILIES: [&str; 3] = ["agent", "dns", "event"];
 
-/// Paths that ignore `?dc`, as in Consul: either the body names the datacenter, or the response
-/// covers all of them.
+/// Paths that ignore `?dc`, as in Consul: either the request body names the datacenter, or the
+/// request applies to all datacenters.
 const PATHS_IGNORING_DC: [&str; 5] = [
     "/v1/catalog/register",
     "/v1/catalog/deregister",

@@ -77,10 +77,14 @@ fn metrics_render_as_prometheus_text() {
 
 #[tokio::test]
 async fn prometheus_format_can_be_disabled() {
-    let server =
-        test_api_with_cluster_status(&ClusterStatus::default(), Arc::new(AclsDisabled), &[], |options| {
+    let server = test_api_with_cluster_status(
+        &ClusterStatus::default(),
+        Arc::new(AclsDisabled),
+        &[],
+        |options| {
             options.prometheus_enabled = false;
-        });
+        },
+    );
     check_on(
         &server,
         &["GET /v1/agent/metrics?format=prometheus"],

@@ -1,5 +1,6 @@
-//! Tests what the statuses in `tests/acl/endpoints.txt` cannot show: that the table covers every
-//! route, and that a caller without permissions learns and changes nothing.
+//! Complements `tests/acl/endpoints.txt`, the table of expected HTTP statuses per endpoint and
+//! token. Tests that the table lists every route, and that a caller without permissions can neither
+//! read nor change any data.
 
 use std::sync::Arc;
 
@@ -87,7 +88,7 @@ async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), S
         return Err(format!("{line}: changed the catalog"));
     }
     let is_answered = output.starts_with("200\n") || output.starts_with("404\n");
-    // A permission error may echo names from the request.
+    // A permission error may repeat a name from the request, which is not a leak.
     let echoed =
         line.split(|character: char| !character.is_ascii_alphanumeric() && character != '-');
     let echoed = echoed.filter(|word| output.contains("lacks permission") && leaks_secret(word));
@@ -115,7 +116,7 @@ async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), S
 
 #[tokio::test]
 async fn unauthorized_caller_reads_and_writes_nothing() {
-    // These two endpoints create a token for a caller that has none.
+    // Login and bootstrap are meant to work without a token, since their purpose is to create one.
     let is_open = |line: &str| line.contains("/v1/acl/login") || line.contains("/v1/acl/bootstrap");
     let mut failures = Vec::new();
     for (_, line) in table_rows().filter(|(_, line)| !is_open(line)) {
@@ -203,7 +204,8 @@ async fn token_precedence_is_param_header_bearer() {
         "200"
     );
     assert_eq!(status(path, &[("Authorization", "Basic master")]).await, "403");
-    // Liveness checks call this endpoint with whatever token they have.
+    // `/v1/status/leader` must accept an unknown token, because liveness checks call it with
+    // whatever token they have.
     let unknown = send_and_render(&server, "GET /v1/status/leader", Some("nobody")).await;
     assert!(unknown.starts_with("200\n"), "{unknown}");
     let unknown = send_and_render(&server, "GET /v1/catalog/nodes", Some("nobody")).await;

@@ -29,14 +29,15 @@ const SETUP: &[&str] = &[
     r#"POST /v1/query {"Name":"q-","Template":{"Type":"name_prefix_match"},"Service":{"Service":"${name.suffix}"}}"#,
 ];
 
-/// The names to look for in responses.
+/// The test reports which of these names appear in each JSON response, to show what the ACL policy
+/// lets the caller see.
 const NAMES: &[&str] = &[
     "n1", "n2", "web", "db", "c-node", "c-web", "c-db", "c-far", "app/a", "app/b", "other",
     "l-web", "l-db", "l-node", "q-own", "q-db", "q-", "secret", "<hidden>",
 ];
 
-/// Applies a policy to the secret `user` and to callers without one, and allows everything to other
-/// secrets.
+/// A token resolver that applies the policy under test to the token `user` and to anonymous
+/// callers. All other tokens have full access.
 struct PolicyForUser(Authorizer);
 
 impl TokenResolver for PolicyForUser {

@@ -1,4 +1,5 @@
-//! Tests that blocking queries with `TopicScope::Partial` return only when their response changes.
+//! Tests that a blocking query keeps waiting through writes that advance its index but leave its
+//! response unchanged (`TopicScope::Partial`).
 
 use std::time::Duration;
 

@@ -20,15 +20,17 @@ pub struct ConnectionLimiter {
     per_client_max: AtomicU32,
     /// Connection limit for all clients together.
     max: usize,
-    /// Limits the connections that are being refused, since each still uses a file descriptor.
+    /// Limits how many rejected connections are kept open at once to send them an error response,
+    /// since each still uses a file descriptor.
     refusal_permits: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionMetrics {
-    /// Name of the gauge of open connections.
+    /// Name of the metric (a gauge) that reports the number of open connections.
     pub connections: &'static str,
-    /// Name of the counter of refused connections.
+    /// Name of the metric (a counter) for connections that were rejected because of a connection
+    /// limit.
     pub refused: &'static str,
 }
 
@@ -78,8 +80,8 @@ impl ConnectionLimiter {
         Some(ConnectionPermit { limiter: Arc::clone(self), peer })
     }
 
-    /// Returns a permit to send an error response on a refused connection, or `None` if too many
-    /// refusals are in progress.
+    /// Returns a permit to keep a rejected connection open long enough to send it an error
+    /// response. Returns `None` if too many such responses are already being sent.
     pub fn try_acquire_error_response_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.refusal_permits).try_acquire_owned().ok()
     }
@@ -126,8 +128,10 @@ mod tests {
     #[test]
     fn concurrent_refusals_are_limited() {
         let limiter = ConnectionLimiter::new(METRICS, 2, 0);
-        let refused =
-            [limiter.try_acquire_error_response_permit().unwrap(), limiter.try_acquire_error_response_permit().unwrap()];
+        let refused = [
+            limiter.try_acquire_error_response_permit().unwrap(),
+            limiter.try_acquire_error_response_permit().unwrap(),
+        ];
         assert!(limiter.try_acquire_error_response_permit().is_none());
         drop(refused);
         assert!(limiter.try_acquire_error_response_permit().is_some());

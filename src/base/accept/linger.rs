@@ -24,6 +24,6 @@ pub async fn shutdown_and_discard_input(
         stream.shutdown().await?;
         copy(&mut stream.take(HTTP_LINGER_BYTES_MAX), &mut sink()).await
     });
-    // Ignore errors: a client that has already disconnected cannot lose the response.
+    // Ignore I/O errors and the timeout: the connection is closed in either case.
     let _ = stop.run_until_cancelled(timeout(linger_time, read)).await;
 }

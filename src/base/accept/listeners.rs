@@ -13,7 +13,8 @@ use crate::accept::Accept;
 /// The listeners of one port, typically one per address family. Only one task may accept at a time.
 pub struct TcpListeners {
     listeners: Vec<TcpListener>,
-    /// Rotates the listener that is polled first, so that a flood on one cannot starve the others.
+    /// Index of the listener to poll first. It advances in round-robin order, so that a flood of
+    /// connections on one listener cannot starve the others.
     next_index: AtomicUsize,
 }
 
@@ -38,7 +39,9 @@ impl Accept for TcpListeners {
     type Stream = TcpStream;
     type Peer = SocketAddr;
 
-    fn accept_connection(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
+    fn accept_connection(
+        &self,
+    ) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         let count = self.listeners.len();
         let first = self.next_index.fetch_add(1, Ordering::Relaxed) % count.max(1);
         poll_fn(move |context| {

@@ -50,7 +50,9 @@ impl Accept for TcpListener {
     type Stream = TcpStream;
     type Peer = SocketAddr;
 
-    fn accept_connection(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
+    fn accept_connection(
+        &self,
+    ) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         TcpListener::accept(self)
     }
 }

@@ -33,7 +33,8 @@ pub struct Check {
     /// The probe type, such as `ttl`, `http` or `tcp`; empty if unknown.
     #[serde(default)]
     pub kind: String,
-    /// How to run the check, if it was registered for an external monitor.
+    /// How to run the check. Set only for a check that an external monitor such as consul-esm runs
+    /// instead of an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
@@ -47,8 +48,9 @@ pub struct Check {
 }
 
 impl Check {
-    /// Returns whether this is the `serfHealth` check that the leader maintains on an agent's node.
-    /// An agent may register its own check with that ID, but agent checks always have a `kind`.
+    /// Returns whether this is the `serfHealth` check, which the leader maintains to show whether a
+    /// node's agent is alive. An agent may register its own check with the same ID; that one is
+    /// distinguished by its non-empty `kind`.
     #[must_use]
     pub fn is_leader_managed(&self) -> bool {
         self.kind.is_empty() && self.is_serf_health()
@@ -67,13 +69,15 @@ impl Check {
         id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
     }
 
-    /// Returns whether the node was restored from a snapshot and its agent has not joined yet.
+    /// Returns whether this is the `serfHealth` check of a node that was restored from a snapshot
+    /// and whose agent has not joined the cluster yet.
     #[must_use]
     pub fn is_restored_node_awaiting_agent(&self) -> bool {
         self.is_leader_managed() && self.output.starts_with(AWAITING_AGENT_PREFIX)
     }
 
-    /// Returns the status string for the API, preferring the custom status of an external check.
+    /// Returns the status as the API reports it: the non-standard status string that an external
+    /// monitor registered, if any, and otherwise `passing`, `warning` or `critical`.
     #[must_use]
     pub fn status_str(&self) -> &str {
         let custom = self.definition.as_ref().map_or("", |definition| &definition.status);
@@ -101,11 +105,13 @@ pub struct ExternalCheckDefinition {
     pub timeout: Duration,
     /// How long the check may be critical before its service is deregistered; zero if unset.
     pub deregister_after: Duration,
-    /// A non-standard status string, if any. As in Consul, it is treated as a warning.
+    /// The registered status if it is not `passing`, `warning` or `critical`; otherwise empty. As
+    /// in Consul, such a status is treated as `warning`.
     pub status: String,
 }
 
-/// The service that a check belongs to. The catalog keeps the name and tags up to date.
+/// The service instance that a check belongs to. The catalog updates the name and tags here
+/// whenever the instance changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedService {
     pub id: ServiceId,
@@ -141,7 +147,8 @@ pub fn maintenance_reason(notes: &str) -> Option<&str> {
     Some(notes).filter(|notes| !notes.ends_with(NO_MAINTENANCE_REASON))
 }
 
-/// Suffix of Consul's default notes for a maintenance without a reason.
+/// The end of the default text that Consul puts in a maintenance check's notes if the operator
+/// gives no reason.
 const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
 
 /// Returns the first non-blank line of a check's output, with credentials redacted and truncated

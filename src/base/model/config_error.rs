@@ -7,7 +7,8 @@ use std::sync::Arc;
 /// A position in a configuration source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceLocation {
-    /// A file path, `-hcl`, or the name of a flag.
+    /// Where the setting came from: a file path, `-hcl` for HCL given on the command line, or the
+    /// name of another command-line flag.
     pub source: Arc<str>,
     /// 1-based line number; 0 if the source has no lines, as with a flag.
     pub line: u32,

@@ -33,10 +33,11 @@ pub struct ServiceDefinition {
     /// 0 if the service has no port.
     #[serde(default)]
     pub port: u16,
-    /// Relative share of traffic for each health status.
+    /// The instance's SRV weights: one for while it is passing, and one for while it is warning.
     #[serde(default)]
     pub weights: Weights,
-    /// Whether tags in the catalog take precedence over the tags in this definition.
+    /// If set, tags that an API client changes in the catalog are preserved, instead of being reset
+    /// to the tags in this definition.
     #[serde(default)]
     pub enable_tag_override: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,5 +1,5 @@
-//! Defines the report that `maint -drain` fetches from the API to decide when an instance or node
-//! can be stopped.
+//! Defines the report that `lictor maint -drain` fetches from the API. Draining puts an instance or
+//! node into maintenance and waits until it can be stopped without clients still resolving it.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! Defines the stage-by-stage explanation of a DNS answer, which the responder builds, the API
-//! returns as JSON, and the CLI prints.
+//! Defines the report that explains step by step how a DNS answer was built. The DNS responder
+//! creates it, the API returns it as JSON, and `lictor dig -explain` prints it.
 //!
-//! Field names and [`InstanceVerdict`] values are a stable interface for programs. All other
-//! strings are meant for humans.
+//! Field names and `InstanceVerdict` values are a stable interface for programs. All other strings
+//! are meant for humans.
 
 use std::net::IpAddr;
 
@@ -42,12 +42,14 @@ pub struct DnsExplanation {
     /// The names that were looked up: the query name, followed by its CNAME targets. Empty if the
     /// answer does not depend on a name.
     pub names: Vec<NameReport>,
-    /// Recursor lookups that the answer needs, each as `NAME TYPE`. They are not performed for an
-    /// explanation, so `answer` and `message` are `None` if there are any.
+    /// The queries that would have to be sent to a recursor to complete the answer, each as
+    /// `NAME TYPE`. Explaining an answer does not send them, so `answer` and `message` are `None`
+    /// unless this list is empty.
     pub asks: Vec<String>,
     /// The complete answer, before size limits apply.
     pub answer: Option<AnswerReport>,
-    /// The part of the answer that is actually sent.
+    /// The response as it would be sent to the client, after size limits have been applied to
+    /// `answer`.
     pub message: Option<MessageReport>,
 }
 
@@ -88,7 +90,8 @@ pub struct NameReport {
     pub meaning: String,
     /// Human-readable lookup result, such as the number of eligible instances.
     pub outcome: String,
-    /// Revision at which the result last changed, or `None` if it does not come from the catalog.
+    /// The catalog revision at which the data for this name last changed, or `None` if the data
+    /// does not come from the catalog.
     pub revision: Option<u64>,
     /// All instances of the named service, in catalog order.
     pub instances: Vec<InstanceReport>,
@@ -127,7 +130,8 @@ pub struct InstanceReport {
     pub check: Option<String>,
     #[serde(flatten, with = "verdict_fields")]
     pub verdict: InstanceVerdict,
-    /// The rule that led to the verdict, with the relevant values.
+    /// Human-readable description of the rule that included or excluded the instance, with the
+    /// values that it was applied to.
     pub reason: String,
 }
 
@@ -138,11 +142,11 @@ pub enum InstanceVerdict {
     /// The instance is included in the response.
     #[serde(rename = "told")]
     Included,
-    /// No rule excludes the instance, but the explanation contains no encoded response that could
-    /// include it.
+    /// No rule excludes the instance, but it is unknown whether it would be sent, because no
+    /// response was encoded for this explanation.
     #[serde(rename = "kept")]
     Eligible,
-    /// The agent's token may not read the instance.
+    /// The ACL token used for DNS queries does not have permission to read the instance.
     Hidden,
     /// The instance does not have the requested tag.
     OtherTag,
@@ -156,7 +160,7 @@ pub enum InstanceVerdict {
     Warning,
     /// The instance has no record of the requested type.
     OtherType,
-    /// Another instance has the same record.
+    /// Another instance yields an identical DNS record, which the answer contains only once.
     Duplicate,
     /// The instance has only a host name, and a CNAME cannot coexist with the address records of
     /// other instances.
@@ -208,7 +212,8 @@ pub struct AnswerReport {
     pub additionals: Vec<String>,
     /// Extended DNS errors (RFC 8914).
     pub errors: Vec<ExtendedErrorReport>,
-    /// Describes how long a listener caches this answer, or why it does not cache it.
+    /// Human-readable description of how long the DNS server caches this answer, or why it does not
+    /// cache it.
     pub cache: String,
 }
 
@@ -239,7 +244,8 @@ pub struct MessageReport {
     pub left_out: Vec<String>,
 }
 
-/// Serializes a verdict as two fields: `verdict`, and the boolean `included` that follows from it.
+/// Serializes an `InstanceVerdict` as two JSON fields: `verdict`, and the boolean `included`, which
+/// is true if the instance is in the DNS response.
 mod verdict_fields {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -64,8 +64,8 @@ pub enum HealthSeverity {
 }
 
 impl HealthSeverity {
-    /// Returns `Maintenance` if `id` names a maintenance check that is not passing, and `self`
-    /// otherwise.
+    /// Returns `Maintenance` if the check with this `id` is a maintenance check and its severity,
+    /// `self`, is not passing. Otherwise returns `self`.
     #[must_use]
     pub fn adjust_for_maintenance(self, id: &str) -> Self {
         let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);

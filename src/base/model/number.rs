@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::limits::WEIGHT_MAX;
 
-/// The Raft log position of an item's last change, which Consul calls its index. Zero means
-/// "never".
+/// A Raft log index, used as the version of a catalog item (Consul's `ModifyIndex`). 0 means that
+/// the item has never been written.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -38,7 +38,8 @@ pub struct TsigSecret(pub Vec<u8>);
 /// The names and record types that a key may change in a zone. `None` allows all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdatePermission {
-    /// Lowercase name patterns, matched in `src/dns/responder/primary/pattern.rs`.
+    /// Lowercase patterns for the record names that the key may update, or `None` for all names.
+    /// The syntax is defined in `src/dns/responder/primary/pattern.rs`.
     pub names: Option<Vec<String>>,
     pub types: Option<Vec<u16>>,
 }

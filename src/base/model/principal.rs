@@ -11,14 +11,14 @@ pub enum Principal {
     /// The agent itself, for example when it registers its services or, as the leader, expires
     /// sessions.
     Agent,
-    /// The agent, when it registers a service or check whose definition has no token. The agent's
-    /// default token applies.
+    /// The local agent, registering a service or check whose definition has no ACL token. The
+    /// agent's default token is used.
     Services,
     /// A client that presented a token.
     Token(TokenSecret),
     /// A client without a token. The agent's default token applies.
     Anonymous,
-    /// The agent's DNS server, which has its own token.
+    /// The agent's DNS server, which reads the catalog with the ACL token configured for DNS.
     Dns,
 }
 

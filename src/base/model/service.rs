@@ -16,14 +16,15 @@ use crate::model::number::{Revision, Weights};
 /// look for it.
 pub const CONSUL_SERVICE: &str = "consul";
 
-/// A metadata key that only the leader sets, on each server's `consul` service.
+/// A service metadata key that the leader sets on each server's `consul` service. It distinguishes
+/// that service from one that an agent registers with the same ID.
 const SERVER_META_KEY: &str = "raft_version";
 
 /// A service's address and port on one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedAddress {
-    /// An IP address or host name. As in Consul, any string is accepted, since only clients that
-    /// know the network use it.
+    /// An IP address or host name. As in Consul, it is not validated, because only API clients on
+    /// that network interpret it.
     pub address: String,
     /// 0 if no port was given.
     #[serde(default)]
@@ -102,10 +103,11 @@ pub struct Service {
     /// 0 if no port was given.
     #[serde(default)]
     pub port: u16,
-    /// Relative share of traffic for each health status.
+    /// The instance's SRV weights: one for while it is passing, and one for while it is warning.
     #[serde(default)]
     pub weights: Weights,
-    /// If set, the owning agent does not revert external changes to the tags in the catalog.
+    /// If set, the agent that registered the instance does not revert changes that API clients make
+    /// to its tags in the catalog.
     #[serde(default)]
     pub enable_tag_override: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]

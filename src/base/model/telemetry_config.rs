@@ -7,8 +7,8 @@ pub struct TelemetryConfig {
     pub prefix: String,
     /// Whether to omit the host name from gauge names.
     pub disable_hostname: bool,
-    /// Name prefixes, and whether to report matching metrics (`prefix_filter`). The longest match
-    /// wins.
+    /// Pairs of a metric name prefix and whether metrics with that prefix are reported
+    /// (`prefix_filter`). The longest matching prefix applies.
     pub filters: Vec<(String, bool)>,
     /// Whether to report metrics that match no filter.
     pub filter_default: bool,

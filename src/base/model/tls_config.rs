@@ -9,7 +9,8 @@ pub struct TlsConfig {
     pub rpc: TlsFiles,
     /// Settings for the HTTPS API (`tls.https`).
     pub https: TlsFiles,
-    /// Whether the HTTPS port also serves DNS, for which some clients need HTTP/2.
+    /// Whether the HTTPS port also serves DNS over HTTPS. If so, it offers HTTP/2, which some DNS
+    /// clients require.
     pub https_has_dns: bool,
     /// Settings for DNS over TLS and QUIC (`tls.dns`), or `None` if both are disabled.
     pub dns: Option<TlsFiles>,

@@ -38,7 +38,7 @@ pub struct WatchQuery {
     pub route: &'static str,
     /// The rest of the path after `route`, such as a key or service name.
     pub subject: String,
-    /// Query parameters. A flag has the value `None`.
+    /// URL query parameters. The value is `None` for a parameter without one, such as `?recurse`.
     pub params: Vec<(&'static str, Option<String>)>,
     shape: WatchResponseShape,
 }
@@ -70,7 +70,7 @@ impl WatchQuery {
                 .filter(|value| !value.is_empty())
                 .ok_or_else(|| format!("Must specify a single {name} to watch"))
         };
-        // Consul's clients strip a leading slash.
+        // Strip a leading slash from the KV key or prefix, as Consul's client library does.
         let key = |name| single(name).map(|key| key.strip_prefix('/').unwrap_or(key));
         let (route, subject, shape, allowed): (_, _, _, &[&str]) = match kind {
             "key" => (KV_ROUTE, key("key")?, Entry, &["key"]),
@@ -115,16 +115,17 @@ pub struct WatchProgress {
 }
 
 impl WatchProgress {
-    /// Processes a response, in which `null` represents a 404. Returns the handler's input, or
-    /// `None` if nothing changed.
+    /// Processes the response to a watch's blocking query; `response` is `null` for a 404. Returns
+    /// the data to pass to the watch handler, or `None` if nothing changed.
     pub fn process_response(
         &mut self,
         query: &WatchQuery,
         index: u64,
         response: Value,
     ) -> Option<Value> {
-        // A decreasing index means that a snapshot was restored. Event indexes are exempt because
-        // they are not monotonic.
+        // If the index decreases, as after a snapshot restore, restart the blocking query from
+        // index 0. This does not apply to event watches, whose index is derived from a random event
+        // ID.
         let has_index_reset =
             index.max(1) < self.index && query.shape != WatchResponseShape::Events;
         self.index = if has_index_reset { 0 } else { index.max(1) };

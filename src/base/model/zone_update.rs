@@ -29,15 +29,16 @@ pub struct ZoneRecord {
     pub ttl: u32,
     /// The canonical RDATA, used for comparisons.
     pub data: Bytes,
-    /// The RDATA with names in the client's original case, if that differs from `data`. It must not
-    /// affect the result of an update, a size limit or the SOA serial, because older servers ignore
-    /// this field and must reach the same state.
+    /// The RDATA with names in the case that the client sent, if that differs from the lowercase
+    /// `data`. Older lictor servers ignore this field and must still reach the same state, so it
+    /// must not affect the result of an update, a size limit or the SOA serial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spelling: Option<Bytes>,
 }
 
 impl ZoneRecord {
-    /// Creates a record that is compared as `data` and served as `original`.
+    /// Creates a record from its RDATA in two forms: `data`, with lowercase names, is used for
+    /// comparisons, and `original`, in the client's case, is used in answers.
     #[must_use]
     pub fn new(kind: u16, ttl: u32, data: Bytes, original: &[u8]) -> Self {
         let spelling = (data != original).then(|| Bytes::copy_from_slice(original));
@@ -92,19 +93,20 @@ pub enum ZoneChange {
     DeleteRecord(u16, Bytes),
 }
 
-/// Identifies a signed update, so that any server answers a replay with the original result and
-/// does not apply it again.
+/// Identifies a TSIG-signed dynamic update. If a client resends the update to any server, it gets
+/// the original result and the update is not applied again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UpdateReceipt {
-    /// The time from which no server accepts the signature.
+    /// When the update no longer needs to be remembered, because its TSIG signature has expired on
+    /// every server.
     pub until: Now,
     /// The first bytes of the message's MAC.
     pub mac: u64,
 }
 
 impl UpdateReceipt {
-    /// Creates a receipt for a message signed at Unix time `time`, which servers accept for another
-    /// `fudge` seconds.
+    /// Creates the record that detects replays of an update. `time` is the TSIG signing time in
+    /// Unix seconds, and `fudge` is the number of seconds for which the signature stays valid.
     #[must_use]
     pub fn new(time: u64, fudge: u64, mac: u64) -> Self {
         Self { until: Now((time + fudge + CLOCK_SKEW_SECONDS) * 1_000), mac }

@@ -33,11 +33,12 @@ pub struct TaskSupervisor {
     stop: CancellationToken,
     /// Delay before the next restart.
     backoff: Duration,
-    /// This component's entry in [`supervised_tasks`].
+    /// The status of this component, as listed by `supervised_tasks`.
     task: Arc<SupervisedTask>,
 }
 
-/// The publicly visible status of a [`TaskSupervisor`].
+/// The name and status of a component that is restarted after a panic, as listed by
+/// `supervised_tasks`.
 pub struct SupervisedTask {
     /// The name used in log messages.
     pub name: &'static str,

@@ -43,8 +43,8 @@ pub async fn catch_panic_async<T>(work: impl Future<Output = T>) -> Result<T, Ca
     .await
 }
 
-/// Records a panic from within the panic hook. Returns it for the hook to report, or `None` if
-/// [`catch_panic`] will return it to its caller.
+/// Must be called from the panic hook. Inside `catch_panic`, stores the panic for that function to
+/// return, and returns `None`. Otherwise returns the panic, which the hook must then report.
 #[must_use = "the caller must report the panic"]
 pub fn intercept_panic(info: &PanicHookInfo<'_>) -> Option<CaughtPanic> {
     let panic = CaughtPanic::new(

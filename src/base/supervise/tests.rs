@@ -81,7 +81,8 @@ async fn stop_interrupts_backoff_and_ends_restarts() {
         stop.cancel();
     };
     tokio::join!(async { while supervisor.should_restart_after(run()).await {} }, stopping);
-    // The runs start at 0 ms, at 100 ms and, because of the shutdown, at 150 ms.
+    // The component starts three times: at 0 ms, after the first backoff at 100 ms, and at 150 ms,
+    // when the shutdown cuts the second backoff short.
     assert_eq!((runs.get(), started.elapsed().as_millis()), (3, 150));
 }
 

@@ -22,12 +22,13 @@ pub enum AgentConnection {
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
-/// The reasons, if any, for refusing requests from a connected agent. The default allows
-/// everything.
+/// Records why RPC connections from a peer must be refused after the TLS stage: all of them, or
+/// only those reserved for servers. The default refuses nothing.
 #[derive(Debug, Default)]
 pub struct PeerRestriction {
     all: Option<&'static str>,
-    /// If set, the reason for refusing server-to-server connections from this peer.
+    /// Set if the peer's certificate does not identify it as a server: the error message with which
+    /// its server-to-server connections are refused.
     server_only: Option<String>,
 }
 
@@ -70,7 +71,11 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns an error if the handshake fails or the server cannot be authenticated.
-    pub async fn connect_rpc(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
+    pub async fn connect_rpc(
+        &self,
+        stream: TcpStream,
+        to: SocketAddr,
+    ) -> io::Result<AgentConnection> {
         let contexts = self.0.contexts.load_full();
         let Some(config) = &contexts.outgoing else {
             return Ok(AgentConnection::Plaintext(stream));
@@ -121,7 +126,9 @@ impl AgentTls {
     }
 }
 
-fn config_or_no_certificate_error(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerConfig>> {
+fn config_or_no_certificate_error(
+    config: Option<&Arc<ServerConfig>>,
+) -> io::Result<Arc<ServerConfig>> {
     config.cloned().ok_or_else(|| io::Error::other("this agent has no certificate"))
 }
 

@@ -39,8 +39,9 @@ impl TlsContexts {
         config: &TlsConfig,
         names: ServerCertNames,
     ) -> Result<Self, TlsError> {
-        // ALPN selects the first of these protocols that the client offers. HTTP/1.1 comes first,
-        // so that API clients keep using it and its request limits apply.
+        // The server selects the first protocol in this ALPN list that the client also offers.
+        // HTTP/1.1 comes first, so that API clients that support both versions use it and are
+        // subject to its request limits.
         let http: &[_] =
             if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
         let dns = config.dns.as_ref().map(dns_server_config).transpose()?;
@@ -79,7 +80,10 @@ fn dns_server_config(files: &TlsFiles) -> Result<ServerConfig, TlsError> {
         let CertifiedKey { cert, signing_key } = generated.map_err(TlsError::unusable)?;
         Ok((vec![cert.into()], signing_key.into()))
     };
-    server_config_with_identity(files, files::load_configured_certificate_and_key(files)?.map_or_else(self_signed, Ok)?)
+    server_config_with_identity(
+        files,
+        files::load_configured_certificate_and_key(files)?.map_or_else(self_signed, Ok)?,
+    )
 }
 
 fn with_alpn(protocols: &[&[u8]], mut config: ServerConfig) -> Arc<ServerConfig> {

@@ -110,9 +110,9 @@ pub async fn diagnose_peer_connection(
     Ok(findings)
 }
 
-/// Checks whether the peer accepts the local certificate. With TLS 1.3, a rejection may arrive
-/// after the handshake, so acceptance shows only as the peer closing the connection without an
-/// error.
+/// Checks whether the peer accepts the local agent's client certificate. In TLS 1.3 the rejection
+/// may arrive after the handshake has succeeded, so this closes the write half and waits for an
+/// error from the peer.
 async fn check_peer_accepts_certificate(
     connected: io::Result<tokio_rustls::client::TlsStream<TcpStream>>,
 ) -> Result<String, String> {
@@ -131,7 +131,8 @@ async fn check_peer_accepts_certificate(
     }
 }
 
-/// Inspects a certificate, using it as its own CA.
+/// Reports on the issuer, validity period and names of a DER certificate, trusting the certificate
+/// as its own CA.
 #[doc(hidden)]
 #[must_use]
 pub fn inspect_self_signed(certificate: &[u8], name: &str) -> Vec<TlsFinding> {
@@ -199,12 +200,14 @@ fn find_certificate_error(
     authorities: Vec<CertificateDer<'static>>,
     name: Option<&str>,
 ) -> Option<CertificateError> {
-    // If a CA certificate is invalid, no issuer can be trusted.
+    // Building the verifier fails if any CA certificate is invalid. In that case no issuer is
+    // trusted.
     let verifier = trust::server_verifier(authorities, Arc::new(ring::default_provider()));
     let Ok(verifier) = verifier else { return Some(CertificateError::UnknownIssuer) };
     let verifier: Arc<dyn ServerCertVerifier> =
         if name.is_some() { verifier } else { Arc::new(AnyNameVerifier(verifier)) };
-    // rustls always requires a name, although `AnyNameVerifier` ignores it.
+    // The rustls API requires a server name even if none is to be verified. In that case pass a
+    // dummy, which `AnyNameVerifier` ignores.
     let Ok(name) = ServerName::try_from(name.unwrap_or("localhost")) else {
         return Some(CertificateError::NotValidForName);
     };

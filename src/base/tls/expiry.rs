@@ -29,7 +29,8 @@ pub(in crate::tls) fn read_all_certificate_expiries(
         let identities = cert_file.iter().map(|path| (path.clone(), true));
         for (path, is_identity) in identities.chain(authorities.map(|path| (path, false))) {
             if let Some(not_after) = read_certificate_file_expiry(&path, is_identity)? {
-                // If a file is used as both identity and CA, the identity entry wins.
+                // If a file is configured both as the agent's certificate and as a CA, keep only
+                // its entry as the agent's certificate, which comes first.
                 let expiry = CertificateExpiry { path: path.clone(), is_identity, not_after };
                 expiries.entry(path).or_insert(expiry);
             }
@@ -40,7 +41,10 @@ pub(in crate::tls) fn read_all_certificate_expiries(
 
 /// Returns when a file's certificates expire: the earliest expiry for the agent's own certificate
 /// chain, and the latest for a CA bundle.
-fn read_certificate_file_expiry(path: &Path, is_identity: bool) -> Result<Option<ASN1Time>, TlsError> {
+fn read_certificate_file_expiry(
+    path: &Path,
+    is_identity: bool,
+) -> Result<Option<ASN1Time>, TlsError> {
     let certificates = files::read_certificates(path)?;
     let parsed =
         certificates.iter().filter_map(|one| x509_parser::parse_x509_certificate(one).ok());

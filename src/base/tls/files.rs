@@ -41,7 +41,9 @@ pub(in crate::tls) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, Tl
 }
 
 /// Loads the agent's certificate and key, or returns `None` if they are not configured.
-pub(in crate::tls) fn load_configured_certificate_and_key(files: &TlsFiles) -> Result<Option<TlsIdentity>, TlsError> {
+pub(in crate::tls) fn load_configured_certificate_and_key(
+    files: &TlsFiles,
+) -> Result<Option<TlsIdentity>, TlsError> {
     let (Some(certificate), Some(key)) = (&files.cert_file, &files.key_file) else {
         return Ok(None);
     };
@@ -118,7 +120,8 @@ pub(in crate::tls) fn load_ca_certificates(
     read_ca_certificates(files.ca_file.as_deref(), files.ca_path.as_deref())
 }
 
-/// Reads a PEM file. Decoding is lossy because only comments between the blocks can be non-ASCII.
+/// Reads a PEM file as text. Invalid characters are replaced instead of causing an error, since
+/// they can occur only in comments outside the base64 blocks.
 fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(text::decode_lossy(&fs_err::read(path)?).into_owned().into_bytes())
 }

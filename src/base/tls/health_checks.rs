@@ -27,14 +27,16 @@ impl AgentTls {
             let context = Arc::clone(&context);
             // Building the configuration blocks, since it reads the system's root certificates from
             // disk.
-            let built = tokio::task::spawn_blocking(move || context.build_client_config(skip_verify)).await;
+            let built =
+                tokio::task::spawn_blocking(move || context.build_client_config(skip_verify)).await;
             built.map_err(TlsError::unusable)?
         });
         config.await.cloned()
     }
 }
 
-/// The certificates that checks use until the next reload.
+/// The certificates and TLS client configurations that health checks use. Replaced when the agent
+/// reloads its configuration.
 #[derive(Default)]
 pub(in crate::tls) struct CheckTlsContext {
     settings: TlsFiles,
@@ -48,8 +50,8 @@ pub(in crate::tls) struct CheckTlsContext {
 }
 
 impl CheckTlsContext {
-    /// Reads the agent's certificate files immediately instead of on first use, so that later
-    /// changes to the files reach checks only through a successful reload.
+    /// Reads the agent's certificate files now instead of when a health check first needs them, so
+    /// that checks are not affected by later changes to the files until a reload succeeds.
     pub(in crate::tls) fn new(config: &TlsConfig) -> Result<Self, TlsError> {
         if !config.checks_use_agent_tls {
             return Ok(Self::default());
@@ -80,7 +82,8 @@ impl CheckTlsContext {
                 .map_err(TlsError::unusable)?,
             None => builder.with_no_client_auth(),
         };
-        // A resumed session skips the certificate, so a check would miss its expiry or replacement.
+        // Disable TLS session resumption: a resumed handshake sends no certificate, so a health
+        // check would not notice that it has expired or been replaced.
         config.resumption = Resumption::disabled();
         Ok(config)
     }

@@ -73,7 +73,7 @@ impl AgentTls {
         Ok(Self(Arc::new(AgentTlsInner { contexts, datacenters: ArcSwap::default() })))
     }
 
-    /// Returns whether the HTTPS port also serves DNS.
+    /// Returns whether the HTTPS port also serves DNS over HTTPS.
     #[must_use]
     pub fn https_has_dns(&self) -> bool {
         self.0.contexts.load().https_has_dns

@@ -70,7 +70,8 @@ impl CertFixture {
         TlsFiles { ca_file: Some(self.path("ca")), cert_file, key_file, ..TlsFiles::default() }
     }
 
-    /// Creates an agent with the verification options in `checks`: any of `in`, `out` and `name`.
+    /// Creates an agent's TLS state. `checks` lists the options to enable: `in`
+    /// (`verify_incoming`), `out` (`verify_outgoing`) and `name` (`verify_server_hostname`).
     fn agent(&self, certificate: &str, checks: &str) -> AgentTls {
         let has = |check: &str| checks.split(' ').any(|word| word == check);
         let config = TlsConfig {
@@ -200,7 +201,7 @@ fn consul_ca_can_issue_certificates() {
         ..TlsFiles::default()
     };
     let findings = diagnose::diagnose_local_certificate(&files);
-    // The issuer check passes for as long as the test CA itself is valid.
+    // The `issued by` finding is OK as long as the test CA's own certificate has not expired.
     assert!(findings.iter().any(|finding| finding.subject == "issued by" && finding.is_ok));
     let error = CertificateAuthority::read(&ca, &own_key).err().unwrap().to_string();
     assert!(error.contains("does not belong to"), "{error}");
@@ -240,7 +241,8 @@ async fn peer_check_reports_certificate_problems() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
     let serve = async { server.accept_rpc(listener.accept().await.unwrap().0).await.map(drop) };
-    let (served, findings) = tokio::join!(serve, diagnose::diagnose_peer_connection(&without_identity, to, None));
+    let (served, findings) =
+        tokio::join!(serve, diagnose::diagnose_peer_connection(&without_identity, to, None));
     assert!(served.is_err());
     write!(all, "without a certificate\n{}", format_findings(&findings.unwrap())).unwrap();
     let other_key = Some(fixture.path("server-key"));

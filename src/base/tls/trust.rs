@@ -19,7 +19,8 @@ use rustls::{
 
 use crate::tls::TlsError;
 
-/// Verifies certificates with `inner`, and also accepts those in `pinned`.
+/// Accepts a certificate if `inner` verifies it, or if it is itself one of the trusted certificates
+/// in `pinned`.
 #[derive(Debug)]
 struct PinningVerifier<V: ?Sized> {
     pinned: Vec<CertificateDer<'static>>,
@@ -70,7 +71,8 @@ fn root_store(trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>,
 }
 
 impl<V: ?Sized> PinningVerifier<V> {
-    /// Returns whether a certificate that failed normal verification is pinned.
+    /// Returns whether `certificate` is itself one of the trusted certificates (pinned). Called
+    /// after verification against the CAs has failed.
     ///
     /// # Errors
     /// Returns an error if it is pinned but outside its validity period or not valid for `name`.
@@ -94,8 +96,9 @@ impl<V: ?Sized> PinningVerifier<V> {
             return Err(CertificateError::Expired.into());
         }
         if let Some(name) = name {
-            // A pinned certificate without a readable subjectAltName matches no name. Return
-            // `NotValidForName`, the one error that callers ignore if they do not verify names.
+            // A certificate without a readable subjectAltName matches no name. Report this as
+            // `NotValidForName` rather than as a parse error, so that callers that do not verify
+            // names still accept the certificate.
             if !matches!(parsed.subject_alternative_name(), Ok(Some(_))) {
                 return Err(CertificateError::NotValidForName.into());
             }

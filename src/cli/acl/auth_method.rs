@@ -5,7 +5,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_auth_method, format_auth_methods};
 use crate::cli::acl::{
-    AclOutputFlags, initial_fields_for_update, read_file_stdin_or_literal, save_acl_object, set_field_if_some,
+    AclOutputFlags, initial_fields_for_update, read_file_stdin_or_literal, save_acl_object,
+    set_field_if_some,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json, endpoint};
 use crate::cli::error::CliError;
@@ -124,7 +125,13 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             let client = flags.listing.open_client(output)?;
             let existing =
                 initial_fields_for_update(read_auth_method(&client, name)?, flags.no_merge);
-            flags.apply_save_and_print(&client, "Error updating auth method", name, existing, output)
+            flags.apply_save_and_print(
+                &client,
+                "Error updating auth method",
+                name,
+                existing,
+                output,
+            )
         }
     }
 }

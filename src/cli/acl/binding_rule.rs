@@ -7,7 +7,8 @@ use crate::cli::acl::auth_method::require_flag;
 use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
 use crate::cli::acl::token::AclIdFlags;
 use crate::cli::acl::{
-    AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object, set_field_if_some,
+    AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object,
+    set_field_if_some,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;

@@ -11,7 +11,8 @@ pub(super) fn format_token(token: &Value) -> String {
     format_token_entry(token, false)
 }
 
-/// Formats a token. In a listing (`is_listed`), the secret is omitted.
+/// Formats a token as text. `is_listed` means that it is an entry of `lictor acl token list`, which
+/// omits the secret.
 fn format_token_entry(token: &Value, is_listed: bool) -> String {
     let mut text = String::new();
     write_labeled_field(&mut text, "AccessorID", token, "AccessorID");
@@ -182,7 +183,7 @@ fn write_hash_and_indexes(text: &mut String, object: &Value, indent: &str, width
     }
 }
 
-/// Fields that pretty output shows only with `-meta`.
+/// JSON fields of an ACL object that `-format pretty` prints only if `-meta` is given.
 pub(super) const META_KEYS: [&str; 3] = ["Hash", "CreateIndex", "ModifyIndex"];
 
 fn format_list(list: &Value, format_item: impl Fn(&Value) -> String) -> String {

@@ -1,5 +1,5 @@
-//! Implements `lictor acl missing`, which lists the permissions that a default policy of `deny`
-//! would refuse.
+//! Implements `lictor acl missing`, which lists the rules that each token still needs before the
+//! default ACL policy can be changed to `deny`.
 //!
 //! The output is valid policy syntax.
 

@@ -113,9 +113,11 @@ struct IdOrNameFlags {
 }
 
 impl IdOrNameFlags {
-    /// Returns the object's API path and the ID or name that the user gave.
+    /// Returns the API path of the policy or role that `-id` or `-name` selects, together with the
+    /// value of that flag.
     ///
-    /// `kind` is `policy` or `role`. `list` is the request that lists all objects of that kind.
+    /// `kind` is `policy` or `role`. `list` is the request that lists all objects of that kind,
+    /// which is used to expand an ID prefix.
     fn resolve_api_path(
         &self,
         client: &AgentClient,
@@ -268,8 +270,8 @@ fn save_acl_object(
     ))
 }
 
-/// Returns the fields to which an update applies its flags: those of `existing`, or an empty map if
-/// `is_replaced` is set.
+/// Returns the JSON object that an `update` command starts from, before its flags are applied:
+/// `existing`, or an empty object if `is_replaced` is set (`-no-merge`).
 fn initial_fields_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
     match existing {
         Value::Object(fields) if !is_replaced => fields,
@@ -287,7 +289,7 @@ fn resolve_id_prefix(
     list: &ApiRequest<'_>,
     id: Option<&String>,
 ) -> Result<String, CliError> {
-    // Reject an empty ID, such as an unset shell variable produces: as a prefix it would match
+    // Reject an empty ID, as from `-id "$UNSET_VARIABLE"`, because an empty prefix would match
     // every object.
     let id = id.filter(|id| !id.is_empty());
     let id = id.ok_or_else(|| CliError::Message("Must specify the -id parameter".to_owned()))?;
@@ -327,7 +329,8 @@ fn read_file_stdin_or_literal(text: &str) -> Result<String, CliError> {
     }
 }
 
-/// Builds the JSON references to policies or roles from their IDs and names.
+/// Builds the `Policies` or `Roles` list of an ACL object: one `{"ID": …}` for each ID, and one
+/// `{"Name": …}` for each name.
 fn build_policy_or_role_links(ids: &[String], names: &[String]) -> Vec<Value> {
     let ids = ids.iter().map(|id| json!({ "ID": id }));
     ids.chain(names.iter().map(|name| json!({ "Name": name }))).collect()
@@ -352,7 +355,11 @@ fn parse_node_identity(text: &str) -> Value {
 }
 
 /// Sets a field, unless `new_value` is `None`.
-fn set_field_if_some(object: &mut Map<String, Value>, key: &str, new_value: Option<impl Into<Value>>) {
+fn set_field_if_some(
+    object: &mut Map<String, Value>,
+    key: &str,
+    new_value: Option<impl Into<Value>>,
+) {
     if let Some(value) = new_value {
         object.insert(key.to_owned(), value.into());
     }

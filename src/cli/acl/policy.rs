@@ -105,7 +105,11 @@ impl PolicyFlags {
     fn apply_to_policy(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
         set_field_if_some(policy, "Name", self.policy.name.clone());
         set_field_if_some(policy, "Description", self.description.clone());
-        set_field_if_some(policy, "Rules", self.rules.as_deref().map(read_file_stdin_or_literal).transpose()?);
+        set_field_if_some(
+            policy,
+            "Rules",
+            self.rules.as_deref().map(read_file_stdin_or_literal).transpose()?,
+        );
         let datacenters =
             (!self.valid_datacenter.is_empty()).then(|| self.valid_datacenter.clone());
         set_field_if_some(policy, "Datacenters", datacenters);

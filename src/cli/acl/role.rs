@@ -80,9 +80,14 @@ pub(super) struct GrantFlags {
 }
 
 impl GrantFlags {
-    /// Sets the fields of `object` for which a flag was given.
+    /// Writes the policies and identities given by these flags into `object`, the JSON of a role or
+    /// token.
     pub(super) fn apply_to_role_or_token(&self, object: &mut Map<String, Value>) {
-        set_list_unless_empty(object, "Policies", build_policy_or_role_links(&self.policy_id, &self.policy_name));
+        set_list_unless_empty(
+            object,
+            "Policies",
+            build_policy_or_role_links(&self.policy_id, &self.policy_name),
+        );
         let services =
             self.service_identity.iter().map(|text| parse_service_identity(text)).collect();
         set_list_unless_empty(object, "ServiceIdentities", services);
@@ -156,9 +161,10 @@ fn save_role(
     flags.listing.print(&save_acl_object(client, context, path, role)?, output, format_role)
 }
 
-/// Prepends the entries of the list `existing[key]` to `object[key]`, skipping duplicates.
+/// Keeps the stored entries of a list such as `Policies` in an update, by prepending
+/// `existing[key]` to `object[key]` without duplicates.
 ///
-/// A new service identity replaces an existing one for the same service.
+/// If both lists have a service identity for the same service, only the one in `object` is kept.
 pub(super) fn prepend_existing_list_entries(
     existing: &Map<String, Value>,
     object: &mut Map<String, Value>,

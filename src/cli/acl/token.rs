@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 use crate::cli::acl::format::{format_token, format_tokens};
 use crate::cli::acl::role::{GrantFlags, prepend_existing_list_entries};
 use crate::cli::acl::{
-    AclOutputFlags, build_policy_or_role_links, delete_acl_object, resolve_id_prefix, save_acl_object, set_field_if_some,
-    set_list_unless_empty,
+    AclOutputFlags, build_policy_or_role_links, delete_acl_object, resolve_id_prefix,
+    save_acl_object, set_field_if_some, set_list_unless_empty,
 };
 use crate::cli::client::{AgentClient, ApiRequest, endpoint};
 use crate::cli::error::CliError;
@@ -62,7 +62,11 @@ impl TokenFlags {
     /// Sets the fields of `token` for which a flag was given.
     fn apply_to_token(&self, token: &mut Map<String, Value>) {
         set_field_if_some(token, "Description", self.description.clone());
-        set_list_unless_empty(token, "Roles", build_policy_or_role_links(&self.role_id, &self.role_name));
+        set_list_unless_empty(
+            token,
+            "Roles",
+            build_policy_or_role_links(&self.role_id, &self.role_name),
+        );
         self.grants.apply_to_role_or_token(token);
     }
 }

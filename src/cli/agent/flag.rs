@@ -32,7 +32,8 @@ pub(super) enum FlagEffect {
     Fragment,
     /// Sets this configuration key, or appends to it if it is a list.
     Key(&'static str),
-    /// Sets one entry of this map from a `KEY:VALUE` argument.
+    /// Names a configuration key whose value is a map. The flag's `KEY:VALUE` argument sets one
+    /// entry of that map.
     MapEntry(&'static str),
 }
 
@@ -96,8 +97,18 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "Node metadata as KEY:VALUE; repeatable",
     ),
     define_ignored_flag("disable-host-node-id", FlagValueKind::Bool, "disable_host_node_id"),
-    define_config_key_flag("datacenter", TEXT, "datacenter", "Datacenter of this agent [default: dc1]"),
-    define_config_key_flag("domain", TEXT, "domain", "Domain that DNS answers for [default: consul]"),
+    define_config_key_flag(
+        "datacenter",
+        TEXT,
+        "datacenter",
+        "Datacenter of this agent [default: dc1]",
+    ),
+    define_config_key_flag(
+        "domain",
+        TEXT,
+        "domain",
+        "Domain that DNS answers for [default: consul]",
+    ),
     define_config_key_flag("alt-domain", TEXT, "alt_domain", "Second domain that DNS answers for"),
     define_config_key_flag(
         "bind",
@@ -111,16 +122,36 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "client_addr",
         "Addresses for DNS and HTTP [default: 127.0.0.1]",
     ),
-    define_config_key_flag("advertise", ADDRESS, "advertise_addr", "Address advertised to other agents"),
+    define_config_key_flag(
+        "advertise",
+        ADDRESS,
+        "advertise_addr",
+        "Address advertised to other agents",
+    ),
     define_config_key_flag(
         "advertise-wan",
         ADDRESS,
         "advertise_addr_wan",
         "Address advertised to other datacenters",
     ),
-    define_config_key_flag("dns-port", NUMBER, "ports.dns", "DNS port; -1 for none [default: 8600]"),
-    define_config_key_flag("http-port", NUMBER, "ports.http", "HTTP port; -1 for none [default: 8500]"),
-    define_config_key_flag("https-port", NUMBER, "ports.https", "HTTPS port; -1 for none [default: -1]"),
+    define_config_key_flag(
+        "dns-port",
+        NUMBER,
+        "ports.dns",
+        "DNS port; -1 for none [default: 8600]",
+    ),
+    define_config_key_flag(
+        "http-port",
+        NUMBER,
+        "ports.http",
+        "HTTP port; -1 for none [default: 8500]",
+    ),
+    define_config_key_flag(
+        "https-port",
+        NUMBER,
+        "ports.https",
+        "HTTPS port; -1 for none [default: -1]",
+    ),
     define_ignored_flag("grpc-port", NUMBER, "ports.grpc"),
     define_config_key_flag(
         "server-port",
@@ -128,7 +159,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "ports.server",
         "Port for RPC between servers [default: 8300]",
     ),
-    define_config_key_flag("serf-lan-port", NUMBER, "ports.serf_lan", "Gossip port [default: 8301]"),
+    define_config_key_flag(
+        "serf-lan-port",
+        NUMBER,
+        "ports.serf_lan",
+        "Gossip port [default: 8301]",
+    ),
     define_config_key_flag(
         "serf-wan-port",
         NUMBER,
@@ -154,7 +190,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "serf_wan_allowed_cidrs",
         "Network that may gossip between datacenters; no effect on clients; repeatable",
     ),
-    define_config_key_flag("log-level", TEXT, "log_level", "trace, debug, info, warn or err [default: info]"),
+    define_config_key_flag(
+        "log-level",
+        TEXT,
+        "log_level",
+        "trace, debug, info, warn or err [default: info]",
+    ),
     define_config_key_flag("log-json", FlagValueKind::Bool, "log_json", "Logs JSON lines"),
     define_config_key_flag(
         "log-file",
@@ -174,8 +215,18 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "log_rotate_duration",
         "Rotates the log file at this interval",
     ),
-    define_config_key_flag("log-rotate-max-files", NUMBER, "log_rotate_max_files", "Log files to keep"),
-    define_config_key_flag("syslog", FlagValueKind::Bool, "enable_syslog", "Writes the log to syslog too"),
+    define_config_key_flag(
+        "log-rotate-max-files",
+        NUMBER,
+        "log_rotate_max_files",
+        "Log files to keep",
+    ),
+    define_config_key_flag(
+        "syslog",
+        FlagValueKind::Bool,
+        "enable_syslog",
+        "Writes the log to syslog too",
+    ),
     define_config_key_flag(
         "pid-file",
         FlagValueKind::Text("FILE"),
@@ -194,8 +245,18 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "enable_local_script_checks",
         "Allows script checks from files only",
     ),
-    define_config_key_flag("recursor", ADDRESS, "recursors", "DNS server for all other names; repeatable"),
-    define_config_key_flag("zones-dir", FlagValueKind::Text("DIR"), "zones_dir", "Directory of zone files"),
+    define_config_key_flag(
+        "recursor",
+        ADDRESS,
+        "recursors",
+        "DNS server for all other names; repeatable",
+    ),
+    define_config_key_flag(
+        "zones-dir",
+        FlagValueKind::Text("DIR"),
+        "zones_dir",
+        "Directory of zone files",
+    ),
     define_config_key_flag("ui", FlagValueKind::Bool, "ui_config.enabled", "Serves the web UI"),
     define_config_key_flag(
         "ui-dir",
@@ -216,7 +277,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "start_join_wan",
         "Server of another datacenter to join at start; repeatable",
     ),
-    define_config_key_flag("retry-join", ADDRESS, "retry_join", "Member to join, with retries; repeatable"),
+    define_config_key_flag(
+        "retry-join",
+        ADDRESS,
+        "retry_join",
+        "Member to join, with retries; repeatable",
+    ),
     define_config_key_flag(
         "retry-join-wan",
         ADDRESS,
@@ -230,7 +296,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "retry_interval_wan",
         "Time between attempts to join other datacenters",
     ),
-    define_config_key_flag("retry-max", NUMBER, "retry_max", "Maximum join attempts; 0 for no limit"),
+    define_config_key_flag(
+        "retry-max",
+        NUMBER,
+        "retry_max",
+        "Maximum join attempts; 0 for no limit",
+    ),
     define_config_key_flag(
         "retry-max-wan",
         NUMBER,
@@ -243,7 +314,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "rejoin_after_leave",
         "Rejoins the cluster after having left it",
     ),
-    define_config_key_flag("encrypt", FlagValueKind::Text("KEY"), "encrypt", "Key that encrypts gossip"),
+    define_config_key_flag(
+        "encrypt",
+        FlagValueKind::Text("KEY"),
+        "encrypt",
+        "Key that encrypts gossip",
+    ),
     define_config_key_flag(
         "disable-keyring-file",
         FlagValueKind::Bool,
@@ -271,7 +347,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "default_query_time",
         "Default wait time of a blocking query",
     ),
-    define_config_key_flag("max-query-time", TEXT, "max_query_time", "Maximum wait time of a blocking query"),
+    define_config_key_flag(
+        "max-query-time",
+        TEXT,
+        "max_query_time",
+        "Maximum wait time of a blocking query",
+    ),
     define_config_key_flag(
         "allow-write-http-from",
         TEXT,
@@ -302,8 +383,17 @@ const fn define_flag(
 }
 
 /// Defines a Consul flag that lictor accepts but ignores.
-const fn define_ignored_flag(name: &'static str, value: FlagValueKind, key: &'static str) -> AgentFlag {
-    define_config_key_flag(name, value, key, "Ignored; accepted so that Consul's scripts keep working")
+const fn define_ignored_flag(
+    name: &'static str,
+    value: FlagValueKind,
+    key: &'static str,
+) -> AgentFlag {
+    define_config_key_flag(
+        name,
+        value,
+        key,
+        "Ignored; accepted so that Consul's scripts keep working",
+    )
 }
 
 const fn define_config_key_flag(

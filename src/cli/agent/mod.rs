@@ -42,8 +42,8 @@ impl clap::Args for Flags {
         let command = FLAGS.iter().fold(command, |command, flag| {
             let argument = Arg::new(flag.name).long(flag.name).help(flag.help);
             command.arg(match flag.value {
-                // Pass on every occurrence of a repeated flag in order; the configuration loader
-                // uses the last one.
+                // Collect every occurrence of a repeated flag, in command-line order. For a key
+                // with a single value, the configuration loader uses the last one.
                 FlagValueKind::Text(name) => argument.value_name(name).action(ArgAction::Append),
                 FlagValueKind::Path(name) => argument
                     .value_name(name)

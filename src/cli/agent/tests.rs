@@ -25,7 +25,7 @@ fn flag_sets_its_config_key() {
     );
 }
 
-/// The help must not describe an effect for a flag that has none.
+/// The help text of a flag that lictor ignores must not claim that the flag does something.
 #[test]
 fn ignored_flags_are_documented_as_ignored() {
     for flag in FLAGS {

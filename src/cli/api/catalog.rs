@@ -53,8 +53,8 @@ pub(in crate::cli) struct AgentService {
     pub(in crate::cli) port: u16,
 }
 
-/// A health check. `S` is the type of its status; `Option<String>` also accepts an unknown or
-/// missing status.
+/// A health check. `S` is the type of the `status` field; use `Option<String>` to decode checks
+/// whose status may be unknown or missing.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
@@ -75,8 +75,8 @@ pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
 }
 
 impl HealthCheck {
-    /// Returns the first line of the maintenance reason or of the output, or the check's name if
-    /// that is empty.
+    /// Returns a one-line description of the check: the first non-blank line of its output, or of
+    /// its notes during maintenance. Falls back to the check's name.
     pub(in crate::cli) fn one_line_summary(&self) -> &str {
         let text =
             if self.status == HealthSeverity::Maintenance { &self.notes } else { &self.output };

@@ -31,7 +31,8 @@ pub(in crate::cli) struct RaftServer {
 pub(in crate::cli) struct AutopilotState {
     pub(in crate::cli) healthy: bool,
     pub(in crate::cli) failure_tolerance: u64,
-    /// The failure tolerance if all servers were healthy.
+    /// The number of servers that could fail without losing quorum, if all servers were healthy
+    /// now.
     pub(in crate::cli) optimistic_failure_tolerance: u64,
     pub(in crate::cli) leader: String,
     pub(in crate::cli) voters: Vec<String>,

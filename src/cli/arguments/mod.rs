@@ -66,8 +66,8 @@ pub(super) fn rewrite_for_clap(
         rewritten.push(word);
         command = found;
     }
-    // `dig` and the `dev` subcommands do not exist in Consul, so they may accept flags after
-    // positional arguments.
+    // Commands that Consul also has must stop parsing flags at the first positional argument. `dig`
+    // and the `dev` subcommands exist only in lictor, so they accept flags anywhere.
     let is_lictor_only =
         path == ["dig"] || (path.len() == 2 && path.first().is_some_and(|p| p == "dev"));
     let order = if is_lictor_only { FlagOrder::Anywhere } else { FlagOrder::FlagsFirst };
@@ -143,9 +143,10 @@ enum FlagOrder {
 
 /// The kind of value that a flag takes.
 enum FlagKind {
-    /// A boolean flag that is passed to clap only if it is true.
+    /// A plain on/off flag. It is rewritten to `--name` if true, and omitted if false.
     Switch,
-    /// A boolean flag that is always passed to clap, as `=true` or `=false`.
+    /// A boolean flag for which `false` differs from unset. It is rewritten to `--name=true` or
+    /// `--name=false`.
     OptionalBool,
     /// A flag with a value, after `=` or in the next argument.
     Value,
@@ -330,7 +331,10 @@ fn render_usage(command: &clap::Command) -> String {
 }
 
 /// Returns the candidate closest to `word`, if it is within one edit or otherwise similar enough.
-fn suggest_similar_name<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
+fn suggest_similar_name<'a>(
+    word: &str,
+    candidates: impl Iterator<Item = &'a str>,
+) -> Option<String> {
     candidates
         .map(|candidate| {
             (
@@ -339,8 +343,8 @@ fn suggest_similar_name<'a>(word: &str, candidates: impl Iterator<Item = &'a str
                 candidate,
             )
         })
-        // Any two single letters are one edit apart, so the edit distance only counts for longer
-        // words.
+        // Do not suggest a candidate for a one-letter `word` by edit distance, because any letter
+        // is one edit away from any other.
         .filter(|(distance, similarity, _)| {
             (*distance <= 1 && 1 < word.len()) || SIMILARITY_MIN < *similarity
         })

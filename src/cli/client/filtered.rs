@@ -17,8 +17,9 @@ impl AgentClient {
         }
     }
 
-    /// Returns whether the caller lacks read access to nodes or services. This needs its own
-    /// request, because responses to callers without a token do not report filtering.
+    /// Returns whether ACLs deny this client read access to nodes or services. It queries the
+    /// agent's authorize endpoint, because the agent omits the `X-Consul-Results-Filtered-By-ACLs`
+    /// header for requests without a token.
     fn is_catalog_read_denied(&self) -> bool {
         let permissions =
             ["node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));

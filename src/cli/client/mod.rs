@@ -275,8 +275,12 @@ impl AgentClient {
         request: &ApiRequest<'_>,
         body: reqwest::Body,
     ) -> reqwest::RequestBuilder {
-        let url =
-            format!("{}{}{}", self.endpoint.base_url, request.path, self.build_query_string(request));
+        let url = format!(
+            "{}{}{}",
+            self.endpoint.base_url,
+            request.path,
+            self.build_query_string(request)
+        );
         let mut http = self.http.request(request.method.clone(), url).body(body);
         if let Some(token) = &self.endpoint.token {
             http = http.header("X-Consul-Token", token);
@@ -362,8 +366,11 @@ impl AgentClient {
             let message = format!("{context}: {address} is not a valid agent address");
             return CliError::WithHint { message, hint: endpoint::ADDRESS_FORMS_HINT.to_owned() };
         }
-        let reason =
-            if error.is_timeout() { "no answer in time".to_owned() } else { root_cause_message(error) };
+        let reason = if error.is_timeout() {
+            "no answer in time".to_owned()
+        } else {
+            root_cause_message(error)
+        };
         let matching_hint = tls::TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
         let hint = matching_hint.map_or(
             "is the agent running? start one with `lictor agent -dev`, or set its address with `-http-addr` or CONSUL_HTTP_ADDR",
@@ -389,8 +396,8 @@ fn http_status_error(context: &str, status: u16, body: &[u8]) -> CliError {
     CliError::HttpStatus { context: context.to_owned(), code: status, body }
 }
 
-/// Returns the innermost cause of an error. The outer ones only report that the request could not
-/// be sent.
+/// Returns the message of the innermost source of a reqwest error, such as "Connection refused".
+/// The outer errors only report that the request could not be sent.
 fn root_cause_message(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {
@@ -410,5 +417,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Read timeout for responses; longer than any leader election and any of the agent's own timeouts.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Default wait time of a blocking query, plus the maximum jitter that agents add to it.
+/// The longest time that a blocking query without a `wait` parameter can take: the default wait
+/// time plus the maximum jitter that the agent adds.
 const WAIT_MAX: Duration = Duration::from_secs(320);

@@ -3,7 +3,9 @@
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
-use lictor_base::tls::{TlsError, TrustRoots, client_config, read_ca_certificates, read_certificate_and_key};
+use lictor_base::tls::{
+    TlsError, TrustRoots, client_config, read_ca_certificates, read_certificate_and_key,
+};
 use reqwest::ClientBuilder;
 
 use crate::cli::client::endpoint::{AgentEndpoint, ClientTlsOptions};
@@ -21,8 +23,8 @@ pub(super) fn build_http_client(
     }
     builder = match &endpoint.tls {
         Some(tls) => configure_tls(builder, tls)?,
-        // Plain HTTP needs no root certificates, and loading the system's takes longer than the
-        // request itself.
+        // Load no root certificates for plain HTTP, because reading the system's trust store takes
+        // longer than the request itself.
         None => builder.tls_certs_only([]),
     };
     builder.build().map_err(|error| {
@@ -56,7 +58,8 @@ fn configure_tls(
         }
     };
     builder = builder.tls_backend_preconfigured(client_config(trusted, identity).map_err(refused)?);
-    // The URL contains the TLS server name, so resolve that name to the agent's real address.
+    // With `-tls-server-name`, request URLs use that name as their host. Override its DNS
+    // resolution, so that connections still reach the agent's real address.
     if let Some((name, address)) = &tls.server_name_override {
         let found = address.to_socket_addrs().map_err(|source| {
             CliError::Message(format!("cannot find the address of {address}: {source}"))

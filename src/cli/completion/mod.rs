@@ -7,7 +7,7 @@
 
 use clap::Args;
 
-use crate::cli::arguments::{find_command, runs_without_subcommand, split_flag, flag_takes_value};
+use crate::cli::arguments::{find_command, flag_takes_value, runs_without_subcommand, split_flag};
 use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
@@ -54,8 +54,10 @@ pub(super) fn run(
     tree: &clap::Command,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let lines: Vec<String> =
-        find_completion_candidates(&flags.words, tree).iter().map(|candidate| candidate.join("\t")).collect();
+    let lines: Vec<String> = find_completion_candidates(&flags.words, tree)
+        .iter()
+        .map(|candidate| candidate.join("\t"))
+        .collect();
     if lines.is_empty() { Ok(()) } else { output.print_bytes(lines.join("\n").as_bytes()) }
 }
 
@@ -80,9 +82,8 @@ fn find_completion_candidates(words: &[String], tree: &clap::Command) -> Vec<[St
     for word in before {
         pending_flag = match split_flag(word.as_ref()) {
             _ if pending_flag.take().is_some() => None,
-            Some((flag, None)) => {
-                Some(flag.to_string_lossy().into_owned()).filter(|flag| flag_takes_value(flag, command))
-            }
+            Some((flag, None)) => Some(flag.to_string_lossy().into_owned())
+                .filter(|flag| flag_takes_value(flag, command)),
             Some(_) => None,
             None => {
                 has_arguments = true;
@@ -114,7 +115,11 @@ fn find_completion_candidates(words: &[String], tree: &clap::Command) -> Vec<[St
 
 /// Completes the arguments of `lictor help`: commands at any depth, and manual topics in the first
 /// position.
-fn complete_help_arguments(before: &[String], prefix: &str, tree: &clap::Command) -> Vec<[String; 2]> {
+fn complete_help_arguments(
+    before: &[String],
+    prefix: &str,
+    tree: &clap::Command,
+) -> Vec<[String; 2]> {
     let mut candidates = find_command(tree, before)
         .map(|command| complete_subcommands(command, prefix))
         .unwrap_or_default();
@@ -127,8 +132,8 @@ fn complete_help_arguments(before: &[String], prefix: &str, tree: &clap::Command
 
 fn complete_subcommands(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
     let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
-    let names =
-        visible.map(|command| [command.get_name().to_owned(), styled_text_to_string(command.get_about())]);
+    let names = visible
+        .map(|command| [command.get_name().to_owned(), styled_text_to_string(command.get_about())]);
     filter_by_prefix(prefix, names)
 }
 
@@ -136,7 +141,8 @@ fn complete_subcommands(command: &clap::Command, prefix: &str) -> Vec<[String; 2
 fn complete_flags(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
     let dashes = if prefix.starts_with("--") { "--" } else { "-" };
     let visible = command.get_arguments().filter(|flag| !flag.is_hide_set());
-    let flags = visible.filter_map(|flag| Some((flag.get_long()?, styled_text_to_string(flag.get_help()))));
+    let flags =
+        visible.filter_map(|flag| Some((flag.get_long()?, styled_text_to_string(flag.get_help()))));
     let help = std::iter::once(("help", "Shows the help of the command".to_owned()));
     filter_by_prefix(
         prefix,

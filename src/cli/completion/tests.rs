@@ -62,7 +62,9 @@ fn every_completed_flag_is_accepted() {
         if command.has_subcommands() || command.get_name() == "help" {
             continue;
         }
-        for [flag, _] in find_completion_candidates(&[path.clone(), vec!["-".to_owned()]].concat(), &tree) {
+        for [flag, _] in
+            find_completion_candidates(&[path.clone(), vec!["-".to_owned()]].concat(), &tree)
+        {
             let words = [vec!["lictor".to_owned()], path.clone(), vec![flag, "1".to_owned()]];
             let result =
                 rewrite_for_clap(words.concat().into_iter().map(Into::into).collect(), &tree);

@@ -13,8 +13,9 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::cli::error::CliError;
 
 pub(super) struct DebugBundle {
-    /// Temporary directory that collects the files until `finish`. It is next to the output path,
-    /// so that a full disk is detected at the start.
+    /// Temporary directory that collects the bundle's files until `finish` moves or archives them.
+    /// It is created beside the output path, so that a full output disk is detected when recording
+    /// starts.
     staging: TempDir,
     /// The target directory, or the name of the top-level directory in the archive.
     dir: PathBuf,
@@ -43,7 +44,8 @@ impl DebugBundle {
             .append(true)
             .mode(0o600)
             .open(self.staging.path().join(name));
-        // Write through the inner file, so that errors do not mention the temporary path.
+        // Write through the underlying `std::fs::File`, because `fs_err` would add the temporary
+        // directory's path to error messages.
         file.and_then(|file| file.file().write_all(text.as_bytes())).map_err(write_error)
     }
 

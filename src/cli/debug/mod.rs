@@ -157,8 +157,9 @@ impl DebugCapture<'_> {
         decode_json(ERROR_CONTEXT, &response?.into_body(ERROR_CONTEXT)?)
     }
 
-    /// Adds a failure to fetch `file` from the agent to `self.missing`, and returns `Ok`. A local
-    /// I/O error is returned instead, and stops the recording.
+    /// Lets the recording continue if `file` could not be fetched from the agent: the error is
+    /// added to `self.missing`, and `Ok` is returned. A local I/O error is returned unchanged, and
+    /// stops the recording.
     fn continue_after_fetch_error(
         &self,
         file: &str,

@@ -1,7 +1,8 @@
 //! Redacts the files of a debug bundle, and escapes their control characters.
 //!
-//! A bundle is shared outside the organization, so it is redacted more broadly than the agent's
-//! log. The log's redaction is repeated here, because an older agent may not have applied it.
+//! A bundle is shared outside the organization, so more is redacted than in the agent's log. The
+//! patterns that the agent applies to its log are applied again here, because an older agent may
+//! lack them.
 
 use std::sync::LazyLock;
 
@@ -61,7 +62,8 @@ static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
         r"(\w:)[^/\s]+(@)",
         r#"((?:bearer|basic) )[^\s"\\]+"#,
         r#"((?:NAME)\\?"? ?: ?\\?"?(?:token |bearer |basic )?)[^\s&"\\]+"#,
-        // The error output of a watch handler may contain the watched value.
+        // Redact the error text in the log line of a failed watch handler, because the handler may
+        // have printed the watched data, such as a KV value.
         r"(Failed to run watch handler.* error=).*",
     ]
     .map(compile_pattern)

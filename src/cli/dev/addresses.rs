@@ -110,9 +110,12 @@ pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddr
     allocated.collect()
 }
 
-/// Reserves this cluster's addresses until the returned sockets are closed, so that other clusters
-/// do not take them while an agent is stopped.
-pub(super) fn reserve_loopback_addresses(allocated: &[ListenAddresses]) -> io::Result<Vec<UdpSocket>> {
+/// Prevents other dev clusters from taking this cluster's loopback addresses while an agent is
+/// stopped, by binding `RESERVATION_PORT` on each. The reservation lasts until the returned sockets
+/// are closed.
+pub(super) fn reserve_loopback_addresses(
+    allocated: &[ListenAddresses],
+) -> io::Result<Vec<UdpSocket>> {
     let dedicated = allocated.iter().filter(|agent| agent.http == DEFAULT_HTTP_PORT);
     dedicated.map(|agent| UdpSocket::bind((agent.address, RESERVATION_PORT))).collect()
 }
@@ -152,7 +155,8 @@ impl ReservedSockets {
         })
     }
 
-    /// Returns the bound addresses. The caller fills in the name and the datacenter.
+    /// Returns the IP address and ports of these sockets. The caller fills in the agent's name and
+    /// datacenter, which are left empty.
     fn listen_addresses(&self) -> io::Result<ListenAddresses> {
         let port = |tcp: &TcpListener| tcp.local_addr().map(|address| address.port());
         Ok(ListenAddresses {
@@ -174,7 +178,8 @@ pub(super) const DEFAULT_HTTP_PORT: u16 = 8500;
 /// Default ports for HTTP, DNS, RPC, LAN gossip and WAN gossip.
 const DEFAULT_PORTS: [u16; 5] = [DEFAULT_HTTP_PORT, 8600, 8300, 8301, 8302];
 
-/// A cluster reserves an address by binding this UDP port, which no agent uses.
+/// A dev cluster binds this UDP port on a loopback address to show other dev clusters that the
+/// address is taken. No agent uses the port.
 const RESERVATION_PORT: u16 = 8399;
 
 /// Number of loopback addresses to try.

@@ -40,13 +40,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             }
             return Err(CliError::Message(message.trim_end().to_owned()));
         }
-        // The request fails until the child listens on the control socket.
+        // Ignore a failed status request: the background process may not be listening on the
+        // control socket yet.
         if let Ok(report) = control::send_request(&cluster_dir, &ControlRequest::Status)
             && servers::is_cluster_ready(&report)
         {
             let lines =
                 format::format_example_commands(&report, &cluster_dir, flags.place.dir.as_deref());
-            return output.print_text(&format!("{}\n\n{lines}", format::format_agent_table(&report)));
+            return output
+                .print_text(&format!("{}\n\n{lines}", format::format_agent_table(&report)));
         }
         thread::sleep(POLL_INTERVAL);
     }

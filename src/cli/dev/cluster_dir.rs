@@ -53,9 +53,10 @@ impl ClusterDir {
         self.path.join(format!("{server}.log"))
     }
 
-    /// Prepares the directory and returns the agents' addresses.
+    /// Creates the cluster directory if needed, and returns the agents' listen addresses.
     ///
-    /// An existing cluster keeps its stored addresses, because its agents know each other by them.
+    /// If the directory already contains a cluster, its stored addresses are reused, because its
+    /// agents have persisted each other's addresses.
     pub(super) fn prepare_and_assign_addresses(
         &self,
         requested: &RequestedSize,
@@ -110,8 +111,8 @@ impl ClusterDir {
         Err(CliError::WithHint { message: text, hint: hint.to_owned() })
     }
 
-    /// Removes a temporary directory. In a directory given with `-dir`, removes only the control
-    /// socket.
+    /// Cleans up after the cluster has stopped: deletes the whole directory if it is temporary, and
+    /// only the control socket if it was given with `-dir`.
     pub(super) fn clean_up(&self) -> Result<(), CliError> {
         let removed = if self.is_temporary {
             fs_err::remove_dir_all(&self.path)
@@ -126,8 +127,8 @@ impl ClusterDir {
         created.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot create {}: {error}", self.path.display()))
         })?;
-        // Other users can write to the temporary directory. If one of them owned this path, that
-        // user could control the agents.
+        // Reject a default cluster directory that this user does not own. Any user can create that
+        // path in the system's temporary directory, and could then control the agents.
         let found = fs_err::symlink_metadata(&self.path)?;
         if self.is_temporary && (!found.is_dir() || found.uid() != Uid::current().as_raw()) {
             let text = format!("{} belongs to another user", self.path.display());
@@ -183,6 +184,6 @@ const SERVERS_MAX: usize = 9;
 /// Maximum value of `-clients`. All client agents run on one machine.
 const CLIENTS_MAX: usize = 50;
 
-/// Maximum value of `-datacenters`. Three are enough for one datacenter to choose between two
-/// remote ones.
+/// Maximum value of `-datacenters`. Three are enough to try out failover, in which one datacenter
+/// chooses between two remote ones.
 const DATACENTERS_MAX: usize = 3;

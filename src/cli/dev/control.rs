@@ -11,7 +11,8 @@ use crate::cli::dev::cluster_dir::ClusterDir;
 use crate::cli::dev::servers::ServerReport;
 use crate::cli::error::CliError;
 
-/// A request to the process that owns the cluster.
+/// A request from `lictor dev status`, `start` or `stop` to the `lictor dev` process that runs the
+/// cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ControlRequest {
     /// Report the agents' state without changing it.

@@ -71,7 +71,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         servers.stop_clients().await;
         drop(servers);
         let mut done = Ok(());
-        // Dropping the cluster closed the action channels, so each task now terminates its agent.
+        // Dropping `servers` closed the channel to each agent's supervisor task, which makes the
+        // task terminate its agent. Wait for all of these tasks.
         while let Some(ended) = tasks.join_next().await {
             done = done.and(flatten_join_result(ended));
         }
@@ -85,7 +86,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     })
 }
 
-/// A request to shut down the cluster. It is answered after the cleanup is complete.
+/// A `lictor dev stop` request for the whole cluster. Its response is delayed until the agents have
+/// exited and the cluster directory has been cleaned up.
 struct StopRequest {
     connection: tokio::net::UnixStream,
     report: Vec<ServerReport>,
@@ -171,12 +173,15 @@ async fn handle_control_connection(
         ControlRequest::Start(names) if names.is_empty() => {
             servers.start_or_stop_agents(&servers.agent_names(), ProcessAction::Start).await
         }
-        ControlRequest::Start(names) => servers.start_or_stop_agents(names, ProcessAction::Start).await,
+        ControlRequest::Start(names) => {
+            servers.start_or_stop_agents(names, ProcessAction::Start).await
+        }
         ControlRequest::Stop { servers: names, kill } => {
             let action = if *kill { ProcessAction::Kill } else { ProcessAction::Stop };
             if names.is_empty() {
                 let _ = servers.start_or_stop_agents(&servers.agent_names(), action).await;
-                // If shutdown was already requested, this second client gets no response.
+                // If another `lictor dev stop` has already requested the shutdown, sending fails
+                // and this connection is closed without a response.
                 let _ = end.try_send(StopRequest {
                     connection: stream,
                     report: servers.query_agent_states().await,
@@ -200,21 +205,23 @@ struct ClusterReporter<'a> {
     /// The `-dir` argument as the user typed it.
     dir: Option<&'a Path>,
     output: &'a mut Output,
-    /// Each agent's most recent stable state (see `AgentRole::is_stable_state`). `None` until the
-    /// cluster is first ready.
+    /// Each agent's last state other than the transient `Leaderless` and `Silent`, against which
+    /// changes are detected. `None` until the cluster is first ready.
     last: Option<Vec<ServerReport>>,
     /// When a leader was last seen; initially the start time.
     leader_seen_at: Instant,
     /// Whether the current lack of a leader has already been printed.
     has_reported_no_leader: bool,
-    /// Blocks port allocation by other clusters until the agents have bound their ports.
+    /// The lock file that keeps other dev clusters from allocating ports. It is released once this
+    /// cluster's agents have bound theirs.
     port_lock: Option<File>,
 }
 
 impl ClusterReporter<'_> {
-    /// Prints what changed since the last report. An agent that exits before the cluster is first
-    /// ready is a startup error, unless `was_controlled` indicates that a control request has
-    /// started or stopped an agent.
+    /// Prints how the agents' states have changed since the previous call.
+    ///
+    /// Fails if an agent exits before the cluster is first ready, unless `was_controlled` is set,
+    /// which means that the user has run `lictor dev start` or `stop`.
     fn print_agent_state_changes(
         &mut self,
         report: Vec<ServerReport>,
@@ -239,7 +246,8 @@ impl ClusterReporter<'_> {
                     self.output.print_line(&format::describe_no_leader(&report))?;
                 }
                 self.has_reported_no_leader = is_leader_missing;
-                let settled = last.iter_mut().zip(report).filter(|(_, now)| now.role.is_stable_state());
+                let settled =
+                    last.iter_mut().zip(report).filter(|(_, now)| now.role.is_stable_state());
                 settled.for_each(|(last, now)| *last = now);
             }
             None => {
@@ -264,5 +272,6 @@ impl ClusterReporter<'_> {
 /// Interval between polls of the agents' state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Upper bound for the duration of a normal leader election.
+/// How long a leader election normally takes at most. A cluster that has no leader for longer is
+/// reported to the user.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(3);

@@ -82,8 +82,8 @@ pub(super) fn describe_role_changes(
     lines.collect()
 }
 
-/// Returns the message for a cluster without a leader, including the quorum if too few servers are
-/// running.
+/// Returns the "there is no leader" message. If fewer than a quorum of servers are running, it also
+/// includes how many are running and how many are needed.
 pub(super) fn describe_no_leader(report: &[ServerReport]) -> String {
     let servers = report.iter().filter(|agent| !agent.is_client);
     let running = servers.clone().filter(|server| server.pid.is_some()).count();

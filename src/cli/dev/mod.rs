@@ -154,6 +154,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let report = control::send_request(&ClusterDir::new(dir_flag.dir.as_deref()), &request)?;
     match format {
         OutputFormat::Json => output.print_json(&serde_json::json!(report)),
-        OutputFormat::Pretty => output.print_pretty(&report, |report| format::format_agent_table(report)),
+        OutputFormat::Pretty => {
+            output.print_pretty(&report, |report| format::format_agent_table(report))
+        }
     }
 }

@@ -56,7 +56,8 @@ pub(super) async fn supervise_agent_process(
                 }
                 action = actions.recv() => match action {
                     Some(ProcessAction::Start) => {}
-                    // The `program.wait()` branch detects the exit.
+                    // Only send the signal here; the `program.wait()` branch of this `select!` then
+                    // observes the exit.
                     Some(ProcessAction::Kill) => program.forward_signal(Signal::SIGKILL),
                     Some(ProcessAction::Stop) => {
                         program.terminate().await?;

@@ -123,8 +123,9 @@ impl ClusterSecurity {
     }
 }
 
-/// Returns the default HTTPS port for an agent on the default HTTP port, and otherwise `None`. Only
-/// such an agent has its own loopback address, on which that port is free.
+/// Returns the HTTPS port for a dev agent whose HTTP port is `http`: 8501 if that is the default,
+/// and otherwise `None`. An agent on another HTTP port shares 127.0.0.1 with other agents, so 8501
+/// may be taken.
 fn choose_https_port(http: u16) -> Option<u16> {
     (http == DEFAULT_HTTP_PORT).then_some(8501)
 }

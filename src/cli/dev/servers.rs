@@ -36,7 +36,8 @@ pub(super) enum AgentRole {
 }
 
 impl AgentRole {
-    /// Returns whether the state is stable. `Leaderless` and `Silent` are transient.
+    /// Returns whether the agent has a role in the cluster or has exited. `Leaderless` and `Silent`
+    /// are transient states, as during startup or an election.
     pub(super) fn is_stable_state(&self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::Client | Self::Ended(_))
     }
@@ -62,7 +63,8 @@ pub(super) struct ServerReport {
 /// The agents of a dev cluster and their processes.
 pub(super) struct DevCluster {
     agents: Vec<DevAgent>,
-    /// Whether a control request has started or stopped an agent.
+    /// Whether the user has started or stopped an agent with `lictor dev start` or
+    /// `lictor dev stop`.
     was_controlled: AtomicBool,
     http: reqwest::Client,
     /// The management token, if the cluster is secure.
@@ -135,7 +137,7 @@ impl DevCluster {
         .await
     }
 
-    /// Applies an action to the named agents, and waits until their processes have started or
+    /// Starts, stops or kills the named agents, and waits until their processes have started or
     /// exited.
     ///
     /// The name `leader` selects the current leader.
@@ -172,8 +174,8 @@ impl DevCluster {
         join_all(clients.map(|client| start_or_stop_agent(client, ProcessAction::Stop))).await;
     }
 
-    /// Returns whether a control request has started or stopped an agent, which shows that the
-    /// cluster was running.
+    /// Returns whether the user has started or stopped an agent with `lictor dev start` or
+    /// `lictor dev stop`. After that, an agent's exit is not a startup error.
     pub(super) fn was_controlled(&self) -> bool {
         self.was_controlled.load(Ordering::Relaxed)
     }
@@ -182,8 +184,11 @@ impl DevCluster {
         self.agents.iter().map(|server| server.addresses.name.clone()).collect()
     }
 
-    /// Waits until all running agents respond and, if there is a quorum, have a leader. Returns
-    /// their state then, or after `SETTLE_TIMEOUT`.
+    /// Waits until the cluster has reacted to a start or stop, for at most `SETTLE_TIMEOUT`, and
+    /// returns the agents' states.
+    ///
+    /// If a majority of the servers is running, it waits until every running agent knows a leader.
+    /// Otherwise it only waits until they all respond to HTTP.
     pub(super) async fn wait_for_stable_agent_states(&self) -> Vec<ServerReport> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
@@ -217,9 +222,9 @@ impl DevCluster {
         let Ok(text) = response.text().await else { return AgentRole::Silent };
         let leader = text.trim().trim_matches('"').parse::<SocketAddr>();
         match leader {
-            // Report the agent as not ready until it accepts the management token. The first leader
-            // stores that token shortly after its election, and the other agents learn it later
-            // still.
+            // In a `-secure` cluster, report an agent as `Leaderless` (not ready) until it accepts
+            // the management token. The token is only created shortly after the first election, and
+            // then has to reach this agent.
             Ok(_) if !self.accepts_management_token(server).await => AgentRole::Leaderless,
             Ok(_) if server.addresses.is_client => AgentRole::Client,
             Ok(leader) if leader == server.addresses.rpc() => AgentRole::Leader,
@@ -238,17 +243,18 @@ impl DevCluster {
     }
 }
 
-/// Applies an action to one agent, and waits until its process has started or exited.
+/// Starts, stops or kills one agent, and waits until its process has started or exited.
 async fn start_or_stop_agent(server: &DevAgent, action: ProcessAction) {
-    // Sending fails if the supervisor could not start the process; the supervisor's error then ends
-    // the command.
+    // Ignore a send error: it means that the agent's supervisor task could not start the process,
+    // and that task's error makes `lictor dev` exit.
     let _ = server.actions.send(action).await;
     let should_run = action == ProcessAction::Start;
     let mut state = server.state.clone();
     let _ = state.wait_for(|state| matches!(state, ProcessState::Running(_)) == should_run).await;
 }
 
-/// Returns whether every datacenter has a leader and all running agents are in a settled state.
+/// Returns whether every datacenter has a leader, and every running agent responds and knows its
+/// leader.
 pub(super) fn is_cluster_ready(report: &[ServerReport]) -> bool {
     let mut running = report.iter().filter(|server| server.pid.is_some());
     has_leader_in_every_datacenter(report) && running.all(|agent| agent.role.is_stable_state())
@@ -301,7 +307,8 @@ fn build_agent_arguments(
 /// Timeout for a status request to an agent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a control request waits for a leader.
+/// How long `lictor dev status`, `start` and `stop` wait for a leader before they report the
+/// agents' states without one.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Interval between polls while waiting for a leader.

@@ -206,7 +206,8 @@ const UDP_TIMEOUT: Duration = Duration::from_secs(2);
 
 const UDP_TRIES: u32 = 3;
 
-/// Number of datagrams with the wrong ID to ignore before the query is resent.
+/// Number of received datagrams that are not a reply to the query, such as those with another ID,
+/// to ignore before the query is resent.
 const STRAY_ANSWERS_MAX: u32 = 64;
 
 /// Timeout for each TCP connect, read and write.

@@ -24,7 +24,9 @@ pub(in crate::cli) fn configured_dns_address(flag: Option<&str>) -> Option<Strin
 
 /// Returns the agent's DNS address. Falls back to the default port if the agent's HTTP API is
 /// unavailable or requires a token.
-pub(in crate::cli) fn discover_agent_dns_address(client: &AgentClient) -> Result<SocketAddr, CliError> {
+pub(in crate::cli) fn discover_agent_dns_address(
+    client: &AgentClient,
+) -> Result<SocketAddr, CliError> {
     let host = client.host().unwrap_or("127.0.0.1");
     let found = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
     let Some(addresses) = found.ok().and_then(|agent| agent.debug_config.dns_addrs) else {
@@ -38,7 +40,8 @@ pub(in crate::cli) fn discover_agent_dns_address(client: &AgentClient) -> Result
     };
     if listen_address.ip().is_unspecified() || listen_address.ip().is_loopback() {
         let reached = resolve_address(host, listen_address.port())?;
-        // A local agent may use different loopback addresses for DNS and HTTP.
+        // If both the HTTP host and the DNS listener are on loopback, use the listener's own
+        // address, since the two may differ (127.0.0.1 and 127.0.0.2). Otherwise use the HTTP host.
         let is_local = reached.ip().is_loopback() && listen_address.ip().is_loopback();
         return Ok(if is_local { listen_address } else { reached });
     }

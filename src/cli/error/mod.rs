@@ -162,7 +162,9 @@ impl CliError {
             Self::Arguments(error) => error.hint(),
             Self::WithHint { hint, .. } => Some(hint.clone()),
             Self::Unreachable { hint, .. } => Some((*hint).to_owned()),
-            Self::HttpStatus { code, body, .. } => hint_for_http_status(*code, body).map(str::to_owned),
+            Self::HttpStatus { code, body, .. } => {
+                hint_for_http_status(*code, body).map(str::to_owned)
+            }
             Self::Agent(error) => error.hint().map(str::to_owned),
             Self::InvalidResponse { .. } => {
                 Some("is that the HTTP port of an agent? `-http-addr` sets the address".to_owned())
@@ -177,8 +179,9 @@ impl CliError {
     }
 }
 
-/// Escapes file names and indents multi-line messages, so that neither can look like a separate
-/// error on a terminal.
+/// Returns a copy of the configuration errors in which file names have control characters escaped
+/// and continuation lines are indented, so that a newline in either cannot imitate a separate
+/// error.
 fn escape_config_errors(load: &ConfigLoadError) -> ConfigLoadError {
     let errors = load.errors.iter().map(|error| {
         let mut error = error.clone();

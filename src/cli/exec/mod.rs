@@ -1,8 +1,9 @@
-//! Implements `lictor exec`, which has agents run a program on their nodes and prints its output.
+//! Implements `lictor exec`, which makes agents run a program on their nodes, and prints the
+//! program's output.
 //!
-//! The events, keys and JSON are Consul's (see `model::remote_job`), so the command also works with
-//! Consul agents. When the command exits for any reason, its session ends, which terminates the
-//! programs.
+//! The user events, KV keys and JSON are those of `consul exec` (see `model::remote_job`), so the
+//! command also works with Consul agents. When the command exits for any reason, its session ends,
+//! and the agents terminate the programs.
 
 use std::io::Read as _;
 use std::time::Duration;
@@ -75,11 +76,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         ensure_local_datacenter(datacenter, &client)?;
     }
     client.block_on(async {
-        // Install the signal handlers before creating the session, which needs cleanup.
+        // Install the signal handlers before creating the session, so that Ctrl-C cannot end this
+        // process without destroying the session.
         let mut signals = SignalListener::install()?;
         let context = "Failed to create session";
         let session = tokio::select! {
-            // If a signal interrupts the request, any session that it creates expires by itself.
+            // If a signal interrupts the request, a session may already have been created. It needs
+            // no cleanup, because its TTL expires.
             biased;
             _ = signals.wait_for_terminating_signal() => return Err(CliError::Silent(1)),
             session = CliSession::create(&client, context, "Remote Exec", SessionBehavior::Delete) => session?,
@@ -101,8 +104,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         };
         // Destroy the session first, so that no agent can write a key after the keys are deleted.
         session.destroy().await;
-        // Destroying the session deleted the keys that it held. Delete any others under the job's
-        // prefix.
+        // Destroying the session deleted the KV keys that it had locked. Delete any remaining keys
+        // under the job's prefix.
         if let Ok(path) = key_url_path(&keys.prefix()) {
             let _ = client.send(&ApiRequest::delete("", path).with_param("recurse", None)).await;
         }

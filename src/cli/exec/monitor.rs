@@ -31,7 +31,7 @@ pub(super) struct JobMonitor<'a> {
     failed: usize,
 }
 
-/// A job update from one node, read from a new key.
+/// One node's acknowledgement, chunk of output or exit code, read from a new KV key of the job.
 struct NodeUpdate {
     node: String,
     update: RemoteJobUpdate,
@@ -59,14 +59,16 @@ impl<'a> JobMonitor<'a> {
         }
     }
 
-    /// Prints the agents' updates until none arrives within `self.wait`. Only this timeout can end
-    /// the job, because the number of participating agents is unknown.
+    /// Prints the agents' acknowledgements, output and exit codes until nothing new arrives within
+    /// `self.wait`. Waiting for silence is the only way to finish, because the number of agents
+    /// that will run the job is unknown.
     pub(super) async fn run(mut self, output: &mut Output) -> Result<(), CliError> {
         let started = Instant::now();
         let mut last = started;
         loop {
-            // While a program runs, its agent writes a key about once per `wait`, so allow twice
-            // that.
+            // While a program is still running, its agent writes a KV key as a heartbeat about once
+            // per `self.wait`. Wait twice as long, so that a slightly late heartbeat does not end
+            // the job.
             let wait_max = if self.exited < self.acknowledged { self.wait * 2 } else { self.wait };
             let Ok(keys) = timeout_at(last + wait_max, self.poll_new_keys(wait_max)).await else {
                 break;
@@ -112,7 +114,8 @@ impl<'a> JobMonitor<'a> {
             request = request.with_param("index", index).with_param("wait", Some(wait));
         }
         let response = self.client.send(&request).await?;
-        // A lower index means that a snapshot was restored, so start again from 0.
+        // If the Raft index has decreased, as after a snapshot restore, reset it to 0, so that the
+        // next query does not block.
         self.index = if response.index < self.index { 0 } else { response.index.max(1) };
         let mut keys: Vec<String> = match response.into_optional_body(ERROR_CONTEXT)? {
             Some(body) => decode_json(ERROR_CONTEXT, &body)?,
@@ -144,8 +147,8 @@ impl<'a> JobMonitor<'a> {
             RemoteJobUpdate::Output(_) | RemoteJobUpdate::Exited => {
                 let request =
                     ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?).with_param("raw", None);
-                // Treat a missing key as empty: it was deleted when the session expired, which
-                // `exec::run` reports.
+                // Treat a missing key as an empty value. The key was deleted because the job's
+                // session expired, and `exec::run` reports that error.
                 self.client
                     .send(&request)
                     .await?
@@ -218,7 +221,8 @@ const ERROR_CONTEXT: &str = "Failed to read the results";
 /// Limit for concurrent value requests.
 const FETCHES_MAX: usize = 16;
 
-/// Longer lines are printed in pieces.
+/// Size limit for buffering an incomplete line of program output. A longer line is printed in
+/// pieces.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// Exit code if a program failed, or an agent did not report an exit code.

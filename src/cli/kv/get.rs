@@ -49,8 +49,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?);
     if flags.keys {
         let separator = Some(flags.separator.clone());
-        let body = client
-            .fetch_if_exists(&request.with_param("keys", None).with_param("separator", separator))?;
+        let body = client.fetch_if_exists(
+            &request.with_param("keys", None).with_param("separator", separator),
+        )?;
         let keys: Vec<String> = match body {
             Some(body) => decode_json(ERROR_CONTEXT, &body)?,
             None => Vec::new(),

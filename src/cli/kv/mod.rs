@@ -45,8 +45,8 @@ pub(super) fn run(command: &KvCommand, output: &mut Output) -> Result<(), CliErr
     }
 }
 
-/// Returns the URL path of a key. Slashes are percent-encoded only if a segment is `.` or `..`,
-/// which URL normalization would remove.
+/// Returns the `/v1/kv/…` path of a key. For a key with a `.` or `..` segment, such as `a/../b`,
+/// the slashes are encoded as `%2F`, because URL normalization would otherwise change the key.
 pub(super) fn key_url_path(key: &str) -> Result<String, CliError> {
     let is_dots = |segment: &str| matches!(segment, "." | "..");
     if is_dots(key) {

@@ -125,7 +125,8 @@ enum WriteCondition {
 }
 
 impl WriteCondition {
-    /// Selects the condition from the flags. If several are given, the precedence is Consul's.
+    /// Selects the write condition from `-cas`, `-acquire` and `-release`. If several are given,
+    /// the same one wins as in Consul.
     fn from_flags(flags: &Flags) -> Self {
         match (flags.cas, flags.acquire, flags.release) {
             (true, _, _) => Self::Cas,
@@ -148,8 +149,8 @@ fn read_value_arg(text: &OsStr) -> Result<Vec<u8>, CliError> {
 }
 
 fn decode_base64(value: &[u8]) -> Result<Vec<u8>, CliError> {
-    // Decode the text and trim it first, because input from a file usually ends in a newline and
-    // may be UTF-16.
+    // Convert the input to trimmed UTF-8 text before decoding the base64, because a file usually
+    // ends in a newline and may be UTF-16.
     STANDARD
         .decode(text::decode_lossy(value).trim())
         .map_err(|error| CliError::Message(format!("Error! Cannot base 64 decode data: {error}")))

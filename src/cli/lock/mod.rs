@@ -1,9 +1,9 @@
 //! Implements `lictor lock`, which runs a program while holding a lock on a KV prefix.
 //!
 //! Invariants:
-//! - The keys are Consul's, so `consul lock` and `lictor lock` exclude each other.
-//! - However the command ends, it releases the lock and destroys its session, because a lock that
-//!   merely expires is subject to the lock delay.
+//! - It uses the same KV keys as `consul lock`, so the two commands exclude each other.
+//! - However the command ends, it releases the lock and destroys its session. If the session merely
+//!   expired, the next holder would have to wait for the lock delay.
 //! - The program is terminated if the lock is lost or `lictor lock` is killed.
 
 use std::ffi::{OsStr, OsString};
@@ -91,12 +91,14 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let client = AgentClient::for_blocking_queries(&client, output)?;
     let prefix = &normalize_key_path(&prefix);
     client.block_on(async {
-        // Install the signal handlers before acquiring anything that needs cleanup.
+        // Install the signal handlers first, so that Ctrl-C cannot end this process without
+        // releasing the lock and destroying the session.
         let signals = SignalListener::install()?;
         let mut job = LockedJob { program, flags, signals, output };
         let name = job.session_name(prefix);
         let session = tokio::select! {
-            // If a signal interrupts the request, any session that it creates expires by itself.
+            // If a signal interrupts the request, a session may already have been created. It needs
+            // no cleanup, because its TTL expires.
             biased;
             _ = job.signals.wait_for_terminating_signal() => {
                 return Err(CliError::Message(INTERRUPTED_MESSAGE.to_owned()));
@@ -121,16 +123,16 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         match released {
             Ok(true) => job.print_verbose("Cleanup succeeded"),
             Ok(false) => job.print_verbose("Cleanup aborted, lock in use"),
-            // If acquiring the lock or running the program also failed, report that error, since it
-            // is the cause.
+            // Releasing the lock failed. If acquiring it or running the program had already failed,
+            // report that earlier error instead.
             Err(error) => return outcome.and(Err(error)),
         }
         outcome
     })
 }
 
-/// Creates the session that holds the lock. Each holder of a semaphore has its own key, which is
-/// deleted with the session.
+/// Creates the session that holds the lock. For a semaphore (`limit` above 1), the session has the
+/// `delete` behavior, so that this holder's own KV key is deleted when the session ends.
 async fn create_session<'a>(
     client: &'a AgentClient,
     name: &str,
@@ -229,7 +231,8 @@ async fn run_program_while_locked(
                     job.print_verbose("Shutdown triggered, killing child");
                     break;
                 }
-                // The program decides what other signals mean, and keeps the lock while it runs.
+                // Forward any other signal to the program, and keep holding the lock for as long as
+                // the program runs.
                 signal => running.forward_signal(signal),
             },
             () = &mut expired => { report_lock_lost(job); break }
@@ -253,8 +256,8 @@ async fn sleep_or_wait_forever(timeout: Duration) {
     tokio::time::sleep(timeout).await;
 }
 
-/// Error for a signal during acquisition. The program never ran, so `lock … && next` must not
-/// continue.
+/// Error message for a signal that arrives while waiting for the lock. This must be an error, so
+/// that `lictor lock … && next` does not run `next` although the program never ran.
 const INTERRUPTED_MESSAGE: &str = "Shutdown triggered during lock acquisition";
 
 const TIMEOUT_MESSAGE: &str = "Shutdown triggered or timeout during lock acquisition";

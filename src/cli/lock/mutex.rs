@@ -25,8 +25,8 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
         if lock.put_or_delete_key(Method::PUT, LOCK_KEY, &query, vec![]).await? {
             return Ok(());
         }
-        // Either another client took the lock, which wakes the query, or a lock delay is active.
-        // Its end wakes nothing, so poll.
+        // The acquisition failed, because another client was faster or a lock delay is active. The
+        // end of a lock delay does not wake a blocking query, so retry after a short wait.
         wait = LOCK_DELAY_WAIT;
     }
 }
@@ -39,7 +39,8 @@ pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
 
 /// Releases the lock. Has no effect if another session holds it.
 pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
-    // Every write overwrites the flags, so resend the value that marks the key as a lock.
+    // A release is a KV write and overwrites the entry's flags, so send `MUTEX_FLAGS` again to keep
+    // the key recognizable as a lock.
     let query = [("release", lock.session), ("flags", &MUTEX_FLAGS.to_string())];
     lock.put_or_delete_key(Method::PUT, LOCK_KEY, &query, vec![]).await.map(|_| ())
 }

@@ -101,7 +101,8 @@ impl PrefixLock<'_> {
         }
     }
 
-    /// Reads the lock's entries. If `index` is not 0, blocks for up to `wait` until they change.
+    /// Reads the lock's KV entries: `PREFIX/.lock` for a mutex, or all keys under the prefix for a
+    /// semaphore. If `index` is not 0, blocks for up to `wait` until they change.
     pub(super) async fn read_entries(
         &self,
         index: u64,
@@ -117,7 +118,8 @@ impl PrefixLock<'_> {
             request = request.with_param("index", index).with_param("wait", Some(wait.to_owned()));
         }
         let response = self.client.send(&request).await?;
-        // A lower index means that a snapshot was restored, so start again from 0.
+        // If the Raft index has decreased, as after a snapshot restore, reset it to 0, so that the
+        // next query does not block.
         let next = if response.index < index { 0 } else { response.index };
         let entries = match response.into_optional_body(self.context)? {
             Some(body) => decode_json(self.context, &body)?,
@@ -126,7 +128,8 @@ impl PrefixLock<'_> {
         Ok(LockEntries { index: next, entries })
     }
 
-    /// Writes or deletes a key under the prefix. Returns whether the condition in `query` held.
+    /// Writes or deletes the key `PREFIX/name`. Returns whether the agent applied the change, which
+    /// depends on the condition in `query`, such as `cas` or `acquire`.
     pub(super) async fn put_or_delete_key(
         &self,
         method: Method,
@@ -134,7 +137,8 @@ impl PrefixLock<'_> {
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<bool, CliError> {
-        let mut request = ApiRequest::put(self.context, key_url_path(&self.full_key_name(name))?, body);
+        let mut request =
+            ApiRequest::put(self.context, key_url_path(&self.full_key_name(name))?, body);
         request.method = method;
         for (key, value) in query {
             request = request.with_param(key, Some((*value).to_owned()));
@@ -151,7 +155,8 @@ impl PrefixLock<'_> {
 /// Whether the `.lock` key can be deleted.
 pub(super) enum LockKeyState {
     Absent,
-    /// A session holds the lock, or the key is not a lock.
+    /// The key must stay: a session holds the lock, or the key's flags show that it was not created
+    /// as a lock.
     InUse,
     /// The key is unused, and can be deleted with a CAS on this modify index.
     UnusedSince(u64),

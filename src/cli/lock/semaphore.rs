@@ -1,8 +1,8 @@
-//! Implements a semaphore: `PREFIX/.lock` lists the holding sessions, and each of them has acquired
-//! `PREFIX/SESSION`.
+//! Implements a semaphore in the KV store: the value of `PREFIX/.lock` lists the sessions that hold
+//! a slot, and each of these sessions also locks its own key, `PREFIX/SESSION`.
 //!
-//! A session's key is deleted when the session ends, so a listed session without a key is not a
-//! holder.
+//! That key is deleted when its session ends, so a listed session whose key is missing no longer
+//! counts as a holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,14 +61,18 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
 
 /// Returns whether this session is a holder.
 pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
-    parse_semaphore_state(lock, entries).is_ok_and(|state| state.json.holders.contains_key(lock.session))
+    parse_semaphore_state(lock, entries)
+        .is_ok_and(|state| state.json.holders.contains_key(lock.session))
 }
 
 /// Removes this session from the holders, if present, and deletes its key.
 pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     loop {
-        let mut state = parse_semaphore_state(lock, &lock.read_entries(0, BLOCKING_WAIT).await?.entries)?;
-        if state.json.holders.remove(lock.session).is_none() || write_state_with_cas(lock, &state).await? {
+        let mut state =
+            parse_semaphore_state(lock, &lock.read_entries(0, BLOCKING_WAIT).await?.entries)?;
+        if state.json.holders.remove(lock.session).is_none()
+            || write_state_with_cas(lock, &state).await?
+        {
             break;
         }
     }
@@ -89,7 +93,10 @@ pub(super) fn lock_key_state(
 }
 
 /// Parses the semaphore's state, dropping holders whose sessions have ended.
-fn parse_semaphore_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<SemaphoreState, CliError> {
+fn parse_semaphore_state(
+    lock: &PrefixLock<'_>,
+    entries: &[KvPair],
+) -> Result<SemaphoreState, CliError> {
     let key = lock.full_key_name(LOCK_KEY);
     let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
         let json = SemaphoreJson { limit: lock.limit, holders: BTreeMap::new() };
@@ -106,7 +113,10 @@ fn parse_semaphore_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<Se
 }
 
 /// Writes the state with a CAS. Returns `false` if another client changed it first.
-async fn write_state_with_cas(lock: &PrefixLock<'_>, state: &SemaphoreState) -> Result<bool, CliError> {
+async fn write_state_with_cas(
+    lock: &PrefixLock<'_>,
+    state: &SemaphoreState,
+) -> Result<bool, CliError> {
     let query =
         [("cas", &*state.modify_index.to_string()), ("flags", &SEMAPHORE_FLAGS.to_string())];
     let body = serde_json::json!(state.json).to_string();

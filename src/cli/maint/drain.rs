@@ -27,15 +27,15 @@ pub(super) struct DrainFlags {
 }
 
 impl DrainFlags {
-    /// Returns whether `-grace` or `-force` was given without `-drain`, which would silently not
-    /// drain.
+    /// Returns whether `-grace` or `-force` was given without `-drain`. Both only affect draining,
+    /// so the user probably forgot `-drain`.
     pub(super) fn has_options_without_drain_flag(&self) -> bool {
         !self.drain && (self.grace.is_some() || self.force)
     }
 }
 
-/// Asks for confirmation before a service loses its last healthy instance. Fails if stdin is not a
-/// terminal, unless `-force` is set.
+/// Prompts the user for confirmation if the maintenance would remove the last healthy instance of a
+/// service from DNS. Without a terminal, that case is an error. `-force` skips the confirmation.
 pub(super) fn confirm_draining_last_instance(
     client: &AgentClient,
     id: &str,
@@ -48,7 +48,9 @@ pub(super) fn confirm_draining_last_instance(
         return Ok(());
     }
     let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
-    if io::stdin().is_terminal() && output.prompt_for_confirmation(&format!("{text} Continue? [y/N]"))? {
+    if io::stdin().is_terminal()
+        && output.prompt_for_confirmation(&format!("{text} Continue? [y/N]"))?
+    {
         return Ok(());
     }
     Err(CliError::WithHint {
@@ -57,8 +59,9 @@ pub(super) fn confirm_draining_last_instance(
     })
 }
 
-/// Waits until the catalog shows the maintenance, which removes the instances from DNS, and then
-/// until caches have expired.
+/// Waits until the maintenance has reached the catalog, which removes the instances from DNS
+/// answers. Then waits for their longest DNS TTL plus `-grace`, so that resolvers have dropped them
+/// too.
 pub(super) fn wait_until_drained(
     client: &AgentClient,
     id: &str,

@@ -62,7 +62,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (false, false) if !flags.service.is_empty() => {
             return refused("Service requires either -enable or -disable");
         }
-        (false, false) => return print_maintenance_status(&AgentClient::new(&flags.client, output)?, output),
+        (false, false) => {
+            return print_maintenance_status(&AgentClient::new(&flags.client, output)?, output);
+        }
         (is_enabled, _) => is_enabled,
     };
     let client = AgentClient::new(&flags.client, output)?;

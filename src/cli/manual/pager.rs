@@ -8,8 +8,8 @@ use std::process::Command;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-/// Replaces this process with `$PAGER` or `less` to show `text`, so no signals need to be
-/// forwarded.
+/// Shows `text` in `$PAGER` or `less`. The pager replaces this process (`exec`), so it receives
+/// signals directly.
 ///
 /// Returns only if no pager can be used; the caller then prints the text itself.
 pub(super) fn exec_pager(text: &str) {
@@ -36,7 +36,8 @@ pub(super) fn exec_pager(text: &str) {
     }
 }
 
-/// Writes text to an anonymous in-memory file. A pipe would need another process to fill it.
+/// Writes text to an anonymous in-memory file, which becomes the pager's stdin. A pipe would not
+/// work, because no process is left to write to it after `exec`.
 fn write_to_memfd(text: &str) -> io::Result<File> {
     let mut file = File::from(memfd_create("manual", MFdFlags::empty())?);
     file.write_all(text.as_bytes())?;

@@ -41,8 +41,8 @@ impl CatalogDump {
     }
 
     /// Sets `is_server` on the nodes that a `/v1/agent/members` response lists as servers. The
-    /// catalog is not enough: after a snapshot restore, Consul's servers lack the service `consul`
-    /// for up to a minute.
+    /// service `consul` in the catalog does not identify them reliably: after a snapshot restore,
+    /// Consul takes up to a minute to register it.
     pub(super) fn mark_server_nodes(&mut self, members: &Value) {
         for member in members.as_array().into_iter().flatten() {
             if let Some(node) = self.0.get_mut(&str_field(member, "Name").to_lowercase()) {
@@ -57,7 +57,9 @@ impl DumpedNode {
         let by_id = |list, id, fields| {
             array_field(node, list)
                 .iter()
-                .map(|item| (str_field(item, id).to_lowercase(), select_non_empty_fields(item, fields)))
+                .map(|item| {
+                    (str_field(item, id).to_lowercase(), select_non_empty_fields(item, fields))
+                })
                 .collect()
         };
         let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();

@@ -28,11 +28,11 @@ fn old_cluster_flags(new: &ClientFlags, address: &str, token_file: Option<&Strin
     }
 }
 
-/// Returns whether both agents report the same servers. An unreachable agent yields `false`, and
-/// fails the caller's next request.
+/// Returns whether both agents report the same servers, by ID and address. Returns `false` if an
+/// agent is unreachable; the caller's next request then reports that error.
 ///
-/// IDs alone are not enough, because a lictor server imports the node ID of the Consul server on
-/// its machine.
+/// Comparing only IDs would not work, because a lictor server adopts the node ID of the Consul
+/// server on the same machine.
 fn is_same_cluster(old: &AgentClient, new: &AgentClient) -> bool {
     let has_same = |servers: fn(&AgentClient) -> Option<BTreeSet<String>>| {
         let (old, new) = (servers(old)?, servers(new)?);
@@ -55,8 +55,9 @@ fn fetch_alive_servers(client: &AgentClient) -> Option<BTreeSet<String>> {
     let servers = members.iter().filter_map(|member| {
         let tags = member.get("Tags")?;
         let is_alive = member.get("Status")?.as_u64() == Some(MEMBER_ALIVE);
-        (is_alive && str_field(tags, "role") == "consul")
-            .then(|| format!("{} {}", str_field(tags, "id"), select_non_empty_fields(member, "Addr Port")))
+        (is_alive && str_field(tags, "role") == "consul").then(|| {
+            format!("{} {}", str_field(tags, "id"), select_non_empty_fields(member, "Addr Port"))
+        })
     });
     Some(servers.collect())
 }
@@ -85,7 +86,8 @@ async fn ensure_token_can_read_resources(
     let body = checks.collect::<Value>().to_string().into_bytes();
     let request = ApiRequest::put(context, "/v1/internal/acl/authorize", body);
     let response = client.send(&ApiRequest { method: Method::POST, ..request }).await?;
-    // ACLs are disabled, or Consul is older than 1.7.
+    // Skip the permission check if ACLs are disabled (401), or if Consul is older than 1.7 and
+    // lacks this endpoint (404).
     if matches!(response.status, 401 | 404) {
         return Ok(());
     }

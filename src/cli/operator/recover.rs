@@ -42,8 +42,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     output.print_lines(&describe_lost_log_entries(survivor, &servers)?)?;
     let dir = survivor.data_dir().display();
     if !flags.yes
-        && !output
-            .prompt_for_confirmation(&format!("Make {} the only server, using `{dir}`? [y/N]", member.node))?
+        && !output.prompt_for_confirmation(&format!(
+            "Make {} the only server, using `{dir}`? [y/N]",
+            member.node
+        ))?
     {
         return Err(CliError::Message("Nothing was changed.".to_owned()));
     }
@@ -90,7 +92,8 @@ fn render_servers(servers: &[StoppedServer]) -> String {
     render_with_header(&["Data dir", "Node", "Address", "Term", "Last entry"], rows)
 }
 
-/// Describes which log entries are lost if only `survivor` is kept.
+/// Describes the Raft log entries that only the other servers have, and that are lost if the
+/// cluster is recovered from `survivor`.
 fn describe_lost_log_entries(
     survivor: &StoppedServer,
     servers: &[StoppedServer],

@@ -1,5 +1,5 @@
-//! Implements `lictor operator start-over`, which makes a server stop waiting for its previous
-//! cluster.
+//! Implements `lictor operator start-over`, which makes an empty server stop waiting for the
+//! servers of its previous cluster, so that a new cluster can replace that one.
 
 use crate::cli::client::ApiRequest;
 use crate::cli::error::CliError;

@@ -59,7 +59,7 @@ enum HopState {
     Passed,
     /// This resolution step has a problem that does not break the lookup.
     Warning,
-    /// This resolution step fails only because a later step is broken.
+    /// This step fails, but so does a step closer to the agent, which is the one to fix first.
     Blocked,
     Broken {
         remedy: String,
@@ -94,8 +94,8 @@ impl ResolutionHop {
     }
 }
 
-/// A name whose lookup is traced, and the agent's answer, with which the result of each resolution
-/// step is compared.
+/// The name that `lictor resolver check` looks up, and the agent's own answer for it. Each
+/// resolution step is expected to return that answer.
 struct ResolutionTrace<'a> {
     agent: &'a AgentDns,
     name: String,
@@ -107,8 +107,9 @@ impl<'a> ResolutionTrace<'a> {
         Self { agent, expected: lookup::query_addresses(agent.address, &name), name }
     }
 
-    /// Traces the service `consul`. If ACLs hide it, falls back to an `addr` name, which encodes
-    /// its own address and needs no catalog access.
+    /// Creates the trace for `consul.service.DOMAIN`. If the agent returns no address for it, as
+    /// when ACLs hide the service, uses `0a000001.addr.DOMAIN`, which resolves to 10.0.0.1 without
+    /// catalog access.
     fn with_default_name(agent: &'a AgentDns, output: &mut Output) -> Self {
         let trace = Self::new(agent, format!("consul.service.{}", agent.domain));
         if trace.expected.is_found() || !trace.expected.is_conclusive_answer() {
@@ -148,20 +149,25 @@ impl<'a> ResolutionTrace<'a> {
         ResolutionHop { name: "getent", text: found.to_string(), state }
     }
 
-    /// Checks nsswitch.conf, and then the resolution steps of the first source (`files`, `resolve`
-    /// or `dns`) that handles the name.
+    /// Checks the `hosts` line of nsswitch.conf, and then the source on that line that would answer
+    /// the lookup: /etc/hosts (`files`), systemd-resolved (`resolve`) or resolv.conf (`dns`).
     fn check_nsswitch(&self) -> Vec<ResolutionHop> {
-        let sources = NssHostSources::parse(&read_libc_config_file("/etc/nsswitch.conf").unwrap_or_default());
-        let downstream = sources.sources_tried_up_to_dns().into_iter().find_map(|source| match source {
-            "dns" => Some(self.check_resolv_conf()),
-            "files" => self.check_etc_hosts().map(|hop| vec![hop]),
-            // The `resolve` source finds `localhost` only if its module is installed and
-            // systemd-resolved is running.
-            "resolve" if lookup::lookup_with_getent(Some(source), "localhost").is_found() => Some(vec![
-                self.check_resolver(RESOLVED_STUB, &lookup::lookup_with_getent(Some(source), &self.name)),
-            ]),
-            _ => None,
-        });
+        let sources =
+            NssHostSources::parse(&read_libc_config_file("/etc/nsswitch.conf").unwrap_or_default());
+        let downstream =
+            sources.sources_tried_up_to_dns().into_iter().find_map(|source| match source {
+                "dns" => Some(self.check_resolv_conf()),
+                "files" => self.check_etc_hosts().map(|hop| vec![hop]),
+                // Look up `localhost` to test whether the `resolve` source works. That succeeds only if
+                // its NSS module is installed and systemd-resolved is running.
+                "resolve" if lookup::lookup_with_getent(Some(source), "localhost").is_found() => {
+                    Some(vec![self.check_resolver(
+                        RESOLVED_STUB,
+                        &lookup::lookup_with_getent(Some(source), &self.name),
+                    )])
+                }
+                _ => None,
+            });
         let Some(mut hops) = downstream else {
             let text = format!("`{}` never reaches DNS", sources.to_line());
             let line = sources.with_dns_reachable().to_line();
@@ -244,7 +250,8 @@ impl<'a> ResolutionTrace<'a> {
         if self.matches_agent_answer(found) {
             return ResolutionHop::passed(name, text);
         }
-        // A resolver on another machine cannot reach this machine's loopback address.
+        // If the agent listens only on loopback, a resolver on another machine cannot forward
+        // queries to it.
         let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
         let Some(kind) = kind.filter(|_| can_forward) else {
             return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned());
@@ -287,8 +294,8 @@ impl<'a> ResolutionTrace<'a> {
 
     /// Returns whether `found` contains an address that the agent returns for the name.
     ///
-    /// The agent may answer with a random subset, so it is queried until no new address has
-    /// appeared for a while.
+    /// Each answer of the agent may be a random subset of the addresses, so the query is repeated
+    /// until one matches or `REPEAT_ANSWERS_MAX` consecutive answers bring no new address.
     fn matches_agent_answer(&self, found: &AddressLookupResult) -> bool {
         let (AddressLookupResult::Found(found), AddressLookupResult::Found(expected)) =
             (found, &self.expected)
@@ -310,12 +317,13 @@ impl<'a> ResolutionTrace<'a> {
     }
 }
 
-/// Returns whether a server runs on this machine, by trying to bind its address.
+/// Returns whether a DNS server's IP address belongs to this machine, by trying to bind it.
 fn is_local_address(server: SocketAddr) -> bool {
     UdpSocket::bind((server.ip(), 0)).is_ok()
 }
 
-/// Number of consecutive answers without a new address after which all addresses count as seen.
+/// When the agent is queried repeatedly to collect all addresses of a name, stop after this many
+/// consecutive answers without a new address.
 const REPEAT_ANSWERS_MAX: usize = 500;
 
 const LIBC_REMEDY: &str = "\

@@ -25,7 +25,8 @@ pub(super) enum AddressLookupResult {
 
 impl AddressLookupResult {
     fn from_answer(addresses: BTreeSet<IpAddr>, rcode: ResponseCode) -> Self {
-        // systemd-resolved includes records that fail validation in its SERVFAIL response.
+        // Accept addresses only with NOERROR, because systemd-resolved includes records that failed
+        // DNSSEC validation in its SERVFAIL response.
         let is_found = rcode == ResponseCode::NoError && !addresses.is_empty();
         if is_found { Self::Found(addresses) } else { Self::Empty(rcode) }
     }
@@ -34,7 +35,8 @@ impl AddressLookupResult {
         matches!(self, Self::Found(_))
     }
 
-    /// Returns whether the C library accepts this result without trying the next server.
+    /// Returns whether the C library would accept this result (NOERROR or NXDOMAIN) instead of
+    /// trying the next name server in resolv.conf.
     pub(super) fn is_conclusive_answer(&self) -> bool {
         matches!(self, Self::Found(_) | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain))
     }
@@ -91,7 +93,8 @@ pub(super) fn lookup_with_getent(source: Option<&str>, name: &str) -> AddressLoo
     }
 }
 
-/// Identifies a resolver by its address or its `version.bind` record, which it may hide.
+/// Identifies a resolver's software, such as dnsmasq, by its address or its `version.bind` record.
+/// Returns `None` if the software is unknown or hides its version.
 pub(super) fn identify_resolver_software(server: SocketAddr) -> Option<ResolverKind> {
     if server == RESOLVED_STUB {
         return Some(ResolverKind::SystemdResolved);

@@ -28,8 +28,9 @@ impl NssHostSources {
         Self(sources)
     }
 
-    /// Returns the sources that are consulted for a name that exists only in DNS, up to and
-    /// including `dns`.
+    /// Returns the names of the sources that the C library tries for a name that exists only in
+    /// DNS. The list ends at `dns`, or earlier at a source whose action, such as
+    /// `[NOTFOUND=return]`, stops the search.
     pub(super) fn sources_tried_up_to_dns(&self) -> Vec<&str> {
         let last = self
             .0
@@ -39,12 +40,13 @@ impl NssHostSources {
         self.0.iter().take(count).map(|source| source_name(source)).collect()
     }
 
-    /// Returns a copy of the sources, changed so that the search reaches `dns`.
+    /// Returns a corrected `hosts` line on which a lookup reaches DNS: actions that stop the search
+    /// are removed, and `dns` is appended if it is missing.
     pub(super) fn with_dns_reachable(&self) -> Self {
         let Self(uncommented) = Self::parse(self.to_line().split('#').next().unwrap_or_default());
-        let retained = uncommented
-            .iter()
-            .map(|source| if stops_lookup_if_not_found(source) { source_name(source) } else { source });
+        let retained = uncommented.iter().map(|source| {
+            if stops_lookup_if_not_found(source) { source_name(source) } else { source }
+        });
         let is_missing = uncommented.iter().all(|source| source_name(source) != "dns");
         Self(retained.chain(is_missing.then_some("dns")).map(str::to_owned).collect())
     }
@@ -60,8 +62,8 @@ fn source_name(source: &str) -> &str {
 
 /// Returns whether the search stops when this source does not find the name.
 fn stops_lookup_if_not_found(source: &str) -> bool {
-    // mDNS reports UNAVAIL outside `.local`, and `resolve` does while systemd-resolved is not
-    // running.
+    // A source that cannot answer normally reports NOTFOUND. mDNS reports UNAVAIL for names outside
+    // `.local`, and so does `resolve` while systemd-resolved is not running.
     let is_unavailable = source.starts_with("mdns") || source_name(source) == "resolve";
     let status = if is_unavailable { "unavail" } else { "notfound" };
     let actions = source.to_ascii_lowercase();

@@ -32,8 +32,8 @@ impl ResolverKind {
         }
     }
 
-    /// Returns [`Self::forwarding_config_lines`] with installation instructions as comments, so the whole text
-    /// is valid configuration.
+    /// Returns `forwarding_config_lines` with installation instructions as comments, so the whole
+    /// text is valid configuration.
     pub(super) fn setup_instructions(self, agent: &AgentDns) -> String {
         let location = match self {
             Self::SystemdResolved => "Write into /etc/systemd/resolved.conf.d/lictor.conf",
@@ -86,7 +86,8 @@ stub-zone:
         }
     }
 
-    /// Returns the fix for a resolver that requires DNSSEC signatures from the agent.
+    /// Returns the configuration that exempts the agent's domain from a resolver's DNSSEC
+    /// validation.
     pub(super) fn dnssec_exemption_instructions(self, agent: &AgentDns) -> String {
         let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {
@@ -100,7 +101,8 @@ stub-zone:
         }
     }
 
-    /// Returns the fix for a resolver that drops private addresses to prevent DNS rebinding.
+    /// Returns the configuration that exempts the agent's domain from a resolver's DNS rebinding
+    /// protection, which drops private addresses. Returns `None` except for dnsmasq and unbound.
     pub(super) fn rebinding_exemption_instructions(self, agent: &AgentDns) -> Option<String> {
         let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {

@@ -150,8 +150,10 @@ pub(super) fn upload_snapshot(
 
 fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.operands)?;
-    let Archive { meta: description, catalog, provenance } =
-        read_and_verify_snapshot(open_snapshot(Path::new(file), output)?, "Error verifying snapshot")?;
+    let Archive { meta: description, catalog, provenance } = read_and_verify_snapshot(
+        open_snapshot(Path::new(file), output)?,
+        "Error verifying snapshot",
+    )?;
     let tables = archive::table_stats(&catalog);
     if flags.format == OutputFormat::Json {
         let tables = tables
@@ -185,7 +187,10 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
     if provenance.is_from_consul { print_snapshot_origin(&provenance, output) } else { Ok(()) }
 }
 
-fn print_snapshot_origin(provenance: &ArchiveProvenance, output: &mut Output) -> Result<(), CliError> {
+fn print_snapshot_origin(
+    provenance: &ArchiveProvenance,
+    output: &mut Output,
+) -> Result<(), CliError> {
     let edition = if provenance.is_enterprise { " Enterprise" } else { "" };
     let location = provenance
         .datacenter
@@ -195,10 +200,9 @@ fn print_snapshot_origin(provenance: &ArchiveProvenance, output: &mut Output) ->
     output.print_text(&format!(
         "\nConsul{edition} wrote this snapshot{location}. lictor imports all of the above."
     ))?;
-    let rows = provenance
-        .skipped
-        .iter()
-        .map(|records| row(&[&records.kind, &records.count.to_string(), &records.format_reason_and_names()]));
+    let rows = provenance.skipped.iter().map(|records| {
+        row(&[&records.kind, &records.count.to_string(), &records.format_reason_and_names()])
+    });
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
         return Ok(());
@@ -218,7 +222,8 @@ fn render_table_stats(tables: &[TableStats]) -> String {
 /// Opens a snapshot file, or builds one from a Consul server's directory.
 fn open_snapshot(path: &Path, output: &mut Output) -> Result<File, CliError> {
     if path.is_dir() {
-        consul_dir::pack_newest_snapshot(path, output).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
+        consul_dir::pack_newest_snapshot(path, output)
+            .map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
     } else {
         open_file(path)
     }

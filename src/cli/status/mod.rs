@@ -80,8 +80,8 @@ async fn fetch_status_data(
     notices: Vec<String>,
 ) -> Result<StatusData, CliError> {
     let leader = fetch_json_or_default(client, "/v1/status/leader").await?;
-    // Fetch all nodes, because `-format json` lists every instance and the web UI's overview has
-    // only failures.
+    // Fetch the full node list, because `-format json` lists every instance. The smaller overview
+    // endpoint of the web UI includes only failing ones.
     let nodes = fetch_json_or_default(client, "/v1/internal/ui/nodes").await?;
     let servers = fetch_server_health(client).await?;
     Ok(StatusData { leader, servers, nodes, notices })
@@ -92,7 +92,10 @@ async fn fetch_status_data(
 async fn fetch_messages_for_operator(client: &AgentClient) -> Result<Vec<String>, CliError> {
     let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
     match response.status {
-        200 => Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?.into_messages_for_operator()),
+        200 => {
+            Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?
+                .into_messages_for_operator())
+        }
         _ => Ok(Vec::new()),
     }
 }

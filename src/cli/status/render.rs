@@ -180,8 +180,8 @@ const ROWS_MAX: usize = 20;
 /// Number of failing instances listed per service.
 const INSTANCES_MAX: usize = 3;
 
-/// Names are never truncated below this width.
+/// Minimum width of the name column when a table is shrunk to fit the terminal.
 const NAME_WIDTH_MIN: usize = 10;
 
-/// Reasons are never truncated below this width.
+/// Minimum width of the failure reason column when a table is shrunk to fit the terminal.
 const REASON_WIDTH_MIN: usize = 16;

@@ -73,8 +73,9 @@ pub(super) struct InstanceStatusReport {
 }
 
 impl StatusData {
-    /// Returns the leader's node name. If server health is unavailable and nodes share an address,
-    /// the port of the service `consul` identifies the leader.
+    /// Returns the leader's node name from the server health report, or else of the node with the
+    /// leader's IP address. If several nodes have that address, picks the one whose service
+    /// `consul` has the leader's port.
     fn leader_node(&self) -> Option<&str> {
         let (host, port) = self.leader.rsplit_once(':')?;
         if let Some(server) = self.servers.iter().find(|server| server.leader) {

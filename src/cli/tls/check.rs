@@ -56,7 +56,8 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
         .map_err(CliError::File)?;
     for host in &flags.hosts {
         let address = resolve_host(host)?;
-        let findings = runtime.block_on(diagnose::diagnose_peer_connection(&files, address, name.as_deref()));
+        let findings =
+            runtime.block_on(diagnose::diagnose_peer_connection(&files, address, name.as_deref()));
         add(host, findings.map_err(super::tls_to_cli_error)?);
     }
     output.print_lines(&table::render_rows(&rows).lines().collect::<Vec<_>>())?;

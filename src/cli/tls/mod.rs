@@ -250,7 +250,9 @@ pub(super) fn unix_time() -> Duration {
 ///
 /// # Errors
 /// Returns a [`TlsError`] if the files are invalid and would keep an agent from starting.
-pub(in crate::cli) fn certificate_expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
+pub(in crate::cli) fn certificate_expiry_warnings(
+    config: &Config,
+) -> Result<Vec<String>, TlsError> {
     let names =
         ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
     Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(unix_time())))

@@ -29,8 +29,8 @@ impl GossipClock {
     /// Sleeps until `deadline`, or forever if it is `None`.
     pub(in crate::gossip) async fn sleep_until_deadline(self, deadline: Option<Now>) {
         match deadline {
-            // Add a millisecond: `now` rounds down, and must not be before the deadline after the
-            // wakeup.
+            // `now()` rounds down to whole milliseconds. Sleep one millisecond longer, so that
+            // `now()` has reached the deadline when the caller wakes up.
             Some(deadline) => {
                 let offset = deadline.since(Now::default()) + Duration::from_millis(1);
                 sleep_until(self.started + offset).await;

@@ -54,7 +54,7 @@ pub(in crate::gossip) enum PoolRequest {
     },
     /// Leaves the pool. The reply is sent once the agent has left.
     Leave(oneshot::Sender<()>),
-    /// Handles a frame that another agent sent over a stream.
+    /// Handles a `StreamFrame` that another agent sent over a TCP connection.
     HandleFrame {
         frame: StreamFrame,
         source: IpAddr,
@@ -92,13 +92,15 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) file: Option<MemberFileWriter>,
 }
 
-/// The outgoing state exchanges in progress.
+/// The member list exchanges over TCP (push/pull) that this agent has started and that are still in
+/// progress.
 pub(in crate::gossip) struct StateExchanges {
     running: JoinSet<FinishedExchange>,
     dialer: Arc<dyn StreamDialer>,
     /// Limits the number of concurrent exchanges.
     permits: Arc<Semaphore>,
-    /// Joins that are deferred until any name or node ID conflict is resolved.
+    /// Join requests that wait while this agent checks whether another live agent has its name or
+    /// node ID.
     pub(in crate::gossip) deferred_joins: Vec<(SocketAddr, JoinReplySender)>,
 }
 
@@ -111,8 +113,9 @@ struct FinishedExchange {
 /// The initiator of a state exchange.
 pub(in crate::gossip) enum ExchangeOrigin {
     Membership(ExchangePurpose),
-    /// A join request. A new agent joins in two exchanges: it first pulls the pool's state, then
-    /// announces itself. `is_last` is set for the exchange that announces it.
+    /// A request to join the pool. A new agent joins in two exchanges: it first fetches the member
+    /// list to check for a name or node ID conflict, then announces itself. `is_last` is set for
+    /// the second exchange.
     Join {
         reply: JoinReplySender,
         is_last: bool,
@@ -148,7 +151,8 @@ impl StateExchanges {
         self.running.spawn(in_current_sim_process(async move {
             // Cannot fail: the semaphore is never closed.
             let _permit = permits.acquire().await;
-            let exchange = stream::exchange_member_records(to, message, time_limit, &*dialer, &keyring);
+            let exchange =
+                stream::exchange_member_records(to, message, time_limit, &*dialer, &keyring);
             let result = supervise::catch_panic_async(exchange).await;
             let result = result.unwrap_or(Err(ExchangeError::TimedOut));
             FinishedExchange { to, origin, result }
@@ -188,9 +192,9 @@ impl PoolDriver {
                     Some(request) => self.handle_request(request),
                     None => return,
                 },
-                // Read datagrams in batches, because the member list is rebuilt after each loop
-                // iteration that changed it. When many agents join, that would be once per
-                // datagram.
+                // Read several datagrams per loop iteration. The member list is rebuilt after each
+                // iteration that changed it, which would otherwise happen once per datagram while
+                // many agents join.
                 () = wait_readable(&*self.socket) => self.receive_pending_datagrams(&mut buffer, DATAGRAM_BATCH_MAX),
             }
         }
@@ -239,8 +243,8 @@ impl PoolDriver {
     /// Publishes the member list if it has changed, and executes the state machine's pending
     /// actions.
     fn execute_membership_actions(&mut self) {
-        // Publish before sending, so that the local member list never lags behind what peers
-        // receive from this agent.
+        // Publish the member list to local readers before sending any messages, so that other
+        // agents never learn of a change before this agent's own API shows it.
         if let Some(members) = self.membership.members_if_changed() {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {
@@ -348,7 +352,7 @@ impl PoolDriver {
             PoolRequest::LogRejected { source, reason } => {
                 self.log.log_rejected_message(source, &reason, now);
             }
-            // Handled in `run`.
+            // `PoolDriver::run` handles a leave request itself, so it never arrives here.
             PoolRequest::Leave(_) => {}
         }
     }
@@ -392,7 +396,7 @@ async fn wait_readable(socket: &dyn DatagramSocket) {
 /// Maximum number of concurrent state exchanges. Further exchanges wait.
 const EXCHANGES_MAX: usize = 128;
 
-/// Timeout for a liveness check over TCP.
+/// Timeout for the TCP exchange that checks whether an unresponsive member is still alive.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for querying another agent that claims this agent's name or node ID. It allows for a

@@ -11,12 +11,13 @@ use lictor_base::model::name::NodeName;
 pub enum GossipError {
     #[error("cannot listen for other agents")]
     Socket(#[source] io::Error),
-    /// The tags are too large to fit in a datagram alongside other updates.
+    /// This agent's gossip tags (its key-value metadata) are too large to fit in a datagram
+    /// together with membership updates.
     #[error("this agent's tags are {0} bytes long; the limit is {MEMBER_TAGS_BYTES_MAX}")]
     TagsTooLong(usize),
     #[error("no member is named `{0}`")]
     UnknownMember(NodeName),
-    /// Only a member that is down can be removed.
+    /// `force-leave` was requested for a member that is still alive.
     #[error("`{0}` is alive; run `leave` on its machine")]
     MemberAlive(NodeName),
     /// The agent has left the pool or is shutting down.

@@ -21,8 +21,8 @@ use crate::gossip::wire::{self, MemberFilter, StreamFrame};
 /// Members that reply to probes over TCP but not over UDP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedUdp {
-    /// This agent's gossip port. It is reported along with the members' ports, because the firewall
-    /// may be on either side.
+    /// This agent's gossip port. The blocked-UDP warning names it as well as the other members'
+    /// ports, because the firewall may be on either side.
     pub local_port: u16,
     /// The gossip addresses of the members; never empty.
     pub members: Vec<SocketAddr>,
@@ -46,8 +46,9 @@ impl FallbackStreams {
 
 impl PoolDriver {
     pub(in crate::gossip) fn send_over_tcp(&mut self, to: SocketAddr, datagram: Vec<u8>) {
-        // Older agents, which cannot receive datagrams over TCP, treat this frame as a state
-        // exchange. Request only one member, so that their response is small.
+        // Older agents cannot receive datagrams over TCP, and mistake this frame for a request for
+        // their member list. Set a filter that selects only one member, so that their response is
+        // small.
         let filter = MemberFilter::One(self.membership.identity().name.clone());
         let request = StreamFrame { filter, ..self.build_datagram_frame(vec![datagram]) };
         let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());
@@ -57,7 +58,8 @@ impl PoolDriver {
         }));
     }
 
-    /// Processes the datagrams of an incoming connection, and returns the response frame.
+    /// Processes the gossip datagrams that another agent sent over TCP because UDP is blocked, and
+    /// returns a frame with the replies.
     pub(in crate::gossip) fn receive_over_tcp(
         &mut self,
         sender: SocketAddr,

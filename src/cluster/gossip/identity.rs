@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use lictor_base::model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// Identifies one run of an agent. SWIM never revives an identity that is down, so an agent that
-/// restarts, changes its address or is wrongly declared dead takes a new identity with a higher
-/// generation.
+/// Identifies an agent in SWIM by name, address and generation number. SWIM never revives an
+/// identity that is down, so an agent that restarts, changes its address or is wrongly declared
+/// dead takes a new identity with a higher generation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "WireIdentity", into = "WireIdentity")]
 pub(in crate::gossip) struct MemberIdentity {
@@ -18,7 +18,8 @@ pub(in crate::gossip) struct MemberIdentity {
     /// Of two identities with the same name, the higher generation wins. Initially the start time,
     /// in milliseconds since the Unix epoch.
     pub(in crate::gossip) generation: u64,
-    /// Used instead of the name to compare members, which foca does very frequently.
+    /// A hash of the member's name. The SWIM library (foca) compares members very frequently, and
+    /// comparing hashes is cheaper than comparing strings.
     name_hash: u64,
 }
 

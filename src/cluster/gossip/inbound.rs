@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use lictor_base::accept::{
-    ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped, shutdown_and_discard_input,
+    ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
+    shutdown_and_discard_input,
 };
 use lictor_base::model::limits::{
     GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
@@ -77,8 +78,8 @@ async fn handle_stream(
         Ok(Err(error)) => {
             let (source, reason) = (source.ip(), error.to_string());
             let _ = requests.send(PoolRequest::LogRejected { source, reason }).await;
-            // Reply with an empty frame whose first byte lets the peer detect the encryption
-            // mismatch.
+            // Only one side uses encryption, or the keys differ. Reply with an empty frame, from
+            // whose first byte the peer can detect the mismatch.
             let first = match error {
                 FrameError::Version(WireFormatError::MissingKey) => VERSION_BYTE,
                 FrameError::Version(WireFormatError::Unencrypted | WireFormatError::WrongKey) => {
@@ -181,9 +182,9 @@ fn describe_pool(datacenter: &Datacenter) -> String {
 
 /// The pool's response to an incoming frame.
 pub(in crate::gossip) enum FrameResponse {
-    /// More frames follow, so nothing is sent yet.
+    /// The request continues in further frames, so no response is sent yet.
     Continue,
-    /// The last frame has been merged; respond with this state.
+    /// The last frame of the request has been merged. The response is this list of member records.
     State(StateMessage),
     /// The frame was rejected; the response carries the reason.
     Refused(StreamFrame),
@@ -194,5 +195,6 @@ pub(in crate::gossip) enum FrameResponse {
 const METRICS: ConnectionMetrics =
     ConnectionMetrics { connections: "lictor.gossip.streams", refused: "lictor.gossip.refused" };
 
-/// Time allowed for an incompatible agent to read the response before the stream is closed.
+/// How long a connection stays open after a protocol version or encryption mismatch, so that the
+/// other agent can read the error response.
 const LINGER_TIME: Duration = Duration::from_secs(1);

@@ -8,8 +8,9 @@ use crate::gossip::membership::Claimant;
 use crate::gossip::wire::MemberFilter;
 
 impl PoolDriver {
-    /// Starts a state exchange to join the agent at `to`. A new agent only pulls the state, and
-    /// announces itself in a second exchange.
+    /// Starts a member list exchange to join the agent at `to`. An agent that has not joined any
+    /// pool yet only fetches the list, to check for a name or node ID conflict, and announces
+    /// itself in a second exchange.
     pub(in crate::gossip) fn start_join_exchange(
         &mut self,
         to: SocketAddr,
@@ -22,10 +23,12 @@ impl PoolDriver {
         self.exchanges.start(to, message, ExchangeOrigin::Join { reply, is_last }, &self.keyring);
     }
 
-    /// Resumes the deferred joins once no identity conflict is pending, or fails them if a conflict
-    /// is confirmed.
+    /// Continues the join requests that waited for the check for a name or node ID conflict, once
+    /// that check has finished. They fail if it confirmed a conflict.
     pub(in crate::gossip) fn resume_deferred_joins(&mut self) {
-        if self.exchanges.deferred_joins.is_empty() || self.membership.is_verifying_identity_conflict() {
+        if self.exchanges.deferred_joins.is_empty()
+            || self.membership.is_verifying_identity_conflict()
+        {
             return;
         }
         for (to, reply) in std::mem::take(&mut self.exchanges.deferred_joins) {

@@ -43,7 +43,11 @@ impl GossipLogger {
         }
     }
 
-    pub(in crate::gossip) fn log_identity_conflict(&mut self, conflict: &IdentityConflict, now: Now) {
+    pub(in crate::gossip) fn log_identity_conflict(
+        &mut self,
+        conflict: &IdentityConflict,
+        now: Now,
+    ) {
         if !self.should_log(&GossipLogSubject::Conflict(conflict.clone()), now) {
             return;
         }

@@ -49,8 +49,8 @@ pub struct PoolOptions {
     pub keyring: Keyring,
     /// Seed for the random number generators.
     pub seed: u64,
-    /// The start time in milliseconds since the Unix epoch, which makes this run of the agent
-    /// supersede earlier runs.
+    /// The agent's start time in milliseconds since the Unix epoch. Other members prefer the
+    /// identity with the higher value, so a restarted agent replaces its earlier run.
     pub generation: u64,
 }
 
@@ -132,8 +132,13 @@ impl GossipPool {
             task.save_member_file_on_shutdown().await;
         }));
         let keyring = options.keyring.clone();
-        let inbound =
-            inbound::serve_incoming_gossip_streams(sockets.incoming, allowed, inbound_requests, keyring, stop);
+        let inbound = inbound::serve_incoming_gossip_streams(
+            sockets.incoming,
+            allowed,
+            inbound_requests,
+            keyring,
+            stop,
+        );
         tasks.spawn(in_current_sim_process(inbound));
         tasks.close();
         let events = Arc::new(Mutex::new(events));

@@ -118,7 +118,7 @@ impl DatagramSocket for UdpSocket {
 
 /// One UDP socket per address family.
 struct DualStackSocket {
-    /// Each socket with a flag that is set for IPv4.
+    /// The UDP sockets, each paired with `true` if it is IPv4 and `false` if it is IPv6.
     sockets: Vec<(bool, UdpSocket)>,
     /// Rotates the socket that is read first, so that a flood on one cannot starve the other.
     next_index: AtomicUsize,
@@ -171,8 +171,9 @@ impl Accept for IncomingStreams {
 
 /// Opens streams using the operating system's sockets.
 struct SystemDialer {
-    /// The IP address to which the pool is bound, preferred as the source address of outgoing
-    /// streams. One address is enough, because a pool binds several only if they are all wildcards.
+    /// The IP address to which the gossip sockets are bound, preferred as the source address of
+    /// outgoing TCP connections. One is enough: several are bound only if all are wildcards
+    /// (`0.0.0.0` and `::`).
     bound: Option<IpAddr>,
 }
 
@@ -199,7 +200,7 @@ impl StreamDialer for SystemDialer {
 async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
     let socket = UdpSocket::bind(wildcard_bind_address(to)).await?;
     socket.connect(to).await?;
-    // Agents ignore empty datagrams.
+    // Send an empty datagram, which a running agent ignores.
     socket.send(&[]).await?;
     let received = timeout(UNREACHABLE_WAIT, socket.recv(&mut [0])).await;
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;

@@ -14,7 +14,8 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::sockets::{GossipStream, StreamDialer};
 use crate::gossip::wire::{self, FrameError, MemberFilter, MemberRecord, StreamFrame};
 
-/// The request or response of a state exchange, before it is split into frames.
+/// The member records that one agent sends to another in a request or response over TCP, before
+/// they are split into frames.
 #[derive(Clone, Debug)]
 pub(in crate::gossip) struct StateMessage {
     pub(in crate::gossip) sender: MemberIdentity,

@@ -9,8 +9,8 @@ use lictor_state::acl::stored::{AclToken, INITIAL_MANAGEMENT_DESCRIPTION, Secret
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::{Command, View};
 
-/// Returns a command that creates the configured management token with ID `accessor`, or `None` if
-/// the token already exists.
+/// Returns a command that creates the `initial_management` ACL token with `secret` and the accessor
+/// ID `accessor`, or `None` if the token already exists.
 #[must_use]
 pub fn create_initial_management_token(
     view: &View,

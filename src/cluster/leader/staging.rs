@@ -49,7 +49,9 @@ mod tests {
         let mut catalog = Catalog::default();
         let mut reaper = StagedRestoreReaper::default();
         let mut poll = |catalog: &Catalog, seconds: u64| {
-            reaper.abort_if_upload_stalled(Now(seconds * 1_000), &View::new(catalog.clone())).is_some()
+            reaper
+                .abort_if_upload_stalled(Now(seconds * 1_000), &View::new(catalog.clone()))
+                .is_some()
         };
         let stage = |catalog: &mut Catalog, number| {
             let part =

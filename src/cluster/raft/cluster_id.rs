@@ -39,8 +39,8 @@ impl ClusterIdStore {
         Ok(Self { id, write_lock: Arc::default(), data_dir: Some(data_dir) })
     }
 
-    /// Writes a new random cluster ID, which separates this server from the servers of its old
-    /// cluster.
+    /// Overwrites the cluster ID file with a random ID, so that this server rejects messages from
+    /// the other servers of its old cluster.
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
@@ -99,8 +99,8 @@ mod tests {
         assert_eq!(open().id(), None);
     }
 
-    /// Vote requests time out after 300 ms, so on a slow disk a write that was cancelled with its
-    /// request would never complete.
+    /// Writing the cluster ID must continue after the request that started it is cancelled. Vote
+    /// requests time out after 300 ms, so on a slow disk the ID would otherwise never be stored.
     #[tokio::test]
     async fn cluster_id_is_persisted_after_caller_cancels() {
         let dir = tempfile::tempdir().unwrap();

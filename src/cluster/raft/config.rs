@@ -12,8 +12,8 @@ pub(in crate::raft) struct RaftTiming(u32);
 impl RaftTiming {
     const MULTIPLIER_MAX: u32 = 10;
 
-    /// The timing multipliers that `for_latency` chooses from. There are only a few, so that small
-    /// changes in latency rarely change the timing.
+    /// The timeout multipliers that `for_latency` chooses from. There are only a few, so that small
+    /// changes in latency rarely change the Raft timeouts.
     const STEPS: [Self; 5] = [Self(1), Self(2), Self(4), Self(7), Self(Self::MULTIPLIER_MAX)];
 
     /// Creates a timing from `multiplier`, clamped to the valid range.
@@ -25,7 +25,8 @@ impl RaftTiming {
         self.0
     }
 
-    /// Returns the fastest timing that keeps a leader stable at the given network and disk latency.
+    /// Returns the shortest heartbeat and election timeouts that keep a leader stable at the given
+    /// network and disk latency.
     ///
     /// A heartbeat must be answered before the next one is due. A vote request must be answered
     /// within the election timeout, and can take two disk writes: the one in progress, and the one
@@ -64,25 +65,25 @@ pub(in crate::raft) fn openraft_config(
         heartbeat_interval: to_millis(timing.heartbeat_interval()),
         election_timeout_min: to_millis(timing.election_timeout_min()),
         election_timeout_max: to_millis(timing.election_timeout_max()),
-        // Startup triggers the first election explicitly if it can. `enable_elections` allows
-        // timeout-driven elections afterwards.
+        // Keep election timeouts off during startup, where a sole voter triggers its election
+        // explicitly. `Consensus::enable_elections` turns them on afterwards.
         enable_elect: false,
         // Without pre-vote, a server that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),
-        // A leader that can reach only one voter must not prevent the others from electing a new
-        // leader (openraft#2080).
+        // A leader that has lost its quorum but still reaches one voter must not keep that voter
+        // from helping to elect a new leader (openraft#2080).
         quorum_loss_probe_interval: Some(to_millis(2 * timing.election_timeout_max())),
-        // A restarted leader could otherwise resume with older state than it served before the
-        // restart.
+        // Require a new election after a leader restarts. If it resumed as leader, it could serve
+        // older data than it did before the restart.
         enable_leader_restore: Some(false),
-        // Building a snapshot syncs the on-disk catalog, so `MirrorWriter`, which writes that
-        // catalog, triggers snapshots itself.
+        // Disable openraft's automatic snapshots. A snapshot is a sync of the on-disk catalog, so
+        // `MirrorWriter`, which writes that catalog, decides when to take one.
         snapshot_policy: SnapshotPolicy::Never,
         // `node::retention` decides when to purge the log, because openraft counts entries rather
         // than bytes.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Pending commands are limited by size before they reach openraft. These settings limit
-        // only their number.
+        // These settings limit only the number of pending commands. Their total size is limited
+        // before they reach openraft.
         api_channel_size: Some(4_096),
         notification_channel_size: Some(4_096),
         max_append_entries: Some(1_024),

@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
 
-/// Returns the path at which to write a replacement for `path`, after removing any leftover from an
-/// earlier attempt.
+/// Returns `PATH.new`, the directory in which to build the replacement for `path`, after deleting
+/// any directory of that name from an earlier attempt.
 pub(in crate::raft) fn prepare_replacement_path(path: &Path) -> io::Result<PathBuf> {
     let new = path_with_suffix(path, "new");
     remove_dir_if_exists(&new)?;
     Ok(new)
 }
 
-/// Durably moves the replacement to `path`. The replacement must be fully synced, and no file in
-/// either directory may be open.
+/// Durably renames `PATH.new` to `path`, and deletes the old directory. The new directory must be
+/// fully synced, and no file in either directory may be open.
 pub(in crate::raft) fn swap_in_replacement_dir(path: &Path) -> io::Result<()> {
     let old = path_with_suffix(path, "old");
     remove_dir_if_exists(&old)?;

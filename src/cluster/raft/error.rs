@@ -46,7 +46,7 @@ pub enum RaftNodeError {
     Io(#[from] io::Error),
     #[error("cannot start the log thread")]
     SpawnThread(#[source] io::Error),
-    /// The final changes could not be written to the on-disk catalog.
+    /// The last catalog changes could not be written to disk while Raft was stopping.
     #[error("cannot write the state in `{}`", path.display())]
     MirrorWrite { path: PathBuf, source: io::Error },
     #[error(
@@ -154,7 +154,7 @@ pub(in crate::raft) fn catch_io_panic<T>(
         .unwrap_or_else(|panic| Err(io::Error::other(describe_panic(&*panic))))
 }
 
-/// The way in which stored data is corrupt.
+/// Describes what is corrupt in the Raft log or the on-disk catalog.
 #[derive(Debug, thiserror::Error)]
 pub enum CorruptionError {
     #[error("it cannot be read")]
@@ -168,7 +168,8 @@ pub enum CorruptionError {
     MetaChecksum(&'static str),
     #[error(transparent)]
     Watermark(#[from] WatermarkError),
-    /// The log exists, but its watermark file does not.
+    /// The log exists, but the watermark file, which records the log's last durable entry, is
+    /// missing.
     #[error("`{}` is missing", .0.display())]
     MissingWatermark(PathBuf),
     #[error(
@@ -182,7 +183,7 @@ pub enum CorruptionError {
     NodeIdMismatch {
         /// The Raft ID in the log.
         found: String,
-        /// The Raft ID in the watermark.
+        /// The Raft ID in the watermark file, which records the log's last durable entry.
         expected: u64,
     },
     /// A catalog row is corrupt.

@@ -40,7 +40,8 @@ pub(in crate::raft) struct DiskHealth {
     free_space: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     /// Writes are rejected if they would leave less free space than this.
     free_bytes_min: u64,
-    /// The time of the last free space measurement, and its result minus the bytes reserved since.
+    /// When the free disk space was last measured, and the measured bytes minus those reserved for
+    /// commands since then.
     free_space_cache: Mutex<Option<(Instant, u64)>>,
 }
 
@@ -55,7 +56,7 @@ struct DiskFailure {
 pub(in crate::raft) enum DiskRecovery {
     /// Disk space must be freed.
     FreeSpace,
-    /// The database must be reopened, which happens automatically.
+    /// The database must be reopened. The server does that itself, without an agent restart.
     Reopen,
     /// The agent must be restarted.
     Restart,
@@ -87,8 +88,8 @@ impl DiskHealth {
         }
     }
 
-    /// Records a failure that requires a restart. Only the first failure is kept, because later
-    /// ones are its consequences.
+    /// Records a disk failure after which writes resume only when the agent restarts. Only the
+    /// first failure is kept, because later ones are its consequences.
     pub(in crate::raft) fn record_failure_requiring_restart(&self, reason: String) {
         self.store_failure_if_first(DiskFailure {
             reason,
@@ -104,7 +105,8 @@ impl DiskHealth {
         self.failure.send_replace(Some(DiskFailure { reason, at: Instant::now(), recovery }));
     }
 
-    /// Records that `operation` failed, and derives the recovery action from `error`.
+    /// Records that the disk operation `operation` failed. `error` determines whether writes resume
+    /// after space is freed, after the database is reopened, or only after an agent restart.
     pub(in crate::raft) fn record_io_error(&self, operation: &str, error: &io::Error) {
         let is_poisoned =
             error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<DatabasePoisonedError>);
@@ -166,8 +168,9 @@ impl DiskHealth {
         self.required_recovery() == Some(DiskRecovery::FreeSpace) || !self.has_free_space(0)
     }
 
-    /// Waits until a full disk has enough space to restart openraft. A quarter of `free_bytes_min`
-    /// is enough, because the full minimum is only needed to accept new writes as the leader.
+    /// Waits until a full disk has a quarter of `free_bytes_min` free and accepts a test write.
+    /// That is enough to restart openraft; the whole `free_bytes_min` is needed only to accept new
+    /// writes as the leader.
     pub(in crate::raft) async fn wait_for_free_space(&self) {
         loop {
             tokio::time::sleep(SPACE_POLL_INTERVAL).await;
@@ -264,8 +267,8 @@ pub(in crate::raft) fn is_storage_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Writes and removes a test file. Reported free space may be unusable because of a quota or a lack
-/// of inodes.
+/// Writes and removes a test file, to check that the reported free space is usable. A quota or a
+/// lack of inodes can make it unusable.
 fn write_test_file(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join("room");
     let written = File::create(&path).and_then(|mut file| {
@@ -310,8 +313,8 @@ const AFTER_RESTART: &str = "only after a restart";
 /// each write it to a journal and to a table.
 const WRITE_AMPLIFICATION: u64 = 4;
 
-/// The free space below which writes are rejected. It is enough for all commands that can be in
-/// flight, since a free space measurement does not include them yet.
+/// The free disk space below which writes are rejected. It leaves room for all commands that have
+/// been accepted but not yet written, which a free space measurement does not reflect.
 pub(in crate::raft) const FREE_BYTES_MIN: u64 = WRITE_AMPLIFICATION * PROPOSED_BYTES_MAX as u64;
 
 /// The size of the test file that checks for usable disk space.
@@ -374,7 +377,8 @@ mod tests {
         let by_a_table = fjall::Error::Storage(fjall::LsmError::Io(full()));
         assert_eq!(recovery_after(&health, by_a_table), Some(DiskRecovery::FreeSpace));
         assert_eq!(recovery_after(&health, fjall::Error::Poisoned), Some(DiskRecovery::FreeSpace));
-        // Space may have been freed by the time a write sees the poisoned database.
+        // A full disk makes fjall reject all later writes as "poisoned", and space may have been
+        // freed by the time that error is seen.
         free.store(101 * MIB, Ordering::Relaxed);
         assert_eq!(recovery_after(&health, fjall::Error::Poisoned), Some(DiskRecovery::Reopen));
         assert_eq!(

@@ -4,11 +4,12 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::raft::types::TypeConfig;
 
-/// Receives a command's result from openraft. Until then, the command counts against the in-flight
-/// size limit even if the proposer has been cancelled.
+/// Receives a command's result from openraft. Until then, the command counts against the size limit
+/// for all uncommitted commands, even if the proposer has been cancelled.
 pub(in crate::raft) struct CommandResponder<T> {
     sender: oneshot::Sender<(T, OwnedSemaphorePermit)>,
-    /// The command's share of the in-flight size limit.
+    /// One permit per byte of the command, from the semaphore that limits the total size of
+    /// uncommitted commands.
     permit: OwnedSemaphorePermit,
 }
 

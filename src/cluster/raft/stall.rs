@@ -36,8 +36,8 @@ impl StallTracker {
         }
     }
 
-    /// Awaits a large write, and reports a stall if it takes longer than [`with_disk_timeout`]
-    /// allows for `bytes`.
+    /// Awaits a write of `bytes` bytes, and reports a disk stall if it takes longer than
+    /// `HANG_THRESHOLD` plus the time that a slow disk needs for that size.
     pub(in crate::raft) async fn await_large_write<T>(
         &self,
         operation: impl Future<Output = T>,
@@ -113,8 +113,8 @@ pub(in crate::raft) fn hang_message() -> String {
 /// The minimum duration after which a log write counts as stalled.
 pub(in crate::raft) const STALL_THRESHOLD_MIN: Duration = Duration::from_secs(3);
 
-/// The stall duration after which the disk counts as hung. Disks time out a request after 30 s and
-/// retry it once.
+/// How long a disk operation must be pending before the disk counts as hung and writes are
+/// rejected. This allows for a 30 s disk request timeout and one retry.
 const HANG_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// The lowest disk throughput that timeouts allow for.

@@ -47,8 +47,8 @@ pub(in crate::raft) async fn count_state_changes(
     loop {
         let state = metrics_rx.borrow_watched().state;
         if last != Some(state) {
-            // In a small cluster, an election can finish before this task observes the candidate
-            // state.
+            // Count the transition to candidate even if this task missed it, which happens when an
+            // election in a small cluster finishes quickly.
             if state == ServerState::Leader && last != Some(ServerState::Candidate) {
                 count_role_transition(ServerState::Candidate);
             }

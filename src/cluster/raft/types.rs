@@ -133,8 +133,9 @@ impl EncodedCommand {
         let CommandHeader { op, min_level } = rmp_serde::from_slice(&bytes)?;
         let is_newer = Some(CommandLevel::CURRENT) < min_level;
         let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
-        // Version 0.1.0 logged unrecognized commands from client agents with the op `unknown`. All
-        // servers skipped them, so they count as supported.
+        // lictor 0.1.0 wrote commands from client agents that it did not recognize to the Raft log
+        // with the op `unknown`. Every server skipped those entries, so skipping them is safe and
+        // they count as supported.
         let is_supported = command != Command::Unknown || op == "unknown";
         Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported })
     }

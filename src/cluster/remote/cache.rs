@@ -84,7 +84,8 @@ pub(super) struct CatalogCacheInner {
     pub(super) method: RpcMethod,
     reader: ViewReader,
     pub(super) state: Mutex<CatalogCacheState>,
-    /// Restarts the blocking subscription call when its request is out of date.
+    /// Notified to cancel and restart the long-polling subscription call, for example because a
+    /// newly cached service must be added to it.
     pub(super) resubscribe: Notify,
     /// Initial fetches in progress. Concurrent callers for the same key share one RPC call.
     in_flight: Mutex<HashMap<ExcerptKey, Arc<SharedFetch>>>,
@@ -143,8 +144,9 @@ impl CatalogCache {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Returns a reader for the cached catalog. Its view is ready immediately but partial, so check
-    /// the `covers_*` methods.
+    /// Returns a reader for the cached catalog. Its `View` is available immediately, but contains
+    /// only the cached services, nodes and tokens. A missing entry therefore does not prove that it
+    /// does not exist on the servers.
     #[must_use]
     pub fn reader(&self) -> ViewReader {
         self.shared.reader.clone()
@@ -172,8 +174,9 @@ impl CatalogCache {
         self.shared.route.has_lost_all_servers()
     }
 
-    /// Sets which services are prefetched for use during an outage. Until the first call, the
-    /// prefetched services restored from the cache file are left unchanged.
+    /// Sets which services the agent downloads in advance, so that it can answer queries for them
+    /// while no server is reachable. Until the first call, the services restored from the cache
+    /// file are left unchanged.
     pub fn configure_prefetch(&self, scope: PrefetchScope) {
         let mut state = lock(&self.shared.state);
         if let Some(change) = state.prefetcher.set_acl_rules_and_limits(scope) {
@@ -213,19 +216,23 @@ impl CatalogCache {
         first.await.clone()
     }
 
-    async fn fetch_or_use_prefetched(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
+    async fn fetch_or_use_prefetched(
+        &self,
+        key: &ExcerptKey,
+    ) -> Result<SubscribeOutcome, RemoteQueryError> {
         {
-            // While the agent switches to a new cluster, prefer the data prefetched from the old
-            // one: the new cluster may not have the entry yet.
+            // The cluster has just been replaced by a new one, in which the service or node may not
+            // be registered again yet. Prefer the data that was prefetched from the old cluster.
             let mut state = lock(&self.shared.state);
             if state.is_switching
-                && let Some(copied) = state.cache_from_prefetched_data(key, self.now(), &self.shared)
+                && let Some(copied) =
+                    state.cache_from_prefetched_data(key, self.now(), &self.shared)
             {
                 return Ok(copied);
             }
         }
-        // If the service was prefetched, require the server to be at least at that revision,
-        // because a lagging server might report the service as absent.
+        // If this agent has prefetched the service, accept only a server that has reached the
+        // revision of that data, because a lagging server might report the service as absent.
         let at_least = match key {
             ExcerptKey::Service(name) => {
                 lock(&self.shared.state).prefetcher.store.service_revision(name)
@@ -238,7 +245,8 @@ impl CatalogCache {
         if let Ok(Ok(outcome)) = early {
             return Ok(outcome);
         }
-        let copied = lock(&self.shared.state).cache_from_prefetched_data(key, self.now(), &self.shared);
+        let copied =
+            lock(&self.shared.state).cache_from_prefetched_data(key, self.now(), &self.shared);
         if let Some(outcome) = copied {
             self.shared.resubscribe.notify_one();
             return Ok(outcome);
@@ -258,8 +266,8 @@ impl CatalogCache {
         key: &ExcerptKey,
         at_least: Revision,
     ) -> Result<SubscribeOutcome, RemoteQueryError> {
-        // Do not fail fast after a write: a server has just responded, and the caller must see its
-        // write.
+        // A non-zero `at_least` follows a write. Then wait for the full timeout even if the servers
+        // seem unreachable: one has just responded, and the caller must see its write.
         let fail_fast = at_least == Revision(0);
         self.shared
             .route
@@ -288,10 +296,12 @@ impl CatalogCache {
             .await
     }
 
-    /// Returns the keys to refresh with their cached revisions, ending with `key`.
+    /// Returns the cache keys to request when refreshing `key`, each with its cached revision.
+    /// `key` itself comes last.
     ///
-    /// For a node, this includes its cached services. An instance may have moved to another node,
-    /// and refreshing only the old node would leave the service without instances.
+    /// If `key` is a node, the cached services that run on it are included. An instance may have
+    /// moved to another node, and refreshing only the old node would leave its service without
+    /// instances.
     fn keys_and_revisions_to_request(&self, key: &ExcerptKey) -> Vec<(ExcerptKey, Revision)> {
         let view = self.shared.reader.load();
         let node = match key {
@@ -318,8 +328,14 @@ impl CatalogCache {
     ) -> Result<SubscribeResponse, RpcError> {
         let server = self.wait_for_server().await;
         let call_timeout = request.wait + CATCH_UP_TIMEOUT + RESPONSE_TIMEOUT;
-        let body =
-            self.call_server_with_failover(server, self.shared.method, encode_message(request), call_timeout).await?;
+        let body = self
+            .call_server_with_failover(
+                server,
+                self.shared.method,
+                encode_message(request),
+                call_timeout,
+            )
+            .await?;
         let answer = decode_message::<SubscribeResponse>(&body)?;
         if answer.is_behind || answer.age.is_some() {
             self.shared.route.fail_over(server);
@@ -336,7 +352,8 @@ impl CatalogCache {
         self.shared.route.wait_for_server().await
     }
 
-    /// Records that contact with the servers was lost, so the cache starts to age.
+    /// Records that contact with the servers was lost. From now on, the cached data is reported as
+    /// increasingly stale.
     pub(super) fn record_disconnect(&self) {
         let mut state = lock(&self.shared.state);
         if state.contact.is_connected() {
@@ -389,7 +406,8 @@ impl CatalogCache {
             {
                 return None;
             }
-            last = Some(state.cache_service_node_or_token(&key, known, excerpt, now, &self.shared)?);
+            last =
+                Some(state.cache_service_node_or_token(&key, known, excerpt, now, &self.shared)?);
         }
         last
     }
@@ -407,8 +425,9 @@ impl CatalogCache {
     }
 }
 
-/// Removes an initial fetch from `in_flight` when it completes or its last caller is cancelled, so
-/// that later callers get a fresh result.
+/// Removes the first fetch of a service, node or token from the `in_flight` map when the fetch
+/// completes or its last caller is cancelled. Later callers then start a new fetch instead of
+/// reusing its result.
 struct InFlightFetchGuard<'a> {
     cache: &'a CatalogCache,
     key: &'a ExcerptKey,
@@ -424,7 +443,8 @@ impl Drop for InFlightFetchGuard<'_> {
         let answer = std::mem::take(&mut self.answer);
         let is_current =
             in_flight.get(self.key).is_some_and(|current| Arc::ptr_eq(current, &answer));
-        // One reference is ours, and one belongs to the map.
+        // If at most two references remain, they are this guard's and the `in_flight` map's, so no
+        // other caller is waiting for the fetch.
         let is_last = Arc::strong_count(&answer) <= 2;
         if is_current && (answer.initialized() || is_last) {
             in_flight.remove(self.key);

@@ -15,7 +15,8 @@ use crate::remote::cache::CatalogCache;
 use crate::remote::message::SubscribeRequest;
 
 impl CatalogCache {
-    /// Returns the cluster that the cached data comes from, if its servers advertise one.
+    /// Returns the identity of the cluster that the cached data comes from, or `None` if its
+    /// servers advertise none.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
         lock(&self.shared.state).cluster.clone()
@@ -40,14 +41,15 @@ impl CatalogCache {
         state.is_switching = true;
         state.contact.record_disconnect();
         state.excerpts.mark_all_entries_outdated();
-        // The returned change only indicates whether the cache file must be rewritten, and
-        // `needs_rewrite` is already set.
+        // Ignore the return value. It would only request a rewrite of the cache file, and
+        // `needs_rewrite` was already set above.
         state.prefetcher.refetch_all_services();
         state.publisher.publish_and_wake_topics(state.excerpts.view(), [&Topic::Restore]);
         self.shared.resubscribe.notify_one();
     }
 
-    /// Returns whether the cache still has the replaced cluster's data, with updates suspended.
+    /// Returns whether the servers have just formed a new cluster, and the cache still serves the
+    /// old cluster's data while agents register with the new one.
     pub(super) fn is_switching_cluster(&self) -> bool {
         lock(&self.shared.state).is_switching
     }
@@ -64,7 +66,8 @@ impl CatalogCache {
     }
 }
 
-/// Time for all agents to detect the new cluster and register their services.
+/// How long the cache keeps serving the old cluster's data after a new cluster has elected a
+/// leader, so that all agents can register their services again.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(8);
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);

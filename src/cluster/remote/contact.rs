@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The state of a client agent's contact with the servers.
+/// Tracks whether a client agent is in contact with a server and, if not, how stale its cache is.
 ///
-/// A pending blocking call counts as contact, because its connection would fail within about two
-/// seconds if the server were down.
+/// A long-polling call that is still waiting for its response counts as contact, because its
+/// connection would fail within about two seconds if the server were down.
 pub(super) struct ServerContact {
     is_connected: bool,
-    /// The cache's age at the instant `since`. Only meaningful while disconnected.
+    /// How stale the cache already was at the instant `since`. Only meaningful while disconnected.
     age: Duration,
     since: Instant,
 }
@@ -21,8 +21,8 @@ impl ServerContact {
         Self { is_connected: false, age, since: Instant::now() }
     }
 
-    /// Records a server's response. `age` is the age of the server's catalog if it has lost contact
-    /// with the leader.
+    /// Records a server's response. `age` is set if that server has lost contact with the leader,
+    /// and is the time since its last contact. The cache then counts as equally stale.
     pub(super) fn record_response(&mut self, age: Option<Duration>) {
         match age {
             None => self.is_connected = true,

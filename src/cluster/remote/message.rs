@@ -26,16 +26,17 @@ pub(super) struct SubscribeRequest {
     #[serde(default)]
     #[serde(rename = "patience")]
     pub(super) wait: Duration,
-    /// If set, also requests the changes to the services that are not subscribed, which the agent
-    /// stores for outages. Older servers ignore this field.
+    /// If set, also requests the changes to all services that the agent prefetches, so that it can
+    /// answer queries for them while no server is reachable. Older servers ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchRequest>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct SubscribeResponse {
-    /// The data of each changed service, node or token: an `Excerpt`, already serialized so that
-    /// its size is known. Changes that did not fit are left for the next response.
+    /// The data of each changed service, node or token, as an `Excerpt` that is already serialized
+    /// so that the server can enforce the response size limit. Changes beyond that limit are sent
+    /// in the next response.
     #[serde(default)]
     pub(super) changed: Vec<(ExcerptKey, Bytes)>,
     /// Whether the server's catalog is older than the agent's cache. The response is empty in that
@@ -49,8 +50,9 @@ pub(super) struct SubscribeResponse {
     /// stale.
     #[serde(default)]
     pub(super) age: Option<Duration>,
-    /// The next page of changes to the services that the agent stores for outages. Present whenever
-    /// the request had `prefetch` set, even if nothing changed.
+    /// The next batch of changes to the services that the agent prefetches for server outages.
+    /// Present whenever the request had `prefetch` set, even if nothing changed, so its absence
+    /// identifies an older server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchPage>,
 }

@@ -27,9 +27,17 @@ impl ServerRoute {
             RpcError::Refused("no server of the primary datacenter is known to be alive".to_owned())
         };
         let server = timeout(ROUTE_TIMEOUT, self.wait_for_server()).await.map_err(no_server)?;
-        // Use the longest possible timeout. The original caller enforces its own shorter one.
+        // Use a timeout long enough for any subscription call. The client agent that made the
+        // request enforces its own timeout.
         let call_timeout = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
-        self.call_and_track_reachability(transport, server, RpcMethod::SubscribeCrossDc, body, call_timeout).await
+        self.call_and_track_reachability(
+            transport,
+            server,
+            RpcMethod::SubscribeCrossDc,
+            body,
+            call_timeout,
+        )
+        .await
     }
 }
 

@@ -23,7 +23,8 @@ use crate::remote::route::RETRY_DELAY;
 /// A client agent's `Proposer`, which forwards writes to a server.
 pub struct RemoteProposer {
     cache: CatalogCache,
-    /// The local node, which is refreshed in the cache after each write.
+    /// The cache key of this agent's own node. It is fetched again after each write, so that the
+    /// agent reads its own writes.
     node: ExcerptKey,
     /// Lists the servers in the gossip pool.
     peers: Box<dyn Fn() -> Vec<RaftPeer> + Send + Sync>,
@@ -54,7 +55,8 @@ struct ClientResponse {
     /// The result of a write, or `None` for other requests.
     #[serde(default)]
     reply: Option<Reply>,
-    /// A revision that includes the request's effect.
+    /// A catalog revision at which the request has been applied. The client agent waits until its
+    /// cache has reached it.
     revision: Revision,
 }
 
@@ -103,7 +105,8 @@ impl RemoteProposer {
         };
         let response = retry_write_while_safe(attempt, backoff).await?;
         if !self.cache.is_switching_cluster()
-            && let Err(error) = self.cache.fetch_at_least_revision(&self.node, response.revision).await
+            && let Err(error) =
+                self.cache.fetch_at_least_revision(&self.node, response.revision).await
         {
             // The write itself succeeded, so only log the failed refresh.
             tracing::debug!(error = %error, "cannot refresh the catalog cache after a write");
@@ -111,8 +114,8 @@ impl RemoteProposer {
         Ok(response)
     }
 
-    /// Makes one attempt at the current server. If that server is unavailable, the next attempt
-    /// uses another one.
+    /// Sends the request once to the currently selected server. If that server is unavailable,
+    /// selects another one for the next attempt.
     async fn send_to_current_server(
         &self,
         body: &Bytes,
@@ -122,8 +125,15 @@ impl RemoteProposer {
         let Ok(server) = timeout_at(deadline, self.cache.wait_for_server()).await else {
             return AttemptOutcome::Final(Err(ProposeError::NoLeader));
         };
-        let response =
-            self.cache.call_server_with_failover(server, RpcMethod::ClientRequest, body.clone(), REQUEST_TIMEOUT).await;
+        let response = self
+            .cache
+            .call_server_with_failover(
+                server,
+                RpcMethod::ClientRequest,
+                body.clone(),
+                REQUEST_TIMEOUT,
+            )
+            .await;
         let result = response.map(|answer| {
             let unreadable = |error: RpcError| Err(ProposeError::Unconfirmed(error.to_string()));
             decode_message::<Result<ClientResponse, ProposeError>>(&answer)
@@ -147,8 +157,9 @@ impl Proposer for RemoteProposer {
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
         Box::pin(async move {
-            let response =
-                self.send_and_refresh_cache(principal, ClientRequestKind::Write(Box::new(command))).await?;
+            let response = self
+                .send_and_refresh_cache(principal, ClientRequestKind::Write(Box::new(command)))
+                .await?;
             response.reply.ok_or(ProposeError::Unknown)
         })
     }
@@ -159,7 +170,9 @@ impl Proposer for RemoteProposer {
         session: SessionId,
     ) -> ProposeFuture<'a, ()> {
         Box::pin(async move {
-            self.send_and_refresh_cache(principal, ClientRequestKind::Renew(session)).await.map(drop)
+            self.send_and_refresh_cache(principal, ClientRequestKind::Renew(session))
+                .await
+                .map(drop)
         })
     }
 
@@ -169,12 +182,15 @@ impl Proposer for RemoteProposer {
         change: PeerChange,
     ) -> ProposeFuture<'a, ()> {
         Box::pin(async move {
-            self.send_and_refresh_cache(principal, ClientRequestKind::ChangePeers(change)).await.map(drop)
+            self.send_and_refresh_cache(principal, ClientRequestKind::ChangePeers(change))
+                .await
+                .map(drop)
         })
     }
 
-    /// Succeeds if the agent is in contact with a server. Servers push changes immediately, so the
-    /// cache needs no further barrier.
+    /// Succeeds if the agent is in contact with a server. No Raft read barrier is performed,
+    /// because that server answers the agent's long-polling subscription as soon as cached data
+    /// changes.
     fn read_barrier(&self, _: ReadConsistency) -> ProposeFuture<'_, ()> {
         let is_current = self.leader_contact().has_leader;
         let confirmed = if is_current { Ok(()) } else { Err(ProposeError::NoLeader) };
@@ -240,7 +256,8 @@ pub async fn handle_client_request(
             proposer.change_raft_peers(&principal, change).await.map(|()| None)
         }
     };
-    // This server's view already includes the write.
+    // The write has already been applied to this server's catalog, so the current revision includes
+    // it.
     let revision = reader.load().revision();
     encode_message(&result.map(|reply| ClientResponse { reply, revision }))
 }

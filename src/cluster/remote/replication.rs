@@ -1,8 +1,9 @@
 //! Transfers the primary datacenter's ACL policies and roles to the leader of a secondary
 //! datacenter.
 //!
-//! The call is an [`RpcMethod::SubscribeCrossDc`] with a different body. An older server decodes it
-//! as an empty subscription, and responds immediately without a page.
+//! The transfer reuses the RPC method `SubscribeCrossDc` with a different body. A server that
+//! predates ACL replication decodes that body as an empty subscription, and responds immediately
+//! without any policies or roles.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,8 @@ pub struct ReplicationClient {
 /// A request for one page of ACL policies and roles.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ReplicationRequest {
-    /// The last version that the caller received in full.
+    /// The version of the policies and roles that the caller last received completely. The server
+    /// does not send that version again.
     known: Option<AclVersion>,
     /// The number of policies and roles to skip, because earlier pages contained them.
     offset: usize,
@@ -55,8 +57,8 @@ struct ReplicationPage {
     rows: Vec<ReplicatedAcl>,
 }
 
-/// Identifies a set of policies and roles: a write or a restore raises `modified`, and a deletion
-/// lowers `count`.
+/// Identifies a version of the set of ACL policies and roles. Any change alters it: a write or a
+/// snapshot restore raises `modified`, and a deletion lowers `count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AclVersion {
     modified: Revision,
@@ -104,8 +106,13 @@ impl ReplicationClient {
         let server = self.route.current().ok_or_else(unknown)?;
         let body = encode_message(&ReplicationEnvelope { replication: Some(request) });
         let timeout = request.wait + RESPONSE_TIMEOUT;
-        let response =
-            self.route.call_and_track_reachability(&*self.transport, server, RpcMethod::SubscribeCrossDc, body, timeout);
+        let response = self.route.call_and_track_reachability(
+            &*self.transport,
+            server,
+            RpcMethod::SubscribeCrossDc,
+            body,
+            timeout,
+        );
         Ok(decode_message::<ReplicationEnvelope<ReplicationPage>>(&response.await?)?.replication)
     }
 }
@@ -157,8 +164,9 @@ impl ReplicationRequest {
     }
 }
 
-/// Soft size limit of a page: it ends with the policy or role that reaches the limit. Each of those
-/// fits into a Raft command, so the page still fits into an RPC message.
+/// Soft size limit of one response: it ends with the policy or role that reaches this limit. A
+/// single policy or role is no larger than a Raft command, so the response still fits into an RPC
+/// message.
 const PAGE_BYTES: usize = 1024 * 1024;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);

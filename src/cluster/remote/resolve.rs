@@ -31,8 +31,8 @@ pub struct ResolveRequest {
     /// its own access lists. If `None`, the server applies its own DNS token and access lists.
     #[serde(default)]
     pub rights: Option<DnsPermissions>,
-    /// Distinguishes a signed DNS UPDATE message from identical earlier ones. It stays the same
-    /// when the agent retries the call.
+    /// An ID for a signed DNS UPDATE, which stays the same when the agent retries this RPC call. It
+    /// lets the server distinguish such a retry from a separate, identical UPDATE message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
 }
@@ -42,8 +42,8 @@ pub struct ResolveRequest {
 pub struct CrossDcQuery {
     /// Whether to return WAN addresses.
     pub wants_wan: bool,
-    /// The prepared query to run here as a failover: the queried name matched it in the requesting
-    /// datacenter, but it found no instances there.
+    /// The prepared query to run as a cross-datacenter failover. The requesting datacenter matched
+    /// the DNS name to this prepared query, but found no instances of its own.
     #[serde(default)]
     pub query: Option<PreparedQuery>,
 }
@@ -86,12 +86,19 @@ impl ServerRoute {
         self.retry_with_backoff((timeout, true), || async {
             let server = self.wait_for_server().await;
             let body = encode_message(request);
-            let response = self.call_and_track_reachability(transport, server, RpcMethod::Resolve, body, RESOLVE_TIMEOUT);
+            let response = self.call_and_track_reachability(
+                transport,
+                server,
+                RpcMethod::Resolve,
+                body,
+                RESOLVE_TIMEOUT,
+            );
             response.await.map_err(|error| error.to_string())
         })
         .await
     }
 }
 
-/// Timeout for one forwarded query. It allows for the server querying other datacenters.
+/// Timeout for one DNS query that is forwarded to a lictor server. It includes time for that server
+/// to query other datacenters.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);

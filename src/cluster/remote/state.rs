@@ -1,5 +1,5 @@
-//! Applies server responses to the catalog cache, publishes the resulting view, and tracks changes
-//! that are not persisted yet.
+//! Applies server responses to a client agent's catalog cache, makes the resulting `View` visible
+//! to readers, and tracks the changes that are not yet in the cache file.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ pub(super) struct CatalogCacheState {
     pub(super) contact: ServerContact,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
-    /// Whether the agent is switching to a new cluster. See the `cluster_switch` module.
+    /// Whether the servers have just formed a new cluster, and the cache still serves the old
+    /// cluster's data while agents register again (see `cluster_switch`).
     pub(super) is_switching: bool,
     /// Changes since the cache file was last written.
     pub(super) unwritten: UnwrittenChanges,
@@ -51,9 +52,10 @@ pub(super) struct RestoredCache {
 }
 
 impl CatalogCacheState {
-    /// Caches a server's data for the service, node or token `key`, unless it does not exist or is
-    /// too large, and publishes the changes. Returns `None` if the data is a delta against a
-    /// revision that is no longer cached.
+    /// Stores a server's data for the service, node or token `key` in the cache, and notifies
+    /// readers. Data that is too large is not cached, and neither is a new key that does not exist.
+    /// `excerpt` is a delta against revision `known`; returns `None` if the cache entry is no
+    /// longer at that revision.
     pub(super) fn cache_service_node_or_token(
         &mut self,
         key: &ExcerptKey,
@@ -81,8 +83,9 @@ impl CatalogCacheState {
         self.queue_change_for_cache_file(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
         if was_provisional && pinned.contains(key) {
-            // Make anti-entropy run a full sync. It last compared the local services with cached
-            // node data that the servers had not confirmed and may not have.
+            // The current servers have now replaced outdated data, such as this agent's node as
+            // cached from a previous cluster. Anti-entropy compared the local services with that
+            // outdated data, so signal a restore to make it run a full sync.
             self.publisher.publish_and_wake_topics(self.excerpts.view(), [&Topic::Restore]);
         }
         let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);
@@ -115,17 +118,18 @@ impl CatalogCacheState {
                     excerpt.revision
                         < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
                 };
-                // The prefetched service is unusable: newer cached data for each of its nodes shows
-                // that the instances are gone, and where they run now is unknown.
+                // Do not use the prefetched service if every node that it lists has newer cached
+                // data without that service. The instances may have moved, and an empty answer
+                // could be wrong.
                 if view.service(name.folded()).is_none() && excerpt.nodes.iter().all(is_superseded)
                 {
                     return None;
                 }
                 excerpt
             }
-            // Nodes are needed because DNS clients resolve SRV targets. Use the lowest revision, so
-            // that the node's empty service list does not override the instances of cached
-            // services.
+            // DNS clients look up the node names in SRV answers, so nodes must be available during
+            // an outage too. The entry built here lists no services, so give it the lowest
+            // revision, or it would override the instances of cached services.
             ExcerptKey::Node(name) => {
                 let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
                 let node = node.or_else(|| Some(store.decode_node(name)?.node))?;
@@ -162,7 +166,7 @@ impl CatalogCacheState {
         self.publisher.publish_changes(self.excerpts.view(), &changes);
     }
 
-    /// Publishes the current view without waking any waiters.
+    /// Makes the current cache contents visible to readers, without waking blocking queries.
     pub(super) fn publish_view_without_waking(&self) {
         self.publisher.publish_and_wake_topics(self.excerpts.view(), []);
     }
@@ -174,7 +178,8 @@ impl CatalogCacheState {
         }
     }
 
-    /// Takes the pending changes, as a full snapshot if one is needed and as a log entry otherwise.
+    /// Takes the changes that are not yet in the cache file, as a full snapshot if one is needed
+    /// and as a log entry otherwise.
     pub(super) fn take_pending_file_write(
         &mut self,
         needs_snapshot: bool,
@@ -217,7 +222,8 @@ pub(super) fn restore_cache(
     for log in log {
         (confirmed, servers) = (log.confirmed, log.servers);
         for page in log.pages {
-            // Ignore the result: the checksum was verified when the page was received.
+            // Ignore the result of the checksum comparison: it already succeeded when this response
+            // was first received from a server.
             prefetched.apply_changed_services(page);
         }
         for ExcerptChange { key, known, excerpt } in log.changes {

@@ -43,8 +43,8 @@ pub async fn handle_subscription(
     age: impl Fn() -> Duration + Send,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
-    // An agent can briefly cache more keys than its limit before it evicts some, so requests with
-    // up to twice the limit are accepted.
+    // An agent can briefly exceed its limit on cached services, nodes and tokens before it evicts
+    // some, so accept requests with up to twice that many keys.
     let keys_max = match subscriber {
         SubscriberKind::LocalDc => EXCERPTS_MAX,
         SubscriberKind::RemoteDc => PRIMARY_TOKENS_MAX,
@@ -73,13 +73,17 @@ pub async fn handle_subscription(
         let now = Instant::now();
         let age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
         let must_respond = age.is_some() || deadline <= now;
-        if let Some(response) =
-            build_response_if_changed(&reader.load(), subscriber, &request.known, prefetch, must_respond)
-        {
+        if let Some(response) = build_response_if_changed(
+            &reader.load(),
+            subscriber,
+            &request.known,
+            prefetch,
+            must_respond,
+        ) {
             return Ok(encode_message(&SubscribeResponse { age, ..response }));
         }
-        // Wake up periodically to check whether this server has lost contact with the leader. The
-        // agent must learn of that, because it treats a pending call as proof that its cache is
+        // Wake up periodically to check whether this server has lost contact with the leader, and
+        // respond if so. As long as this call is pending, the agent assumes that its cache is
         // current.
         let _ = timeout_at(deadline.min(now + AGE_CHECK_INTERVAL), waiter.changed()).await;
     }
@@ -99,13 +103,14 @@ fn build_response_if_changed(
     if response.changed.is_empty() && !has_page && !must_respond {
         return None;
     }
-    response.prefetch = prefetch.map(|request| prefetch::build_changed_services_page(view, request));
+    response.prefetch =
+        prefetch.map(|request| prefetch::build_changed_services_page(view, request));
     let excerpt_bytes: usize = response.changed.iter().map(|(_, excerpt)| excerpt.len()).sum();
     let page_bytes = response.prefetch.as_ref().map_or(0, PrefetchPage::size_bytes);
     if RPC_BODY_BYTES_MAX / 8 * 7 < excerpt_bytes + page_bytes {
-        // The subscribed changes and the prefetch page do not fit into one message, so send only
-        // the page. The agent's next call, which follows immediately, fetches the subscribed
-        // changes.
+        // The changes to the subscribed keys and the changes to the prefetched services do not fit
+        // into one message together. Send only the prefetched services; the agent's next call
+        // follows immediately and fetches the rest.
         response.changed.clear();
     }
     Some(response)
@@ -123,8 +128,8 @@ async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
         if is_caught_up || deadline <= Instant::now() {
             return is_caught_up;
         }
-        // Poll, because change notifications are per topic, and the revision can advance without
-        // any of them firing.
+        // Poll the revision. Waiters are woken only for specific topics, such as one service, and
+        // the revision can advance without a change to any given topic.
         sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }

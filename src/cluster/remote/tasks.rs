@@ -42,13 +42,14 @@ impl CatalogCache {
                 continue;
             }
             if SERVERS_BEHIND_MAX <= behind {
-                // Every server is behind the cache, so assume that the cluster was recreated and
-                // refetch everything.
+                // Several responses in a row came from servers whose catalog is older than the
+                // cache. Assume that the cluster was recreated, and request the complete data for
+                // every key.
                 request.known.iter_mut().for_each(|(_, known)| *known = Revision(0));
             }
             let result = if std::mem::take(&mut is_resubscribing) {
-                // Do not let `resubscribe` cancel this call, so that updates arrive even if new
-                // keys are added constantly.
+                // The previous call was cancelled to add new keys. Make this one non-blocking and
+                // let it finish, so that updates still arrive if new keys are added constantly.
                 request.wait = Duration::ZERO;
                 self.fetch_changes(&request).await
             } else {
@@ -63,12 +64,13 @@ impl CatalogCache {
                 }
             };
             match result {
-                // Discard the response, because the request used the replaced cluster's revisions.
+                // The servers formed a new cluster during this call. Discard the response, because
+                // the request contained revisions of the old cluster.
                 _ if self.is_switching_cluster() => {}
                 Ok(response) if response.is_behind => behind += 1,
                 Ok(response) => {
-                    // Servers without a leader respond immediately, so poll them at the slowest
-                    // rate.
+                    // A server that has lost its leader responds immediately instead of
+                    // long-polling, so wait the maximum delay before the next call.
                     let is_current = response.age.is_none();
                     self.apply_subscription_response(&request, response);
                     behind = 0;
@@ -97,13 +99,14 @@ impl CatalogCache {
         let missing = self.shared.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
-        // Do not block while disconnected, so that a recovered server is detected even if nothing
-        // changed.
+        // While disconnected, request an immediate response instead of long-polling. A server that
+        // has recovered is then detected even if no data has changed.
         let wait =
             if state.contact.is_connected() { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
-        let at_least =
-            prefetch.as_ref().map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
+        let at_least = prefetch
+            .as_ref()
+            .map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
         SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch }
     }
 
@@ -164,7 +167,10 @@ impl CatalogCache {
         let (now, servers) = (self.now(), self.shared.route.servers());
         let unwritten =
             lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
-        let written = tokio::task::spawn_blocking(move || lock(&file).write_snapshot_or_log_entry(&unwritten)).await;
+        let written = tokio::task::spawn_blocking(move || {
+            lock(&file).write_snapshot_or_log_entry(&unwritten)
+        })
+        .await;
         written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -1,4 +1,5 @@
-//! Provides an in-memory RPC network for tests, with links that can be cut or frozen.
+//! Provides an in-memory RPC network for tests, whose links can be broken or made to stop
+//! transferring data.
 
 #![allow(clippy::unwrap_used, clippy::must_use_candidate, reason = "only tests call it")]
 

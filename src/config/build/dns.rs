@@ -69,8 +69,8 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
             );
             report_error_at_key(diagnostics, configured, "udp_answer_limit", &text);
         }
-        // Clamp `udp_answer_limit` to 8 records, the most that Consul sends. Treat 0 as 8 too,
-        // because Consul would send no records, which is useless.
+        // Limit `udp_answer_limit` to 8 records, the most that Consul sends. A limit of 0 also
+        // becomes 8; Consul would take it literally and send empty answers.
         dns.udp_answer_limit = match u8::try_from(limit.clamp(0, 8)) {
             Ok(0) | Err(_) => 8,
             Ok(limit) => limit,
@@ -148,7 +148,12 @@ pub(crate) fn read_domains(diagnostics: &mut Diagnostics, root: &ConfigValue, co
     set_if_some(&mut config.domain, read_domain(diagnostics, root, "domain"));
     config.alt_domain = read_domain(diagnostics, root, "alt_domain");
     if config.alt_domain.as_ref() == Some(&config.domain) {
-        report_error_at_key(diagnostics, root, "alt_domain", "`alt_domain` is the same as `domain`");
+        report_error_at_key(
+            diagnostics,
+            root,
+            "alt_domain",
+            "`alt_domain` is the same as `domain`",
+        );
     }
 }
 
@@ -161,8 +166,8 @@ fn read_domain(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> 
     let is_label_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let is_label =
         |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_label_byte);
-    // RFC 1035 §2.3.4 limits a name to 255 octets on the wire (253 as text). Leave space for the
-    // labels that lictor prepends.
+    // A DNS name has at most 253 characters (RFC 1035 §2.3.4). The domain must be shorter, so that
+    // names such as `web.service.DOMAIN` still fit.
     if bare.len() <= DOMAIN_BYTES_MAX && bare.split('.').all(is_label) {
         return Some(bare);
     }
@@ -195,11 +200,21 @@ fn read_ttl(diagnostics: &mut Diagnostics, object: &ConfigValue, key: &str) -> O
             u32::try_from(duration.as_secs()).ok().map(Ttl)
         }
         Ok(_) => {
-            report_error_at_key(diagnostics, object, key, &format!("a TTL of `{text}` is too long"));
+            report_error_at_key(
+                diagnostics,
+                object,
+                key,
+                &format!("a TTL of `{text}` is too long"),
+            );
             None
         }
         Err(error) => {
-            report_error_at_key(diagnostics, object, key, &format!("invalid TTL of `{key}`: {error}"));
+            report_error_at_key(
+                diagnostics,
+                object,
+                key,
+                &format!("invalid TTL of `{key}`: {error}"),
+            );
             None
         }
     }

@@ -49,10 +49,11 @@ pub(crate) fn read_forward_config(
     forward
 }
 
-/// Rejects recursors that point at this agent's own DNS listener.
+/// Rejects a recursor that is this agent's own DNS listener, because queries would be forwarded in
+/// a loop.
 ///
-/// Only loops that are evident from the configuration are found here. Others, such as through an
-/// ephemeral port or a changed address, are detected after the listener is bound.
+/// Only the configured listen addresses are compared here. A loop through an address or port that
+/// is only known at runtime is detected after the listener is bound.
 pub(crate) fn reject_recursor_loops(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -84,7 +85,9 @@ fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recu
     let single = root.get("recursor").into_iter();
     for item in single.chain(read::get_list(root, "recursors")) {
         let text = read::as_str(item).unwrap_or_default();
-        let Some(text) = render_template_or_report_error(diagnostics, &item.location, "recursors", text) else {
+        let Some(text) =
+            render_template_or_report_error(diagnostics, &item.location, "recursors", text)
+        else {
             continue;
         };
         // Consul accepts several space-separated recursors in one string.
@@ -114,7 +117,7 @@ fn parse_recursor(text: &str) -> Result<Recursor, String> {
     if text.eq_ignore_ascii_case(SYSTEM_RECURSOR) {
         return Ok(Recursor::System);
     }
-    // Accept `[::1]`, which is what remains when a user deletes the port.
+    // Also accept an IPv6 address in brackets but without a port, such as `[::1]`.
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = match (text.parse::<SocketAddr>(), bare.parse::<IpAddr>()) {
         (Ok(address), _) => address,
@@ -133,7 +136,8 @@ fn parse_recursor_host(text: &str) -> Result<Recursor, String> {
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)),
         None => (text, Some(DNS_PORT)),
     };
-    // Reject `1.1.1` as a typo, although libc would accept it as an address.
+    // Reject a host whose last label is numeric, such as `1.1.1`. It is probably a mistyped IP
+    // address, although libc would accept it.
     let last = host.strip_suffix('.').unwrap_or(host).rsplit('.').next().unwrap_or_default();
     let is_number = last.bytes().all(|byte| byte.is_ascii_digit());
     match port {

@@ -109,7 +109,12 @@ fn read_node_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config:
     match meta::parse(read::get_string_map(root, "node_meta")) {
         Ok(meta) => config.node_meta = meta,
         Err(error) => {
-            report_error_at_key(diagnostics, root, "node_meta", &format!("node_meta invalid: {error}"));
+            report_error_at_key(
+                diagnostics,
+                root,
+                "node_meta",
+                &format!("node_meta invalid: {error}"),
+            );
         }
     }
 }
@@ -134,7 +139,8 @@ fn read_datacenter(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &m
 fn read_process_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     config.data_dir = read_path(root, "data_dir");
     log::read_log_settings(diagnostics, root, &mut config.log);
-    // Consul's defaults: a stopped server remains a member, because it is expected to return.
+    // Consul's defaults: a client agent leaves the cluster when it is stopped, but a server remains
+    // a member, because it is expected to return.
     config.leave_on_terminate = !config.server;
     config.skip_leave_on_interrupt = config.server;
     set_if_some(&mut config.leave_on_terminate, read::get_bool(root, "leave_on_terminate"));
@@ -194,7 +200,11 @@ fn read_limits(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut C
     );
 }
 
-fn read_services_and_checks(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
+fn read_services_and_checks(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    config: &mut Config,
+) {
     let mut service_locations: BTreeMap<ServiceId, SourceLocation> = BTreeMap::new();
     let mut check_locations: BTreeMap<CheckId, SourceLocation> = BTreeMap::new();
     for item in read::get_list(root, "services") {
@@ -204,7 +214,8 @@ fn read_services_and_checks(diagnostics: &mut Diagnostics, root: &ConfigValue, c
         report_if_defined_twice(diagnostics, &kind, previous.as_ref(), &item.location);
         for check in &definition.checks {
             let previous = check_locations.insert(check.id.clone(), item.location.clone());
-            // `read_service` has already reported duplicates within a single service.
+            // Skip a duplicate check ID within the same service definition, because `read_service`
+            // has already reported it.
             let previous = previous.filter(|location| *location != item.location);
             report_if_defined_twice(
                 diagnostics,
@@ -232,7 +243,8 @@ fn read_services_and_checks(diagnostics: &mut Diagnostics, root: &ConfigValue, c
         if let Some(id) = &definition.service_id
             && !service_locations.contains_key(id.folded())
         {
-            // Only a warning: the service may have been registered over HTTP and persisted.
+            // A check for a service that no file defines is only a warning, because the service may
+            // have been registered over HTTP and persisted.
             let text = format!(
                 "check `{}` refers to service `{id}`, which no file defines",
                 definition.id
@@ -268,7 +280,8 @@ fn report_if_script_disabled(
     diagnostics.disabled_checks.push(ConfigError::at(location, text).with_hint(hint));
 }
 
-/// Reports a duplicate definition if `previous` is `Some`.
+/// Reports that a service or check ID is defined twice, if `previous` has the location of an
+/// earlier definition.
 fn report_if_defined_twice(
     diagnostics: &mut Diagnostics,
     kind: &str,
@@ -304,7 +317,11 @@ fn attach_checks_to_services(
 }
 
 /// Validates settings that depend on each other. Error messages follow Consul's.
-fn validate_interdependent_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
+fn validate_interdependent_settings(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    config: &mut Config,
+) {
     read_cluster_settings(diagnostics, root, config);
     if config.max_query_time < config.default_query_time {
         let text = "`default_query_time` is longer than `max_query_time`";
@@ -366,7 +383,7 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
         && let Some(configured) = read::get_integer(performance, "raft_multiplier")
     {
         let used = configured.clamp(1, RAFT_MULTIPLIER_MAX);
-        // 0 selects the default, so it needs no warning.
+        // A `raft_multiplier` of 0 selects the default, so it does not count as out of range.
         if !(0..=RAFT_MULTIPLIER_MAX).contains(&configured) {
             let text = format!(
                 "`raft_multiplier` is {configured}, using {used}: the valid range is 1 to {RAFT_MULTIPLIER_MAX}"

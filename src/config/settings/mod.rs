@@ -68,8 +68,9 @@ pub(crate) struct SettingRow {
     /// The dotted path, such as `ports.dns`.
     pub(crate) key: &'static str,
     pub(crate) value_type: SchemaType,
-    /// The default as printed in the manual. For a [`Settings`] field it is also parsed, so it must
-    /// be `none` or a value, optionally in backticks.
+    /// The default value as printed in the manual. If the key has a field in `Settings`, this text
+    /// is also parsed as that field's default, so it must be `none` or a literal value, optionally
+    /// in backticks.
     pub(crate) default: &'static str,
     pub(crate) applies_on: AppliesOn,
     pub(crate) description: &'static str,

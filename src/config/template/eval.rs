@@ -16,7 +16,8 @@ pub(super) enum TemplateValue {
     Addresses(Vec<InterfaceAddress>),
 }
 
-/// The number of evaluation steps that a template has left.
+/// The number of evaluation steps that a template may still take. The limit bounds the time spent
+/// rendering one template.
 #[derive(Debug)]
 pub(super) struct TemplateBudget(usize);
 
@@ -248,7 +249,8 @@ impl TemplateValue {
             Self::Text(text) => Ok(text.clone()),
             Self::Number(number) => Ok(number.to_string()),
             Self::Bool(flag) => Ok(flag.to_string()),
-            // Go would print the struct's fields, which is not a usable address.
+            // Fail for an interface address: Go would print the fields of its struct, which is not
+            // a usable IP address.
             Self::Address(_) | Self::Addresses(_) => Err(format!(
                 "it yields {}, not an address; end with `| attr \"address\"`",
                 self.describe()

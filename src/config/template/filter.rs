@@ -10,10 +10,11 @@ use regex::{Regex, RegexBuilder};
 use crate::template::interfaces::InterfaceAddress;
 use crate::template::reserved::{NON_FORWARDABLE, SPECIAL_PURPOSE, rfc_networks};
 
-/// The results of `include` and `exclude` for one selector.
+/// Interface addresses, split into those that the template function `include` returns and those
+/// that `exclude` returns.
 ///
-/// As in go-sockaddr, with several `|`-separated values an address can appear in both lists, and
-/// more than once.
+/// As in go-sockaddr, each `|`-separated value of the filter is applied separately, so an address
+/// can appear in both lists, and more than once.
 #[derive(Debug, Default)]
 pub(super) struct AddressPartition {
     pub(super) included: Vec<InterfaceAddress>,
@@ -133,8 +134,9 @@ fn compile_regex(text: &str) -> Result<Regex, String> {
     built.map_err(|_| format!("`{text}` is not a valid regular expression, or is too large"))
 }
 
-/// A parsed `flags` selector. An address matches if its interface has all of the interface flags,
-/// or if it satisfies any of the address conditions.
+/// The parsed argument of a filter such as `include "flags" "up|forwardable"`. An address matches
+/// if its interface has all of the listed interface flags (`up`), or if the address has any of the
+/// listed properties (`forwardable`).
 #[derive(Debug, Default)]
 struct FlagSelector {
     /// `None` if the selector names no interface flag.
@@ -225,7 +227,7 @@ fn has_multicast_scope(ip: IpAddr, scope: u16) -> bool {
     }
 }
 
-/// The argument of a `type` selector, as in `include "type" "IPv4"`.
+/// The address type in a filter such as `include "type" "IPv4"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AddressTypeFilter {
     Ip,

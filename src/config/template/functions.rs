@@ -66,8 +66,8 @@ pub(super) fn lookup_function_usage(name: &str) -> Result<&'static str, String> 
     })
 }
 
-/// The number of evaluation steps that compiling a regular expression deducts from the
-/// `TemplateBudget`.
+/// The number of evaluation steps that compiling one regular expression counts as, against a
+/// template's step limit (`TemplateBudget`).
 const REGEX_COST: usize = 10_000;
 
 pub(super) fn call_function(
@@ -84,8 +84,8 @@ pub(super) fn call_function(
     let all = if name.starts_with("Get") { interfaces.addresses.len() } else { 0 };
     budget.deduct_steps(1 + all + sizes.sum::<usize>())?;
     budget.deduct_steps(match (name, arguments) {
-        // Deduct extra evaluation steps for compiling a regex, and for one pass over the list per
-        // `|`-separated value.
+        // `include` and `exclude` count extra against the template's step limit: they may compile a
+        // regex, and they scan the addresses once per `|`-separated value.
         (
             "include" | "exclude",
             [_, TemplateValue::Text(value), TemplateValue::Addresses(list)],
@@ -238,7 +238,9 @@ fn call_go_builtin(
             found.ok_or_else(|| format!("`index {index}`: there are only {}", list.len()))
         }
         ("print", items) => join_values_as_text(items, "").map(TemplateValue::Text),
-        ("println", items) => join_values_as_text(items, " ").map(|text| TemplateValue::Text(text + "\n")),
+        ("println", items) => {
+            join_values_as_text(items, " ").map(|text| TemplateValue::Text(text + "\n"))
+        }
         ("printf", [TemplateValue::Text(format), items @ ..]) => {
             printf(format, items).map(TemplateValue::Text)
         }

@@ -80,8 +80,8 @@ impl<'a> TemplateLexer<'a> {
         Ok(Some(tokens))
     }
 
-    /// Returns the input after the closing `}}`, and whether its leading whitespace must be
-    /// trimmed.
+    /// Returns the input after the current action's closing delimiter, and whether that delimiter
+    /// is `-}}`, which trims the following whitespace.
     fn input_after_action(&self) -> Result<(&'a str, bool), String> {
         let trims = self.rest.strip_prefix("-}}");
         let plain = self.rest.strip_prefix("}}").map(|rest| (rest, false));
@@ -138,7 +138,8 @@ impl<'a> TemplateLexer<'a> {
         }
     }
 
-    /// Scans an identifier, including a prefix (`$` or `.`) of `before` bytes.
+    /// Consumes and returns an identifier. `before` is the length in bytes of its leading `$` or
+    /// `.`, or 0 if it has none.
     fn scan_name(&mut self, before: usize) -> String {
         let tail = self.rest.get(before..).unwrap_or_default();
         let length = tail.find(|ch| !is_identifier_char(ch)).unwrap_or(tail.len());

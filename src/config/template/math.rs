@@ -6,7 +6,9 @@ use ipnet::IpNet;
 
 use crate::template::interfaces::InterfaceAddress;
 
-/// Applies the `address`, `network` or `mask` operation to an interface address.
+/// Evaluates `math OPERATION VALUE` for one interface address. `address` adds an offset to the
+/// address, `network` selects an address by its index in the network, and `mask` applies a prefix
+/// length.
 pub(super) fn apply_math(
     operation: &str,
     value: &str,
@@ -17,7 +19,9 @@ pub(super) fn apply_math(
         "address" => {
             (offset_address(net.addr(), parse_signed_offset(value, net)?), net.prefix_len())
         }
-        "network" => (nth_address_in_network(net, parse_signed_offset(value, net)?), net.prefix_len()),
+        "network" => {
+            (nth_address_in_network(net, parse_signed_offset(value, net)?), net.prefix_len())
+        }
         "mask" => {
             let bits: Option<u8> = value.parse().ok();
             let wider = bits.and_then(|bits| IpNet::new(net.addr(), bits).ok());

@@ -100,7 +100,8 @@ impl TemplateParser {
         Ok((nodes, None))
     }
 
-    /// Parses a block. `tokens` is its opening action, which starts with `keyword_count` keywords.
+    /// Parses an `if`, `with` or `range` block up to its `end`. `tokens` is the opening action, and
+    /// `keyword_count` the number of keywords at its start: 1, or 2 for `else if`.
     fn parse_block(
         &mut self,
         kind: TemplateBlockKind,
@@ -240,7 +241,8 @@ fn validate_command(command: Vec<TemplateOperand>) -> Result<Vec<TemplateOperand
     Ok(command)
 }
 
-/// Formats the command's first operand for an error message, or returns `None` if it is a function.
+/// If a pipeline command starts with a value instead of a function name, returns that value
+/// formatted for an error message. Otherwise returns `None`.
 fn describe_non_function_operand(command: &[TemplateOperand]) -> Option<String> {
     match command.first()? {
         TemplateOperand::Text(text) => Some(format!("{text:?}")),

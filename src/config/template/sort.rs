@@ -8,11 +8,12 @@ use crate::template::eval::TemplateBudget;
 use crate::template::filter::is_private;
 use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
 
-/// Sorts addresses by a comma-separated list of keys.
+/// Sorts interface addresses by a comma-separated list of keys, with the same result as
+/// go-sockaddr.
 ///
-/// go-sockaddr's comparisons are not a total order: IPv4 and IPv6 addresses compare equal by size,
-/// and two private ones can each sort before the other. The standard library's sort may panic on
-/// such an order, and the position of equal addresses affects the result. This therefore reproduces
+/// go-sockaddr's comparisons are not a total order: by `size`, every IPv4 address equals every IPv6
+/// address, and by `private`, two addresses can each sort before the other. Rust's sort may panic
+/// on such an order, and the result depends on the algorithm. This function therefore reproduces
 /// the insertion sort that Go uses for up to 12 elements.
 pub(super) fn sort_addresses(
     by: &str,

@@ -72,8 +72,8 @@ fn manual_defaults_match_actual_defaults() {
         let (key, default) = (cells[0].trim_matches(['|', ' ', '`']), cells[2]);
         let literal = default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
         let number = Some(default).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-        // Skip defaults that refer to another key, and service and map keys, which cannot be set by
-        // a flag.
+        // Test only literal defaults that a flag can set. Skip a default that is the name of
+        // another key, the keys of service definitions, and keys whose value is a map.
         let value = literal.or(number).filter(|value| !rows.contains_key(value));
         let Some(value) = value.filter(|_| !key.starts_with("service.") && rows[key] != "map")
         else {

@@ -180,7 +180,8 @@ fn rejected_file_retains_last_good_zone() {
     write("a.zone", "broken");
     write("b.zone", &zone_text(3));
     assert_eq!(reload(dir.path()), "b.5 a.3");
-    // A different file now defines zone `a.`, replacing the retained version.
+    // `a.zone` is still broken, so its last valid version is being served. A valid file that
+    // defines the same zone replaces that version.
     write("c.zone", &format!("$ORIGIN a.\n{}", zone_text(9)));
     assert_eq!(reload(dir.path()), "b.5 a.11");
     fs::remove_file(path("a.zone")).unwrap();

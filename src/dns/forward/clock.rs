@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// A clock that measures the time since its creation.
 #[derive(Debug)]
 pub(in crate::forward) enum MonotonicClock {
-    /// Tokio's clock, with the instant that corresponds to [`Now`] zero.
+    /// Tokio's clock. Times are measured from the stored instant.
     Running(Instant),
     /// A clock that tests advance manually, in milliseconds.
     #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Sends one query to one recursor and waits for the matching reply.
 //!
-//! hickory-net's `UdpClientStream` is not used because it stops waiting after one malformed or
-//! wrong-case datagram with the right ID, accepts unlimited mismatched replies, logs a warning for
-//! each, and retransmits on its own schedule. Without those parts, only this little code remains.
+//! hickory-net's `UdpClientStream` is not used. It stops waiting after one malformed or wrong-case
+//! datagram with the right ID, accepts unlimited mismatched replies, logs a warning for each, and
+//! retransmits on its own schedule.
 
 use std::io;
 use std::net::SocketAddr;
@@ -48,10 +48,12 @@ async fn exchange_udp(
     let socket = UdpSocket::bind(wildcard_bind_address(recursor)).await?;
     socket.connect(recursor).await?;
     socket.send(&sent_query.bytes).await?;
-    // Retransmit once in case of packet loss. Sending the same bytes from the same port gives an
-    // attacker no advantage.
+    // Retransmit the query once in case of packet loss. The ID, letter case and source port stay
+    // the same, so an attacker who forges replies gets no second set of values to hit.
     let mut wrong_replies = 0;
-    match timeout(resend_after, receive_matching_udp_reply(&socket, sent_query, &mut wrong_replies)).await {
+    match timeout(resend_after, receive_matching_udp_reply(&socket, sent_query, &mut wrong_replies))
+        .await
+    {
         Ok(verdict) => verdict,
         Err(_) => {
             socket.send(&sent_query.bytes).await?;

@@ -43,7 +43,8 @@ pub(in crate::forward) async fn resolve_recursor_host_names(
 async fn resolve_host((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr>> {
     let found = timeout(LOOKUP_TIMEOUT, lookup_host((host.as_str(), *port))).await;
     let mut addresses: Vec<_> = found.map_err(|_| io::ErrorKind::TimedOut)??.collect();
-    // Sort the addresses, because DNS rotates their order between answers.
+    // Sort the addresses, so that a lookup that returns the same addresses in a different order
+    // does not count as a change.
     addresses.sort_unstable();
     Ok(addresses)
 }

@@ -34,8 +34,9 @@ pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
     }
 }
 
-/// Returns the minimum delay before the next probe. It doubles while probes keep being triggered,
-/// since a recursor that stays silent is probably gone.
+/// Returns the minimum delay before the next round of probes. `is_triggered` means that a recursor
+/// failure or a suspected loop started this round, and not the timer. The delay then doubles, so
+/// that a recursor that stays down is not probed constantly; otherwise it is reset.
 fn next_probe_delay(pause: Duration, is_triggered: bool) -> Duration {
     if is_triggered { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN }
 }
@@ -85,7 +86,8 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
 /// Minimum delay between rounds of probes.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// Upper bound for the backoff between triggered probes.
+/// Maximum for the delay between rounds of probes, which doubles while recursor failures or
+/// suspected loops keep requesting new rounds.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Interval between probes while a recursor is unhealthy, unless `probe_trigger` requests one

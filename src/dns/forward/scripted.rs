@@ -29,8 +29,8 @@ pub(in crate::forward) enum ScriptedAction {
     /// Responds with this rcode and no OPT record.
     PlainCode(ResponseCode),
     Silence,
-    /// Withholds the answer until the next query arrives from a different socket, then sends the
-    /// answer to the socket of the first query.
+    /// Simulates an answer that arrives too late: holds it back until the forwarder sends a query
+    /// from a new socket, and then sends it to the old socket.
     Late,
     /// Sends the answer from a different port.
     Elsewhere,
@@ -71,7 +71,8 @@ pub(in crate::forward) enum ProbeBehavior {
     LoopBack(Arc<Mutex<Option<Arc<Forwarder>>>>),
 }
 
-/// State shared by the UDP and TCP servers.
+/// The remaining scripted actions and the log of received queries, shared by the mock recursor's
+/// UDP and TCP tasks.
 struct ScriptedAnswers {
     udp: Mutex<VecDeque<&'static [ScriptedAction]>>,
     tcp: Mutex<VecDeque<&'static [ScriptedAction]>>,
@@ -154,7 +155,8 @@ async fn bind_udp_and_tcp() -> (UdpSocket, TcpListener) {
 }
 
 impl ScriptedAnswers {
-    /// Returns the actions for a received query. Loop probes do not advance the script.
+    /// Logs a received query and returns the next list of scripted actions for it. A query that
+    /// tests for forwarding loops is answered separately, and neither is logged nor uses up a list.
     fn take_actions_for_query(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
         let name = received.query.queries[0].name();
         if probe::nonce_from_probe_name(name).is_some() {

@@ -29,7 +29,8 @@ pub(in crate::forward) fn recursor_addresses(
     let system = match wants_system.then(|| read_resolv_conf(resolv_conf)) {
         Some(Ok(text)) => address::parse_name_servers(&text, |name| if_nametoindex(name).ok()),
         Some(Err(error)) => {
-            // The file may appear later, and the other configured recursors still work without it.
+            // An unreadable `resolv.conf` only causes a warning: the file may be created later, and
+            // the other configured recursors work without it.
             tracing::warn!(%error, "the system's name servers cannot be read");
             Vec::new()
         }
@@ -52,7 +53,8 @@ pub(in crate::forward) fn recursor_addresses(
 fn read_resolv_conf(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(RESOLV_CONF_BYTES_MAX).read_to_end(&mut bytes)?;
-    // Decode lossily, since other programs also tolerate comments in Latin-1.
+    // Replace invalid UTF-8 instead of failing: `resolv.conf` may have comments in Latin-1, which
+    // other programs accept.
     Ok(text::decode_lossy(&bytes).into_owned())
 }
 

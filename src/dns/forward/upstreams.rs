@@ -12,7 +12,7 @@ use lictor_base::model::time::Now;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::forward::cache::{CacheLookup, ForwardCache, clamp_ttls, cap_ttls_at_one_second};
+use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls_at_one_second, clamp_ttls};
 use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::hosts::HostAddresses;
@@ -33,11 +33,13 @@ pub(in crate::forward) struct Upstreams {
     in_flight: Mutex<HashMap<UpstreamQuery, PendingFetch>>,
 }
 
-/// A handle for awaiting the result of a shared fetch.
+/// A handle for awaiting the recursors' answer to a query. All clients that send the same query at
+/// the same time get a clone of it.
 #[derive(Clone)]
 pub(in crate::forward) struct PendingFetch(watch::Receiver<Option<UpstreamResult>>);
 
-/// Removes a fetch from the in-flight map on drop, however the fetch ends.
+/// Removes a query from `Upstreams::in_flight` when dropped, so that this also happens if the task
+/// that queries the recursors is cancelled or panics.
 struct InFlightGuard {
     upstreams: Arc<Upstreams>,
     query: UpstreamQuery,
@@ -115,8 +117,8 @@ pub(in crate::forward) fn join_or_start_fetch(
     }
     let (result_sender, pending) = watch::channel(None);
     in_flight.insert(query.clone(), PendingFetch(pending.clone()));
-    // Unlock first: a runtime that is shutting down drops the task immediately, and its guard locks
-    // `in_flight`.
+    // Release the `in_flight` lock before spawning, to avoid a deadlock: a runtime that is shutting
+    // down drops the new task at once, and dropping its `InFlightGuard` takes the same lock.
     drop(in_flight);
     let guard = InFlightGuard { upstreams: Arc::clone(upstreams), query: query.clone() };
     shared.spawn(fetch_and_cache_answer(Arc::clone(shared), guard, result_sender));
@@ -142,7 +144,8 @@ async fn fetch_and_cache_answer(
         }
     };
     telemetry::record_fetch_time(started.elapsed());
-    // The result is already cached, so no second fetch can start between these lines.
+    // The query leaves `in_flight` before the waiting clients get the result. An identical query
+    // that arrives in between is answered from the cache, which was updated above.
     drop(guard);
     result_sender.send_replace(Some(fetched));
 }
@@ -173,7 +176,8 @@ async fn query_recursors_in_order(
                 return distrust_fallback_negative_answer(upstreams, query, answer, now());
             }
             Ok(answer) => return Ok(answer),
-            // Prefer reporting an error response, which is more informative than a timeout.
+            // Do not overwrite the error of an earlier recursor: an error response is more
+            // informative than a timeout.
             Err(UpstreamError::Unreachable) => {}
             Err(other) => failure = other,
         }
@@ -189,9 +193,9 @@ fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
     answer.answers.is_empty()
 }
 
-/// Handles a negative answer from a recursor other than the preferred one, which may know the name
-/// and recover soon. If an expired answer is cached, returns an error so that the expired answer is
-/// served. Otherwise returns the negative answer with a short TTL.
+/// Handles a negative answer from a fallback recursor. It may be wrong, because only the preferred
+/// recursor, which is failing, may know the name. If an expired answer is cached, returns an error
+/// so that the expired answer is served. Otherwise returns the negative answer with a short TTL.
 fn distrust_fallback_negative_answer(
     upstreams: &Upstreams,
     query: &UpstreamQuery,
@@ -261,8 +265,8 @@ async fn exchange_with_format_retries(
 ) -> io::Result<(QueryFormat, ReplyVerdict)> {
     let mut format = candidate.format;
     loop {
-        let sent_query =
-            wire::encode_query(query, format, random_id_and_case_bits()).map_err(io::Error::other)?;
+        let sent_query = wire::encode_query(query, format, random_id_and_case_bits())
+            .map_err(io::Error::other)?;
         let time_limit =
             upstreams.config.timeout.min(deadline.saturating_duration_since(Instant::now()));
         telemetry::count_sent_query(format.transport);

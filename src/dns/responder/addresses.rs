@@ -17,7 +17,7 @@ pub(super) struct DualStackAddress {
 }
 
 impl DualStackAddress {
-    /// Parses a lowercase `addr` label.
+    /// Parses the lowercase hexadecimal label of a name such as `c0000201.addr.consul`.
     pub(super) fn from_hex_label(label: &str) -> Option<Self> {
         if let Some((v4, v6)) = label.split_once('-') {
             return Some(Self { v4: Some(parse_hex_v4(v4)?), v6: Some(parse_hex_v6(v6)?) });
@@ -26,7 +26,8 @@ impl DualStackAddress {
         (!found.is_empty()).then_some(found)
     }
 
-    /// Encodes the addresses as an `addr` label, which is empty if there are no addresses.
+    /// Encodes the addresses as the hexadecimal label of a name such as `c0000201.addr.consul`. The
+    /// label is empty if there are no addresses.
     pub(super) fn to_hex_label(self) -> SmallVec<[u8; LABEL_BYTES_MAX]> {
         let mut label = SmallVec::new();
         let mut push_hex = |octet: u8| label.extend([octet >> 4, octet & 0xF].map(hex_digit));
@@ -92,7 +93,8 @@ fn hex_digit(value: u8) -> u8 {
     }
 }
 
-/// An IPv4 address, a hyphen and an IPv6 address, in hex digits.
+/// Maximum length of the label in `HEX.addr.DOMAIN`: 8 hex digits for IPv4, a hyphen, and 32 for
+/// IPv6.
 const LABEL_BYTES_MAX: usize = 8 + 1 + 32;
 
 #[cfg(test)]

@@ -31,7 +31,8 @@ pub(super) struct Answer {
     pub(super) rcode: ResponseCode,
     /// The AA flag.
     pub(super) is_authoritative: bool,
-    /// Whether the data comes from the catalog, and is therefore stale if the catalog is.
+    /// Whether the records come from the service catalog. If so, the response is marked as stale
+    /// while this agent's catalog data is out of date.
     pub(super) is_from_catalog: bool,
     pub(super) answers: Vec<AnswerRecord>,
     pub(super) order: AnswerOrder,
@@ -39,11 +40,13 @@ pub(super) struct Answer {
     pub(super) weights: Vec<u32>,
     /// Maximum number of answer records to send. Records beyond it are dropped without setting TC.
     pub(super) answers_max: usize,
-    /// Whether `answers` may be only a subset of the matching records (chosen at random or nearest
-    /// first), because it already fills the largest possible DNS message.
+    /// Whether instances of a large service may be missing from `answers`, because building stopped
+    /// once the records filled the largest DNS message. The included instances are a random subset
+    /// or the nearest ones.
     pub(super) is_sampled: bool,
     pub(super) authorities: Vec<AnswerRecord>,
-    /// Additional records, which `Glue` and `additionals` refer to by index.
+    /// The records for the additional section, grouped by owner name. A group is sent if its index
+    /// is in `additionals`, or in the `Glue` of a record that is sent.
     pub(super) additional_sets: Vec<AdditionalSet>,
     /// Indexes of the `additional_sets` that are sent regardless of which answer records are sent.
     pub(super) additionals: Vec<usize>,
@@ -54,7 +57,8 @@ pub(super) struct Answer {
     pub(super) cname_target: Option<Name>,
     /// Whether the answer depends on the client's address.
     pub(super) is_client_specific: bool,
-    /// Upstream lookups that must finish before the answer is complete.
+    /// Queries to recursors, lictor servers or other datacenters whose results are still missing.
+    /// The answer cannot be sent until this is empty.
     pub(super) pending: Vec<PendingLookup>,
     /// The Extended DNS Error (RFC 8914) to send with the answer.
     pub(super) ede: Option<ExtendedErrorKind>,
@@ -65,8 +69,9 @@ pub(super) enum AnswerOrder {
     /// Shuffled for each response, to spread the load of clients that use the first record (RFC
     /// 1794).
     Shuffled,
-    /// Sorted by preference. The records may be omitted individually, because unlike with `Fixed`
-    /// no compression pointer refers to them.
+    /// Sent in the given order, best first, for example nearest instance first. Unlike with
+    /// `Fixed`, records are not compressed against each other, so omitting one cannot break
+    /// another.
     Ranked,
     Fixed,
 }
@@ -93,8 +98,9 @@ impl Answer {
         }
     }
 
-    /// Applies the shuffle and `answers_max` now, so that other records can be added to the answer
-    /// section.
+    /// Shuffles the answer records if required, truncates them to `answers_max` and fixes their
+    /// order. This normally happens for each response, but must be done before the records are
+    /// joined into a CNAME chain.
     pub(super) fn shuffle_and_limit_records(&mut self, rng: &mut fastrand::Rng) {
         let weights = std::mem::take(&mut self.weights);
         match std::mem::replace(&mut self.order, AnswerOrder::Fixed) {
@@ -102,8 +108,9 @@ impl Answer {
             AnswerOrder::Shuffled => {
                 let mut order: Vec<u32> = (0..).take(weights.len()).collect();
                 let positions = 0..self.answers_max.min(weights.len());
-                let picked = positions
-                    .map(|position| shuffle::pick_next_shuffled_index(&mut order, position, &weights, rng));
+                let picked = positions.map(|position| {
+                    shuffle::pick_next_shuffled_index(&mut order, position, &weights, rng)
+                });
                 self.answers =
                     picked.filter_map(|number| self.answers.get(number).cloned()).collect();
             }
@@ -125,8 +132,8 @@ pub(super) struct AnswerContext<'a> {
     pub(super) context: &'a QueryContext<'a>,
 }
 
-/// Builds the answer for a lookup outcome. `rng` picks the name servers for the apex and samples
-/// instances.
+/// Builds the answer for the result of a name lookup. `rng` chooses which lictor servers are listed
+/// in NS records, and which instances are used if a service is too large for one message.
 pub(super) fn build_answer(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -139,9 +146,15 @@ pub(super) fn build_answer(
         LookupOutcome::Refused(ede) => {
             return Answer { ede: Some(*ede), ..Answer::empty(ResponseCode::Refused) };
         }
-        LookupOutcome::InZone(zone, found) => return answer_context.answer_from_zone_lookup(zone, found),
-        LookupOutcome::FromRecursor(result) => return answer_context.answer_from_recursor_response(result),
-        LookupOutcome::FromServer(result) => return answer_context.answer_from_server_response(result),
+        LookupOutcome::InZone(zone, found) => {
+            return answer_context.answer_from_zone_lookup(zone, found);
+        }
+        LookupOutcome::FromRecursor(result) => {
+            return answer_context.answer_from_recursor_response(result);
+        }
+        LookupOutcome::FromServer(result) => {
+            return answer_context.answer_from_server_response(result);
+        }
         LookupOutcome::Pending(lookup) => {
             return Answer {
                 pending: vec![lookup.clone()],
@@ -159,7 +172,8 @@ pub(super) fn build_answer(
             Answer::authoritative(Vec::new())
         }
         LookupOutcome::Apex(servers) => answer_context.apex_answer(servers, rng),
-        // Omit NS records: a resolver that minimizes query names would mistake them for a
+        // Return an SOA record for a name such as `service.consul` or a reverse network name, but
+        // no NS records. A resolver that minimizes query names (RFC 9156) would mistake those for a
         // delegation.
         LookupOutcome::Network | LookupOutcome::NoData => {
             let soa = answer_context
@@ -185,16 +199,18 @@ pub(super) fn build_answer(
         LookupOutcome::DnsSdNames(names) => answer_context.ptr_answer(names),
     };
     if answer.answers.is_empty() {
-        return answer_context
-            .negative_answer(ResponseCode::NoError, answer_context.nodata_ttl_for_address_query(outcome));
+        return answer_context.negative_answer(
+            ResponseCode::NoError,
+            answer_context.nodata_ttl_for_address_query(outcome),
+        );
     }
     let cname_target = answer_context.cname_to_follow(&answer);
     Answer { cname_target, is_from_catalog: true, ..answer }
 }
 
 impl AnswerContext<'_> {
-    /// Returns the domain under which names in the answer, such as SRV targets, are built: the
-    /// catalog domain of the query name, or else the configured `domain`.
+    /// Returns the domain for the names that the answer generates, such as SRV targets. This is
+    /// `alt_domain` if the query name belongs to it, and otherwise `domain`.
     pub(super) fn domain(&self) -> &CatalogDomain {
         match self.target.zone {
             MatchedZone::Domain(domain) => domain,
@@ -226,8 +242,9 @@ impl AnswerContext<'_> {
             .cloned()
     }
 
-    /// Returns whether the query name is the apex of a subzone such as `service.consul`, and so
-    /// owns an SOA record.
+    /// Returns whether the query name is an intermediate name such as `service.consul` or
+    /// `dc1.consul`. Such a name has its own SOA record, because resolvers may forward it as a
+    /// separate zone.
     fn is_intermediate_name_with_soa(&self) -> bool {
         self.target.kind == NameKind::Empty
             && self.target.soa_labels == self.question.name.label_count()
@@ -238,10 +255,12 @@ impl AnswerContext<'_> {
         self.qtype() == record_type || self.qtype() == RecordType::ANY
     }
 
-    /// Returns the negative TTL for an A or AAAA query that finds no address of that family.
+    /// Returns how long clients may cache the NODATA answer to an A query for an IPv6-only node or
+    /// service, or to an AAAA query for an IPv4-only one.
     ///
-    /// This is the TTL of the address records. It is 0 if an instance that is filtered out now, for
-    /// example by its health, may have an address of that family.
+    /// This is normally the TTL of its address records. It is 0 if a currently excluded instance,
+    /// such as an unhealthy one, may have an address of the queried family, since that instance can
+    /// return at any time.
     fn nodata_ttl_for_address_query(&self, outcome: &LookupOutcome<'_>) -> Ttl {
         let (service, settings) = match outcome {
             _ if !matches!(self.qtype(), RecordType::A | RecordType::AAAA) => return Ttl(0),
@@ -257,7 +276,8 @@ impl AnswerContext<'_> {
             .values()
             .map(|it| EffectiveAddress::for_instance(it, self.client_lan_or_wan()));
         let may_have = |address: EffectiveAddress<'_>| {
-            address.cname_target().is_some() || address.ips.iter().any(|ip| self.qtype_matches_address_family(ip))
+            address.cname_target().is_some()
+                || address.ips.iter().any(|ip| self.qtype_matches_address_family(ip))
         };
         if settings.ttl == Ttl(0) || addresses.any(may_have) { Ttl(0) } else { settings.ttl }
     }
@@ -351,7 +371,7 @@ impl AnswerContext<'_> {
         )
     }
 
-    /// Returns whether the query type covers the address family of `ip`.
+    /// Returns whether `ip` answers the query type: IPv4 for A, IPv6 for AAAA, and both for ANY.
     pub(super) fn qtype_matches_address_family(&self, ip: IpAddr) -> bool {
         match ip {
             IpAddr::V4(_) => self.qtype_matches(RecordType::A),
@@ -408,7 +428,7 @@ impl AnswerContext<'_> {
     }
 }
 
-/// Picks up to `NAME_SERVERS_MAX` servers at random.
+/// Picks up to `NAME_SERVERS_MAX` lictor servers at random, to list as the domain's name servers.
 fn choose_name_servers<'n>(
     servers: &[&'n Arc<Node>],
     rng: &mut fastrand::Rng,

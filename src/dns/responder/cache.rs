@@ -36,12 +36,13 @@ pub(super) struct AnswerCache {
     /// The configuration, zones and ACL that the entries were built with; a change clears the
     /// cache. The zones are held weakly, so that an idle thread does not keep old ones alive.
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
-    /// Cached NXDOMAIN answers, indexed by `DenialKey::domain_at` and then by
-    /// `DenialKey::soa_owner_at`. Apart from these two compression offsets, the encoded answer is
-    /// the same for all names in the domain, so a random name needs no entry of its own.
+    /// Encoded NXDOMAIN answers, each shared by many query names so that a flood of random names
+    /// does not grow the cache. Such answers differ only in their compression pointers into the
+    /// query name, so they are indexed by those offsets: first `DenialKey::domain_at`, then
+    /// `DenialKey::soa_owner_at`.
     denials: Vec<SmallVec<[(usize, EncodedAnswer); 1]>>,
-    /// The catalog revision for which the cached NXDOMAIN answers are valid, since their SOA
-    /// contains the serial.
+    /// The catalog revision at which the cached NXDOMAIN answers were built. Any other revision
+    /// invalidates them, because their SOA record contains the catalog's serial.
     denials_revision: Revision,
 }
 
@@ -58,7 +59,8 @@ pub(super) struct DenialKey {
 pub(super) enum CacheDependency {
     /// A service and all its instances.
     Service(ServiceName, Revision),
-    /// The prepared query table, and a service with all its instances.
+    /// The answer of a prepared query. It depends on the revision of the prepared query table, and
+    /// on the name and revision of the service that the query selects.
     Prepared(Revision, ServiceName, Revision),
     Node(NodeName, Revision),
     /// The whole catalog, for example because the answer contains the SOA serial.
@@ -117,8 +119,10 @@ impl AnswerCache {
             return None;
         }
         let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };
-        let cached =
-            self.answers.get(&key).filter(|cached| !cached.needs_new_instance_subset(context.now))?;
+        let cached = self
+            .answers
+            .get(&key)
+            .filter(|cached| !cached.needs_new_instance_subset(context.now))?;
         let revision = view.revision();
         if cached.validated_at.get() != revision {
             if !cached.dependency.is_valid_in(view) {
@@ -147,7 +151,8 @@ impl AnswerCache {
         Some(encoded)
     }
 
-    /// Caches an NXDOMAIN answer for all names with the same key.
+    /// Caches an encoded NXDOMAIN answer. It is reused for every query name that has its domain and
+    /// SOA owner at the byte offsets in `key`.
     pub(super) fn insert_nxdomain(&mut self, key: DenialKey, encoded: EncodedAnswer) {
         if self.denials.len() <= key.domain_at {
             self.denials.resize_with(key.domain_at + 1, SmallVec::new);
@@ -181,16 +186,17 @@ impl CacheDependency {
     /// Returns the catalog data that an answer depends on, or `None` if the answer must not be
     /// cached.
     ///
-    /// An answer is not cached if it has data from outside the catalog, or if clients could fill
-    /// the cache with arbitrarily many names of its kind, such as `addr` names.
+    /// An answer is not cached if it has data from outside the catalog. Nor is it cached if clients
+    /// could fill the cache by varying the name: for example, `HEX.addr.consul` has an answer for
+    /// every IP address.
     pub(super) fn for_answer(
         outcome: &LookupOutcome<'_>,
         answer: &Answer,
         qtype: RecordType,
         context: &QueryContext<'_>,
     ) -> Option<Self> {
-        // Without compression, owner names are written in this client's letter case, so the bytes
-        // cannot be shared.
+        // Without name compression, each record contains the query name in this client's letter
+        // case, so the encoded answer cannot be reused for other clients.
         if !is_cacheable_qtype(qtype) || !context.config.is_compression_enabled() {
             return None;
         }
@@ -230,8 +236,8 @@ impl CacheDependency {
     /// Returns whether the catalog data that the cached answer depends on is unchanged in `view`.
     fn is_valid_in(&self, view: &View) -> bool {
         match self {
-            // A client agent may have evicted the service while it still caches some of its
-            // instances.
+            // Comparing revisions is not enough on a client agent: it may have evicted this service
+            // from its catalog cache, and hold only some of the instances.
             Self::Service(name, revision) => {
                 view.can_answer_for_service(name.folded())
                     && view.service_revision(name.folded()) == *revision
@@ -241,7 +247,8 @@ impl CacheDependency {
                     && view.service_revision(name.folded()) == *revision
             }
             Self::Node(name, revision) => {
-                view.can_answer_for_node(name.folded()) && view.node_revision(name.folded()) == *revision
+                view.can_answer_for_node(name.folded())
+                    && view.node_revision(name.folded()) == *revision
             }
             Self::View(revision) => view.revision() == *revision,
         }
@@ -309,8 +316,8 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
     }
 }
 
-/// Limit on cached NXDOMAIN answers with the same `DenialKey::domain_at`. They differ in the length
-/// of their SOA owner, such as `consul` or `service.consul`.
+/// Maximum number of cached NXDOMAIN answers for one byte offset of the domain in the query name.
+/// One answer is needed for each length of the SOA owner, such as `consul` or `service.consul`.
 const DENIALS_PER_OFFSET_MAX: usize = 8;
 
 const INITIAL_ENTRIES: usize = 1_024;

@@ -41,7 +41,8 @@ pub(super) fn resolve_following_cnames(
     )
 }
 
-/// Like `resolve_chain`, for a question whose first name has already been looked up.
+/// Like `resolve_following_cnames`, but starts from `outcome`, the result of looking up the query
+/// name.
 pub(super) fn complete_answer_from_lookup(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -61,8 +62,9 @@ pub(super) fn complete_answer_from_lookup(
     }
     for host in hosts_without_glue(&answer, &question.section) {
         dependency = None;
-        // Query a recursor for the addresses of SRV targets only. The targets of other record types
-        // are resolved without recursors.
+        // When looking up target addresses for the additional section, use recursors only for SRV
+        // queries. The targets of MX, NS and other records get addresses only if no recursion is
+        // needed.
         let is_srv = question.section.qtype == RecordType::SRV;
         let client = DnsClient { recursion_desired: client.recursion_desired && is_srv, ..client };
         let lookups = lookup_host_addresses(&mut answer, &host, client, context, rng);
@@ -75,12 +77,12 @@ pub(super) fn complete_answer_from_lookup(
     (answer, dependency)
 }
 
-/// Returns whether to answer NODATA instead of a CNAME: for a non-recursive query for an RFC 2782
-/// name in the catalog.
+/// Returns whether to answer NODATA instead of a CNAME. This applies if RD is clear and the query
+/// is for a catalog name of the form `_SERVICE._PROTOCOL`.
 ///
-/// An iterative resolver (RD clear) that minimizes query names first asks for the A records of
-/// `_SERVICE._tcp` (RFC 9156 §2.1). If that name had a CNAME, unbound would look for the SRV
-/// records at its target.
+/// Before it asks for SRV records, a resolver that minimizes query names asks for the A records of
+/// the same name (RFC 9156 §2.1). If that returned a CNAME, Unbound would ask the CNAME's target
+/// for the SRV records, and not find them.
 fn should_replace_cname_with_nodata(answer_context: &AnswerContext<'_>, client: DnsClient) -> bool {
     !client.recursion_desired
         && matches!(answer_context.target.zone, MatchedZone::Domain(_))
@@ -169,7 +171,9 @@ fn follow_cnames(
     }
 }
 
-/// Picks one of several candidate CNAMEs at random, since a name may have only one (RFC 2181 §10.1).
+/// If several instances of a service are registered by host name, each yields a CNAME. Keeps only
+/// one of them, since a name may have only one (RFC 2181 §10.1), and sets it as the target to
+/// follow.
 fn keep_one_cname(answer: &mut Answer, rng: &mut fastrand::Rng) {
     if answer.order == AnswerOrder::Fixed {
         return;
@@ -217,8 +221,9 @@ fn append_cname_target(
     answer.ede = next.ede.or(answer.ede);
 }
 
-/// Replaces an owner that refers to the query name, or to a suffix of it, with the explicit name
-/// taken from `name`. The record can then be used in the response to a different question.
+/// Converts an owner that is stored as a reference to the query name, or to a suffix of it, into a
+/// literal name taken from `name`. This is needed when the records of a CNAME target or glue host
+/// `name` are added to the response for another query name.
 fn make_owner_explicit(owner: &mut OwnerName, name: &WireName) {
     match owner {
         OwnerName::Question => *owner = OwnerName::Named(name.clone()),
@@ -284,8 +289,8 @@ fn target_host(data: &RecordData) -> Option<(WireName, bool)> {
     Some((host.into(), is_svcb))
 }
 
-/// Returns the answer sections for the A and AAAA records of a host, and adds pending lookups to
-/// `answer`.
+/// Looks up the A and AAAA records of `host`, and returns the answer records of each successful
+/// lookup. Any upstream queries that are still needed are added to `answer.pending`.
 fn lookup_host_addresses(
     answer: &mut Answer,
     host: &WireName,
@@ -319,8 +324,9 @@ fn add_host_glue(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<AnswerRe
         for mut record in records.into_iter().take(DNS_GLUE_HOSTS_MAX) {
             make_owner_explicit(&mut record.record.owner, host);
             let set = AdditionalSet::from(record.record);
-            // The A and AAAA lookups, or several hosts, may share CNAMEs. Compare without the TTL,
-            // which differs if the copies were cached at different times.
+            // Skip records that are already in the additional section: the A and AAAA lookups, or
+            // different hosts, may pass through the same CNAME. Ignore the TTL when comparing,
+            // since the lookups may have been cached at different times.
             let data =
                 |set: &AdditionalSet| set.records.iter().map(|(_, data)| data.clone()).collect();
             let (owner, new_data): (_, Vec<RecordData>) = (&set.owner, data(&set));

@@ -29,7 +29,8 @@ pub(super) struct CatalogDomain {
     /// The domain name, in lowercase.
     pub(super) apex: WireName,
     pub(super) label_count: usize,
-    /// `ns.DOMAIN`: the SOA's MNAME, and the fallback NS target if no server is known.
+    /// `ns.DOMAIN`: the SOA's MNAME. It is also the target of the NS record if no lictor server can
+    /// be listed.
     pub(super) name_server: Name,
     /// `hostmaster.DOMAIN`: the SOA's RNAME.
     pub(super) hostmaster: Name,
@@ -48,8 +49,9 @@ impl ResponderConfig {
         let alt_domain = config.alt_domain.as_deref().map(|text| CatalogDomain::new(text, &config));
         let apexes = config.primary.zones.union(&config.server_zones);
         let mut dynamic_index = ApexIndex::default();
-        let apexes =
-            apexes.filter_map(|apex| parse_zone_name(apex)).filter(|apex| dynamic_index.insert_apex(apex));
+        let apexes = apexes
+            .filter_map(|apex| parse_zone_name(apex))
+            .filter(|apex| dynamic_index.insert_apex(apex));
         let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
         Self { config, domain, alt_domain, dynamic_zones, dynamic_index }
     }
@@ -74,7 +76,8 @@ impl ResponderConfig {
         if self.dynamic_zones.is_empty() {
             return None;
         }
-        self.dynamic_zones.get(self.dynamic_index.find_enclosing_apex_position(&name.to_name(), labels)?)
+        self.dynamic_zones
+            .get(self.dynamic_index.find_enclosing_apex_position(&name.to_name(), labels)?)
     }
 
     /// Returns whether a catalog domain or a zone in `dns_zones` is at or below `name`.
@@ -104,8 +107,8 @@ impl Deref for ResponderConfig {
 
 impl CatalogDomain {
     fn new(text: &str, config: &DnsConfig) -> Self {
-        // The `WireName::root` fallbacks are never used: configured domains are short and consist
-        // of valid labels.
+        // `WireName::root` only serves to avoid a panic. Building these names cannot fail, because
+        // a configured domain is short and has valid labels.
         let apex = parse_host_name(&text.to_ascii_lowercase()).unwrap_or_else(WireName::root);
         let below = |label: &str, name| prepend_label(label, name).unwrap_or_else(WireName::root);
         let datacenter = below(config.datacenter.folded(), &apex);

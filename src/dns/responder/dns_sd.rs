@@ -36,7 +36,10 @@ pub(super) fn domain_after_dns_sd_labels(name: &QName<'_>) -> Option<WireName> {
 }
 
 /// Returns the DNS-SD service type of each service that has an eligible instance (RFC 6763 §9).
-pub(super) fn list_dns_sd_service_types(name: &QName<'_>, context: &QueryContext<'_>) -> Vec<WireName> {
+pub(super) fn list_dns_sd_service_types(
+    name: &QName<'_>,
+    context: &QueryContext<'_>,
+) -> Vec<WireName> {
     let Some(domain) = domain_after_dns_sd_labels(name) else { return Vec::new() };
     // RFC 6763 §7.2 limits the length of service names, and Apple's clients reject longer ones.
     let services =
@@ -60,8 +63,9 @@ pub(super) fn list_dns_sd_service_types(name: &QName<'_>, context: &QueryContext
 
 /// Returns whether `folded_label` is the DNS-SD label of `instance`.
 pub(super) fn has_instance_label(instance: &Instance, folded_label: &str) -> bool {
-    // Avoid the allocation for most instances: a label that was not truncated ends with the node
-    // name.
+    // Building the instance's `ID@NODE` label allocates, so rule out most instances first.
+    // `folded_label` can only match if it ends with the node name, or is long enough to have been
+    // shortened with a hash.
     let may_match = folded_label.ends_with(instance.node.name.folded())
         || LABEL_PREFIX_BYTES < folded_label.len();
     may_match && instance_label(instance) == folded_label
@@ -94,7 +98,9 @@ impl AnswerContext<'_> {
         !matches!(&self.target.kind, NameKind::Instance { label, .. } if !has_instance_label(instance, label))
     }
 
-    /// Returns the name of the service type that a DNS-SD PTR query browses, without any subtype.
+    /// Returns the service type, such as `_web._tcp.service.consul`, whose instances a DNS-SD PTR
+    /// query lists. A leading `TAG._sub` is removed. Returns `None` for any other query, or if
+    /// browsing is disabled.
     pub(super) fn browsed_service_type(&self) -> Option<WireName> {
         let is_service = matches!(self.target.kind, NameKind::Service { .. });
         if self.qtype() != RecordType::PTR || !is_service || !self.config().settings.enable_browsing
@@ -129,7 +135,8 @@ impl AnswerContext<'_> {
                 observe(instance, InstanceOutcome::Unrepresentable);
                 continue;
             };
-            // Ids that differ only in case have the same label.
+            // Instance labels are lowercase, so two service ids on one node that differ only in
+            // case get the same label. Only the first instance gets a PTR record.
             let first = *index_by_label.entry(label).or_insert(index);
             if first != index {
                 observe(instance, InstanceOutcome::Duplicate(first));
@@ -140,8 +147,9 @@ impl AnswerContext<'_> {
             answer.answers.push(AnswerRecord { txt_glue: txt, ..ptr_record(&name, ttl) });
             let srv = self.srv_answer([instance].into_iter(), ttl, usize::MAX, &mut |_, _| {});
             let srv = srv.answers.into_iter().map(|record| record.record.data);
-            let records =
-                srv.chain([build_instance_txt_rdata(instance, self.config()).into()]).map(|data| (ttl, data));
+            let records = srv
+                .chain([build_instance_txt_rdata(instance, self.config()).into()])
+                .map(|data| (ttl, data));
             answer
                 .additional_sets
                 .push(AdditionalSet { owner: OwnerName::Named(name), records: records.collect() });
@@ -154,8 +162,8 @@ pub(super) fn ptr_record(name: &WireName, ttl: Ttl) -> AnswerRecord {
     AnswerRecord::new(OwnerName::Question, ttl, RData::PTR(PTR(name.to_name())))
 }
 
-/// Builds the TXT record of an instance, with a `KEY=VALUE` string for each published metadata
-/// entry that fits (RFC 6763 §6).
+/// Builds the DNS-SD TXT record of an instance (RFC 6763 §6). It has a `KEY=VALUE` string for each
+/// service metadata entry that `browsing_meta` lists, as far as the size limits allow.
 pub(super) fn build_instance_txt_rdata(instance: &Instance, config: &DnsConfig) -> RData {
     let is_published = |key: &str| {
         config.settings.browsing_meta.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(key))

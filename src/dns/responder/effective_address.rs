@@ -18,7 +18,8 @@ use crate::responder::addresses::DualStackAddress;
 pub(super) struct EffectiveAddress<'a> {
     address: &'a Address,
     pub(super) ips: DualStackAddress,
-    /// Whether all addresses come from the node, and none from the service.
+    /// Whether these are the node's addresses, because the service has none of its own. An SRV
+    /// record can then use the node name as its target.
     pub(super) is_node_address: bool,
 }
 

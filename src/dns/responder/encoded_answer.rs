@@ -23,7 +23,8 @@ pub(super) struct EncodedAnswer {
     pub(super) rcode: ResponseCode,
     /// The AA flag.
     pub(super) is_authoritative: bool,
-    /// Whether the data comes from the catalog, and is therefore stale if the catalog is.
+    /// Whether the records come from the service catalog. If so, the response is marked as stale
+    /// while this agent's catalog data is out of date.
     pub(super) is_from_catalog: bool,
     /// The number of leading answer records (a CNAME chain) that do not count towards
     /// `udp_answer_limit`; `None` if that limit does not apply.
@@ -35,8 +36,8 @@ pub(super) struct EncodedAnswer {
     pub(super) order: AnswerOrder,
     /// Maximum number of answer records to send. Records beyond it are dropped without setting TC.
     pub(super) answers_max: usize,
-    /// Whether the answer records are a subset, because the full set would not fit into any
-    /// message.
+    /// Whether some instances of a large service have no record here, because the full set would
+    /// not fit into any DNS message.
     pub(super) is_sampled: bool,
     /// The Extended DNS Error (RFC 8914) to send with the answer.
     pub(super) ede: Option<ExtendedErrorKind>,
@@ -49,7 +50,8 @@ pub(super) struct EncodedAnswer {
 
 #[derive(Clone, Debug)]
 enum AnswerSection {
-    /// Contiguous records of equal length and without glue, typically addresses.
+    /// Records that all have the same length and no additional records, typically A or AAAA. Record
+    /// `i` starts at byte `i * length`, so no index is stored.
     Uniform {
         count: usize,
         /// Length of each record in bytes.
@@ -66,7 +68,8 @@ struct ExtraSections {
     /// Indexes of the additional record sets in `sets` that are sent regardless of which answer
     /// records are sent.
     additionals: Vec<usize>,
-    /// Whether omitting an authority record or one of `additionals` sets TC.
+    /// Whether TC must be set if an authority record, or a record set listed in `additionals`, does
+    /// not fit into the response.
     requires_all_sections: bool,
     /// The start and end index in `set_records` of each set of additional records.
     sets: Vec<(u32, u32)>,
@@ -80,7 +83,8 @@ pub(super) struct EncodedRecord {
     pub(super) target_at: u16,
     /// The address records of the record's target.
     pub(super) address_glue: Option<Glue>,
-    /// The TXT records with the metadata of the record's node.
+    /// A link to the additional TXT records that hold the metadata of the node that this record
+    /// refers to.
     pub(super) txt_glue: Option<Glue>,
 }
 
@@ -114,7 +118,8 @@ pub(super) fn encode_answer(
     is_compressed: bool,
 ) -> Result<EncodedAnswer, ProtoError> {
     let mut encoder = RecordEncoder::new(question, is_compressed, answer.order);
-    // Only catalog answers are cached, and so must not depend on the case of the query name.
+    // Preserve letter case in compression, except for catalog answers. Those are cached and reused
+    // for queries in any case, so their bytes must not depend on it.
     encoder.is_case_preserved = !answer.is_from_catalog;
     encoder
         .bytes
@@ -133,7 +138,9 @@ pub(super) fn encode_answer(
         for (ttl, data) in &set.records {
             let owner = match target {
                 Some(target) => target,
-                None => write_and_get_byte_range(&mut encoder, |encoder| encoder.write_owner(&set.owner))?,
+                None => write_and_get_byte_range(&mut encoder, |encoder| {
+                    encoder.write_owner(&set.owner)
+                })?,
             };
             let body = write_and_get_byte_range(&mut encoder, |encoder| {
                 encoder.write_record_after_owner(*ttl, data).map(drop)
@@ -188,8 +195,9 @@ fn udp_limit_exempt_count(answer: &Answer, question: Option<&QuestionSection<'_>
     Some(last_cname.map_or(0, |at| u8::try_from(at + 1).unwrap_or(u8::MAX)))
 }
 
-/// Returns, for each set of additional records, the bytes of the SRV target that it belongs to, if
-/// any. SRV targets are uncompressed, so those bytes can be reused as the set's owner name.
+/// Returns, for each set of additional records, the byte range of the SRV target name whose
+/// addresses it holds, if any. SRV targets are written uncompressed, so the same bytes can serve as
+/// the owner name of those address records.
 fn srv_target_spans(answer: &Answer, records: &[EncodedRecord]) -> Vec<Option<ByteSpan>> {
     let mut targets = vec![None; answer.additional_sets.len()];
     for (entry, record) in answer.answers.iter().zip(records) {
@@ -260,8 +268,9 @@ impl EncodedAnswer {
         }
     }
 
-    /// Returns the bytes of the answer record at index `number`, and its links to additional
-    /// records. Records in an `AnswerSection::Uniform` have no such links.
+    /// Returns the bytes of the answer record at index `number`, and the `EncodedRecord` that says
+    /// which additional records belong to it. The latter is `None` if the answer section is stored
+    /// as `AnswerSection::Uniform`.
     pub(super) fn answer_record(&self, number: usize) -> Option<(&[u8], Option<&EncodedRecord>)> {
         match &self.answers {
             AnswerSection::Uniform { length, .. } => {
@@ -284,8 +293,8 @@ impl EncodedAnswer {
         self.extra.as_ref().map(|extra| &*extra.authorities).unwrap_or_default()
     }
 
-    /// Returns the indexes of the additional sets that are always sent, and whether omitting one
-    /// sets TC.
+    /// Returns the indexes of the additional record sets that do not depend on which answer records
+    /// are sent, and whether TC must be set if one of them does not fit.
     pub(super) fn additionals(&self) -> (&[usize], bool) {
         let extra =
             self.extra.as_ref().map(|extra| (&*extra.additionals, extra.requires_all_sections));
@@ -297,7 +306,10 @@ impl EncodedAnswer {
     }
 
     /// Returns the records of an additional set, each as its owner name and the remaining bytes.
-    pub(super) fn additional_set_records(&self, number: usize) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub(super) fn additional_set_records(
+        &self,
+        number: usize,
+    ) -> impl Iterator<Item = (&[u8], &[u8])> {
         let records = self.extra.as_ref().and_then(|extra| {
             let (start, end) = *extra.sets.get(number)?;
             extra.set_records.get(start as usize..end as usize)

@@ -23,15 +23,16 @@ pub(super) struct RecordEncoder<'a> {
     compressible_qname: Option<&'a QName<'a>>,
     /// The query name, for writing uncompressed owner names.
     qname: Option<&'a QName<'a>>,
-    /// Earlier names and their message offsets, for compression. Only used if the record order is
-    /// fixed.
+    /// The names written so far and their offsets in the message, for later names to point to.
+    /// Empty if records are shuffled or may be omitted, since the offsets are then unknown.
     name_offsets: Vec<(Vec<u8>, u16)>,
     /// Whether the names written from now on may be targets of compression pointers.
     pub(super) should_remember_names: bool,
     /// Whether name compression is case-sensitive (RFC 4343 §4.1). The bytes then depend on the
     /// case of the query name, so they must not be cached.
     pub(super) is_case_preserved: bool,
-    /// Offset of `bytes` in the final message. Only meaningful if the record order is fixed.
+    /// The offset at which `bytes` will start in the response, after the header and the question.
+    /// Used to compute compression pointers between records.
     base_offset: usize,
 }
 
@@ -219,7 +220,8 @@ impl<'a> RecordEncoder<'a> {
         let folded = if self.is_case_preserved { name.bytes().into() } else { name.folded() };
         let mut written = 0;
         for label in name.labels() {
-            if let Some(pointer) = self.find_compression_target(folded.get(written..).unwrap_or_default())
+            if let Some(pointer) =
+                self.find_compression_target(folded.get(written..).unwrap_or_default())
             {
                 self.add_compression_targets(&folded, written, at);
                 self.write_pointer(pointer);
@@ -252,9 +254,9 @@ impl<'a> RecordEncoder<'a> {
         entry.map(|(_, at)| usize::from(*at))
     }
 
-    /// Records the suffixes of a name as targets for later compression pointers. The name is at
-    /// buffer offset `at`, and only suffixes that start in its first `written` (uncompressed) bytes
-    /// are recorded.
+    /// Remembers the suffixes of the name just written, so that later names can be compressed to
+    /// point to them. `at` is the name's offset in the buffer, and `written` is the number of its
+    /// bytes that were written as labels instead of as a pointer.
     fn add_compression_targets(&mut self, folded: &[u8], written: usize, at: usize) {
         let mut skipped = 0;
         while self.should_remember_names

@@ -1,9 +1,10 @@
-//! Links the addresses in the additional section of an SRV answer to their SRV records.
+//! Associates each SRV record with the addresses of its target in the additional section, so that
+//! they are sent or omitted together.
 //!
-//! Linked addresses are sent before any TXT record, and only together with their SRV record.
-//! HAProxy does not skip the RDATA of other types: it parses it as the start of the next record,
-//! and rejects the whole answer if that fails. The section therefore has no CNAMEs, and only TXT
-//! records that can be parsed as a label.
+//! The additional section is arranged for HAProxy, which does not skip the RDATA of types that it
+//! does not expect. It parses that RDATA as the start of the next record, and rejects the whole
+//! answer if that fails. Addresses therefore come before any TXT record, CNAMEs are left out, and
+//! TXT strings are short enough to be parsed as a label.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +19,12 @@ use crate::responder::record::{
 };
 use crate::responder::wire_name::WireName;
 
-/// Adds the addresses of an SRV target. `lookups` holds the answer sections of its A and AAAA
-/// lookups.
+/// Adds the addresses of an SRV target to the additional section. `lookups` holds the answer
+/// records of the target's A and AAAA lookups.
 ///
-/// If the target is a CNAME, which RFC 2782 forbids but cloud providers require, the addresses at
-/// the end of the chain get the target's name and the lowest TTL in the chain.
+/// RFC 2782 forbids a target that is a CNAME, but the host names of cloud services often are. In
+/// that case the CNAMEs are left out, and the final addresses are listed under the target's name
+/// with the lowest TTL in the chain.
 pub(super) fn add_srv_target_glue(
     answer: &mut Answer,
     target: &WireName,
@@ -48,9 +50,9 @@ pub(super) fn add_srv_target_glue(
     }
 }
 
-/// Links each SRV record in a server's response to its additional records, so that the answer is
-/// truncated like one built from the local catalog. Answers with other record types are left
-/// unchanged.
+/// Associates each SRV record in a response from a lictor server with the additional records of its
+/// target. If truncation drops an SRV record, its additional records are then dropped too, as in
+/// locally built answers. Other answers are left unchanged.
 pub(super) fn attach_glue_to_srv_records(answer: &mut Answer) {
     let is_srv = |record: &AnswerRecord| {
         record.record.owner == OwnerName::Question && srv_target(record).is_some()
@@ -76,8 +78,8 @@ pub(super) fn attach_glue_to_srv_records(answer: &mut Answer) {
             None => sets.push(set),
         }
     }
-    // Node metadata is sent even if no SRV record targets the node, as happens when the service has
-    // its own address.
+    // Keep the TXT records (node metadata) whose owner is not an SRV target. They occur when a
+    // service has its own address, so that its SRV target is not the node name.
     let mut unlinked_txt_sets = txt_sets.clone();
     for record in &mut answer.answers {
         let Some(target) = srv_target(record).map(|target| target.folded()) else { continue };
@@ -94,7 +96,8 @@ pub(super) fn attach_glue_to_srv_records(answer: &mut Answer) {
 /// Returns whether a node's metadata is added to SRV answers as TXT records. No entry may exceed
 /// `TXT_BYTES_MAX`, because an RRset is sent completely or not at all (RFC 2181 §5).
 pub(super) fn node_meta_fits_srv_answer(meta: &Meta) -> bool {
-    // Quoting at most doubles the length, so most entries can be accepted without formatting them.
+    // Escaping the key at most doubles its length. An entry below half the limit therefore always
+    // fits, and need not be formatted to measure it.
     let is_short = |(key, value): (&String, &String)| {
         2 * (key.len() + value.len()) < TXT_BYTES_MAX
             || format_meta_entry(key, value).len() <= TXT_BYTES_MAX

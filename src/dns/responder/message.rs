@@ -23,7 +23,8 @@ use crate::responder::record::Glue;
 use crate::responder::{AnswerStats, DnsTransport, IncomingQuery, QueryContext};
 use crate::responder::{opt, shuffle};
 
-/// The parts of a query that its response echoes or depends on.
+/// Everything apart from the answer that is needed to write a response: the query's header,
+/// question, EDNS options and transport, and the agent's state.
 pub(super) struct ResponseEnvelope<'a> {
     pub(super) header: QueryHeader,
     pub(super) question: Option<&'a QuestionSection<'a>>,
@@ -52,7 +53,9 @@ impl ResponseEnvelope<'_> {
             rcode: encoded.rcode,
             is_truncated,
             is_cached: false,
-            is_stale: self.extended_error_if_stale(encoded.is_from_catalog, encoded.rcode).is_some(),
+            is_stale: self
+                .extended_error_if_stale(encoded.is_from_catalog, encoded.rcode)
+                .is_some(),
         }
     }
 }
@@ -115,8 +118,9 @@ pub(super) fn write_message(
     let limit = wanted.min(budget.records);
     let mut answers = writer.write_answers(limit, scratch, rng);
     let mut is_truncated = answers < limit;
-    // Only UDP clients can retry for the full answer. On other transports, use the space for more
-    // answer records instead of their additional records.
+    // In a truncated UDP response, drop more answer records to make space for the addresses of the
+    // remaining ones, since the client can get the rest over TCP. On other transports no retry can
+    // return more, so keep as many answer records as possible.
     let can_retry_over_tcp = envelope.incoming.transport == DnsTransport::Udp;
     if is_truncated && can_retry_over_tcp && encoded.order != AnswerOrder::Fixed {
         answers = writer.truncate_to_fit_glue(answers, scratch);
@@ -175,8 +179,9 @@ impl MessageBudget {
         let settings = &envelope.context.config.settings;
         match envelope.incoming.transport {
             DnsTransport::Tcp | DnsTransport::Tls | DnsTransport::Https | DnsTransport::Quic => {
-                // Reserve space for a TSIG signature: the query may have been signed, and the
-                // client cannot retry with a larger limit.
+                // If TSIG keys are configured, reserve space for a signature within the 65,535
+                // bytes. A signed response that exceeded this size could not be sent over any
+                // transport.
                 let may_sign = !envelope.context.config.primary.keys.is_empty();
                 let bytes = usize::from(u16::MAX) - if may_sign { SIGNATURE_BYTES_MAX } else { 0 };
                 Self { bytes, records: TCP_ANSWER_RECORDS_MAX }
@@ -268,14 +273,17 @@ impl MessageWriter<'_> {
 
     fn write_authorities(&mut self, scratch: &mut ScratchBuffers) -> usize {
         for (index, record) in self.encoded.authorities().iter().enumerate() {
-            let Some(at) = self.append_if_fits(self.encoded.record_bytes(record)) else { return index };
+            let Some(at) = self.append_if_fits(self.encoded.record_bytes(record)) else {
+                return index;
+            };
             scratch.written.push((*record, at));
         }
         self.encoded.authorities().len()
     }
 
-    /// Writes the additional record sets that the records written so far link to, skipping any set
-    /// that does not fit completely. Returns the number of records written.
+    /// Writes the additional records that belong to the answer and authority records already
+    /// written. `glue` selects their addresses or their TXT records. A set that does not fit
+    /// completely is skipped. Returns the number of records written.
     fn write_glue(
         &mut self,
         scratch: &mut ScratchBuffers,

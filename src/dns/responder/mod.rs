@@ -148,7 +148,7 @@ pub struct QueryContext<'a> {
     pub tokens: &'a dyn TokenResolver,
     pub config: &'a Arc<ResponderConfig>,
     pub now: Now,
-    /// Time since the catalog was last known to be current.
+    /// How long ago this agent last confirmed that its catalog data was up to date.
     pub age: Duration,
     pub cookie_secret: CookieSecret,
     pub zones: &'a Arc<ZoneSet>,
@@ -163,8 +163,9 @@ impl QueryContext<'_> {
 
     /// Returns whether answers from the catalog are marked as stale (RFC 8914 §4.4).
     fn is_catalog_stale(&self) -> bool {
-        // A client agent (incomplete view) that has lost all servers is stale at once, without
-        // waiting for `STALE_AGE_MIN`. Its age is zero while it is connected to a server.
+        // A client agent that cannot reach any server marks its answers as stale at once, without
+        // waiting for `STALE_AGE_MIN`. Only client agents have an incomplete view, and their `age`
+        // is zero while they are connected.
         STALE_AGE_MIN <= self.age
             || (!self.view.has_entire_catalog()
                 && !self.age.is_zero()
@@ -174,7 +175,8 @@ impl QueryContext<'_> {
 
 /// Per-thread state that is reused across queries.
 pub struct DnsWorker {
-    /// Shuffles records, which also decides which ones a truncated answer omits.
+    /// The random number generator for shuffling answer records. The order also decides which
+    /// records a truncated response omits.
     pub rng: fastrand::Rng,
     cache: Option<AnswerCache>,
     scratch: ScratchBuffers,
@@ -202,7 +204,8 @@ pub enum QueryDisposition {
     /// Perform these lookups, and submit the query again once [`QueryContext::upstream`] has the
     /// results.
     Fetch(Vec<PendingLookup>),
-    /// Pass the message to [`primary`]: it is signed, a dynamic update, or a zone transfer request.
+    /// Pass the message to the `primary` module, which handles TSIG-signed messages, dynamic
+    /// updates and zone transfer requests.
     ForPrimary,
     /// Send no response: the message is not a query, or its sender cannot receive a reply.
     Ignore,
@@ -327,8 +330,9 @@ fn respond_with_lookup(
     QueryDisposition::Reply(stats)
 }
 
-/// Returns the cache key and the reason of an NXDOMAIN answer, if other names in the domain can
-/// share the answer.
+/// Returns the key under which an NXDOMAIN answer is cached for reuse by other nonexistent names,
+/// and the reason to report for this name. Returns `None` if the outcome is not NXDOMAIN or its
+/// encoding cannot be reused.
 fn nxdomain_cache_key(
     target: &Target<'_>,
     outcome: &LookupOutcome<'_>,
@@ -340,8 +344,9 @@ fn nxdomain_cache_key(
             if std::ptr::eq(domain, context.config.main_domain())
                 && context.config.is_compression_enabled() =>
         {
-            // Exclude names at or below `ns.DOMAIN` and `hostmaster.DOMAIN`: the SOA's MNAME or
-            // RNAME would be compressed to a pointer that is only valid for this query name.
+            // Do not reuse the answer for names at or below `ns.DOMAIN` or `hostmaster.DOMAIN`. The
+            // SOA record contains those two names, and would be compressed to point at labels that
+            // other query names lack.
             let below_domain = section.name.label_count().checked_sub(domain.label_count + 1)?;
             if matches!(section.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
                 return None;

@@ -15,7 +15,11 @@ use crate::responder::wire_name::WireName;
 use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 
 impl AnswerContext<'_> {
-    pub(super) fn answer_from_zone_lookup(&self, zone: &StaticZone, found: &ZoneAnswer<'_>) -> Answer {
+    pub(super) fn answer_from_zone_lookup(
+        &self,
+        zone: &StaticZone,
+        found: &ZoneAnswer<'_>,
+    ) -> Answer {
         let steps = found.cname_chain.iter().map(|step| {
             let data = step.data.clone().into_owned();
             AnswerRecord::new(self.owner_name(&step.owner), step.ttl, data)
@@ -112,8 +116,8 @@ impl AnswerContext<'_> {
         }
     }
 
-    /// Converts a server's response to this client agent's answer. It is authoritative, because the
-    /// server has the full catalog.
+    /// Builds the answer from the response of a lictor server to which the query was forwarded. It
+    /// is marked authoritative, because the server has the full catalog.
     pub(super) fn answer_from_server_response(&self, result: &UpstreamResult) -> Answer {
         let UpstreamResult::Answered(upstream) = result else {
             return Answer {
@@ -122,23 +126,28 @@ impl AnswerContext<'_> {
             };
         };
         let cname_target = self.unresolved_cname_target(upstream);
-        let answer =
-            Answer { is_authoritative: true, cname_target, ..self.answer_from_recursor_response(result) };
+        let answer = Answer {
+            is_authoritative: true,
+            cname_target,
+            ..self.answer_from_recursor_response(result)
+        };
         if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
             return self.dynamic_zone_answer(answer);
         }
-        // A response that is served stale already has an extended error with its own age. Clear
-        // `is_from_catalog` for it, so that the age of the local catalog is not reported as well.
+        // Avoid two "stale answer" extended errors. An expired server response already has one with
+        // its own age, so clear `is_from_catalog`, which would add another for the local catalog.
         Answer { is_from_catalog: upstream.stale_for.is_none(), ..answer }
     }
 
-    /// Adapts a server's answer for a dynamic zone.
+    /// Adapts a lictor server's response for a name in a dynamic zone (`dns_zones`).
     ///
-    /// A CNAME into the catalog is followed locally, so that this agent's ACL token applies and its
-    /// cache can answer while no server is reachable.
+    /// The response is cut off at the first CNAME that points into the catalog's domain, and this
+    /// agent resolves the target itself. Its own ACL token then applies, and its cached catalog
+    /// data can answer while no server is reachable.
     fn dynamic_zone_answer(&self, mut upstream: Answer) -> Answer {
         let catalog_cname = upstream.answers.iter().enumerate().find_map(|(at, entry)| {
-            let name = entry.record.data.cname_target().filter(|name| self.is_in_catalog_domain(name))?;
+            let name =
+                entry.record.data.cname_target().filter(|name| self.is_in_catalog_domain(name))?;
             Some((at, name.clone()))
         });
         if let Some((at, name)) = catalog_cname.filter(|_| self.question.should_follow_cnames()) {
@@ -164,8 +173,9 @@ impl AnswerContext<'_> {
         })
     }
 
-    /// Returns the target of a final CNAME that the server did not follow. Servers do not query
-    /// recursors on behalf of other agents.
+    /// Returns the target of the last CNAME in a lictor server's response, if this agent must still
+    /// resolve it. That happens for external names, because servers do not query recursors on
+    /// behalf of other agents.
     fn unresolved_cname_target(
         &self,
         UpstreamAnswer { rcode, answers, authorities, .. }: &UpstreamAnswer,

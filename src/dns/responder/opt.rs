@@ -56,8 +56,8 @@ pub(super) fn write_opt(
         write_option(out, OPTION_KEEPALIVE, |out| out.extend_from_slice(&units.to_be_bytes()));
     }
     if let Some(subnet) = options.subnet {
-        // RFC 7871 §7.2.1: echo the client subnet. Its scope stays 0 unless the answer depends on
-        // the client.
+        // RFC 7871 §7.2.1: echo the client subnet option. SCOPE PREFIX-LENGTH stays 0, meaning that
+        // the answer is valid for all clients, unless the answer depends on the client's address.
         write_option(out, OPTION_SUBNET, |out| {
             let scope_at = out.len() + SUBNET_SCOPE_AT;
             out.extend_from_slice(subnet);

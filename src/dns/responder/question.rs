@@ -108,8 +108,9 @@ impl Question<'_> {
     }
 }
 
-/// Parses a query. Updates and zone transfer requests are only accepted if `is_primary` is set. For
-/// an update, the zone section is returned as the question.
+/// Parses a query. Dynamic updates and zone transfer requests are accepted only if `is_primary` is
+/// set, meaning that the agent is configured as a primary name server. For an update, the zone
+/// section is returned as the question.
 pub(super) fn parse_query<'q>(
     incoming: &IncomingQuery<'q>,
     is_primary: bool,

@@ -31,9 +31,10 @@ pub(super) enum ExtendedErrorKind {
     TemplateFailed,
     /// The ACL token stored in the prepared query was rejected.
     TokenRejected,
-    /// The catalog is too stale to answer from; the value is its age.
+    /// This agent's catalog data has been out of date for longer than the configured limit, so it
+    /// is not used. The value is its age.
     TooOld(Duration),
-    /// This agent has not cached the data, and no server answered.
+    /// The answer needs data from a lictor server, but no server responded.
     NoServer,
 }
 

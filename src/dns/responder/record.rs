@@ -74,14 +74,15 @@ pub(super) struct ResourceRecord {
     pub(super) data: RecordData,
 }
 
-/// A record with links to its additional records. If the record is omitted from a response, so are
-/// they.
+/// A record with references to the additional records that belong to it, such as the addresses of
+/// an SRV target. Those are sent only if this record is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AnswerRecord {
     pub(super) record: ResourceRecord,
     /// The address records of the record's target.
     pub(super) address_glue: Option<Glue>,
-    /// The TXT records with the metadata of the record's node.
+    /// A link to the additional TXT records that hold the metadata of the node that this record
+    /// refers to.
     pub(super) txt_glue: Option<Glue>,
 }
 
@@ -98,7 +99,8 @@ impl AnswerRecord {
 pub(super) struct Glue {
     /// Index into `Answer::additional_sets`.
     pub(super) set_index: usize,
-    /// Whether the set's owner is the target name of the linking record.
+    /// Whether the additional records are owned by the name that the referring record points to,
+    /// such as its SRV or NS target. Their owner can then be compressed to a pointer to that name.
     pub(super) is_for_target: bool,
 }
 

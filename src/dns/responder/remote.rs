@@ -1,4 +1,5 @@
-//! Resolves names that the local `View` does not cover, by querying a server or another datacenter.
+//! Resolves names for which this agent has no local catalog data, by querying a lictor server or
+//! another datacenter.
 //!
 //! A client agent caches only the services and nodes that it has been queried for. It never returns
 //! NXDOMAIN just because a name is missing from its cache.
@@ -48,7 +49,8 @@ pub(super) fn resolve_if_not_cached_locally<'k>(
     if is_covered {
         return None;
     }
-    // An invalid name cannot be registered, so the local NXDOMAIN is correct.
+    // If the name is not a valid service or node name, it cannot be registered. Return `None`
+    // without asking a server, so that the local lookup answers NXDOMAIN.
     let key = catalog_cache_key(target)?;
     match context.upstream.catalog_cache_fill_failure(&key) {
         None => Some(LookupOutcome::Pending(PendingLookup::Excerpt(key))),
@@ -70,8 +72,8 @@ fn catalog_cache_key(target: &Target<'_>) -> Option<ExcerptKey> {
     }
 }
 
-/// Resolves a reverse name through a server, and falls back to recursors, since most addresses are
-/// not in the catalog.
+/// Resolves a reverse (PTR) name on a client agent. Queries a lictor server first, and then the
+/// recursors if the server returns no records, since most addresses are not in the catalog.
 pub(super) fn resolve_reverse_via_server<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
@@ -89,8 +91,8 @@ pub(super) fn resolve_reverse_via_server<'k>(
         return from_server;
     }
     match resolve::resolve_via_recursors(question, client, context) {
-        // No server gave a current answer, so ignore the recursor's negative answer: the address
-        // may be in the catalog.
+        // The lictor servers were unreachable, so the address may be in the catalog after all.
+        // Return their failure or stale answer instead of the recursor's negative answer.
         LookupOutcome::FromRecursor(UpstreamResult::Answered(answer))
             if is_failed && answer.answers.is_empty() =>
         {
@@ -100,8 +102,9 @@ pub(super) fn resolve_reverse_via_server<'k>(
     }
 }
 
-/// Resolves a name in a dynamic zone through a server. If no server answers, falls back to
-/// recursors, which may reach a secondary, but only accepts NOERROR from them.
+/// Resolves a name in a dynamic zone by querying a lictor server. If no server answers, tries the
+/// recursors, which may reach a secondary name server of the zone. Only NOERROR is accepted from
+/// them, since they may not know the zone at all.
 pub(super) fn resolve_dynamic_zone_via_server<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
@@ -138,9 +141,9 @@ fn is_datacenter_reachable(
     fallback: InvalidNameReason,
     context: &QueryContext<'_>,
 ) -> bool {
-    // In a name such as `host.consul`, `host` could be a datacenter, but the name usually comes
-    // from a resolver's search list. While no server is reachable, do not make the resolver wait
-    // for a datacenter lookup.
+    // A name such as `host.consul` could refer to a datacenter `host`, but usually a resolver has
+    // just appended its search domain. While a client agent is cut off from the servers, treat such
+    // a datacenter as unknown, so that the resolver gets NXDOMAIN without waiting for a timeout.
     let is_cut_off = !context.view.has_entire_catalog() && STALE_AGE_MIN <= context.age;
     context.upstream.can_reach_datacenter(datacenter)
         && !(fallback == InvalidNameReason::Form && is_cut_off)

@@ -38,7 +38,8 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         let draw = |_| {
             let mut order = [0, 1, 2];
-            [0, 1, 2].map(|position| pick_next_shuffled_index(&mut order, position, &weights, &mut rng))
+            [0, 1, 2]
+                .map(|position| pick_next_shuffled_index(&mut order, position, &weights, &mut rng))
         };
         (0..10_000).map(draw).collect()
     }

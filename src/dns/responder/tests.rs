@@ -204,7 +204,8 @@ fn udp_query_from_port_zero_is_ignored() {
     };
     assert!(!check(DnsTransport::Udp, 0));
     assert!(check(DnsTransport::Tcp, 0));
-    // The echo port and port 53, which some resolvers send from, are valid source ports.
+    // Queries from source port 7 (echo) and from port 53, which some resolvers use, are answered
+    // like any others.
     assert!(check(DnsTransport::Udp, 7));
     assert!(check(DnsTransport::Udp, 53));
 }
@@ -439,7 +440,7 @@ fn cached_answer_does_not_allocate() {
     assert!(second <= 2, "{second}");
 }
 
-/// Allocation limit for an uncached answer with three instances: names, records and their vectors.
+/// Maximum number of heap allocations for building an uncached answer with three instances.
 const FIRST_ALLOCATIONS_MAX: u64 = 64;
 
 #[test]

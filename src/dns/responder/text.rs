@@ -49,7 +49,8 @@ pub fn format_message(message: &[u8]) -> String {
 pub fn normalize_for_comparison(formatted: &str) -> String {
     let mut lines: Vec<String> = formatted.lines().map(replace_soa_serial).collect();
     lines.sort_by(|left, right| {
-        let (left_section, right_section) = (section_of_formatted_line(left), section_of_formatted_line(right));
+        let (left_section, right_section) =
+            (section_of_formatted_line(left), section_of_formatted_line(right));
         // The sort is stable, so header lines and CNAME chains keep their order.
         left_section.cmp(&right_section).then_with(|| {
             let keeps_order = left_section == TextSection::Head

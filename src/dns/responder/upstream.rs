@@ -39,12 +39,14 @@ pub enum PendingLookup {
     Failover(Arc<PreparedQuery>, Vec<Datacenter>, UpstreamQuery),
 }
 
-/// Describes a query that a server in another datacenter forwarded on behalf of its DNS client.
+/// The extra parameters of a DNS query that a lictor server in another datacenter forwarded to this
+/// one.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteCaller {
     /// Whether the answer should use WAN addresses.
     pub wants_wan: bool,
-    /// The prepared query that the query name resolved to in the calling datacenter.
+    /// The prepared query to run, if the other datacenter is failing over to this one. It is sent
+    /// along because it is stored only there.
     pub query: Option<ResolvedQuery>,
 }
 
@@ -65,7 +67,8 @@ pub trait UpstreamSource {
         None
     }
 
-    /// Returns whether queries can be forwarded to the given datacenter.
+    /// Returns whether this agent can forward queries to the datacenter with the given lowercase
+    /// name.
     fn can_reach_datacenter(&self, _folded_datacenter: &str) -> bool {
         false
     }
@@ -86,8 +89,8 @@ pub trait UpstreamSource {
         false
     }
 
-    /// Returns whether the query comes from another agent, which has already checked the client
-    /// against its own access lists.
+    /// Returns whether another agent forwarded the query. That agent has already applied its
+    /// `allow_clients` and `deny_clients` to the DNS client, so they are not applied here.
     fn is_client_access_already_checked(&self) -> bool {
         false
     }

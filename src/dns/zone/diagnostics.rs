@@ -13,7 +13,7 @@ use crate::zone::source::{Diagnostic, DiagnosticList, SourceMap, SourceMark};
 /// A problem with a record that causes a warning but does not invalidate the zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordAnomaly {
-    /// The record is at or below a delegation, usually because it predates the delegation.
+    /// The record is at or below a delegation (zone cut) and is not glue, so it is never served.
     Occluded,
     OutOfZone,
     MissingTtl,
@@ -70,7 +70,8 @@ impl RecordAnomaly {
     }
 }
 
-/// Record anomalies of one or more zones, grouped by kind.
+/// The non-fatal record problems of one or more zones, such as missing TTLs, with a count and
+/// examples for each kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AnomalyReport(BTreeMap<RecordAnomaly, AnomalySummary>);
 
@@ -91,7 +92,8 @@ impl AnomalyReport {
                 self.0.insert(anomaly, more);
                 continue;
             };
-            // One example per zone is more useful than several from the first zone.
+            // Keep only as many examples as there are zones so far, to leave space for an example
+            // from each further zone.
             summary.examples.truncate(summary.zone_count);
             summary.examples.extend(more.examples.into_iter().take(1));
             summary.examples.truncate(WARNING_RECORDS_LISTED_MAX);
@@ -151,8 +153,8 @@ struct AnomalyMarks {
 }
 
 impl ZoneDiagnostics {
-    /// Counts an anomalous record. `name` describes the record and is called only for the first
-    /// few.
+    /// Counts a record that has a non-fatal problem. The first few such records are kept as
+    /// examples for the warning, and `name` is called to describe them.
     pub(super) fn record_anomaly(
         &mut self,
         anomaly: RecordAnomaly,

@@ -116,7 +116,10 @@ pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
 }
 
 /// Parses a base32 hash and appends it with a length prefix.
-pub(super) fn encode_nsec3_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_nsec3_hash(
+    token: ZoneToken<'_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
     let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
     let invalid = || {
         ZoneSyntaxError::new(

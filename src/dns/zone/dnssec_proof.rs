@@ -133,8 +133,8 @@ impl<'z> ProofBuilder<'z, '_> {
         }
     }
 
-    /// Proves that `name` does not exist and that no wildcard has the queried type (RFC 4035 §3.1.3.2
-    /// and §3.1.3.4).
+    /// Adds the NSEC or NSEC3 records that prove that `name` does not exist, and that no wildcard
+    /// can answer the query in its place (RFC 4035 §3.1.3.2 and §3.1.3.4).
     fn prove_nxdomain(&mut self, name: &Name) {
         let encloser = name_suffix(name, self.closest_encloser_labels(name));
         if self.chain.is_nsec3() {
@@ -153,8 +153,9 @@ impl<'z> ProofBuilder<'z, '_> {
         match self.chain.find_matching_or_covering(name) {
             // RFC 5155 §7.2.4: with opt-out, an unsigned delegation may have no NSEC3 record.
             Some((_, false)) if self.chain.is_nsec3() => self.prove_closest_encloser(name),
-            // For an empty non-terminal, the preceding NSEC record proves that only names below it
-            // exist.
+            // Add the NSEC record of `name`. An empty non-terminal has none, so the preceding
+            // record is used: its Next Domain Name is below `name`, which proves that `name` exists
+            // without records.
             Some((link, _)) => self.add_nsec(link),
             None => {}
         }
@@ -165,7 +166,9 @@ impl<'z> ProofBuilder<'z, '_> {
         let apex = self.zone.apex().iter().len();
         let deepest = self.closest_encloser_labels(name).min(name.iter().len().saturating_sub(1));
         for labels in (apex..=deepest).rev() {
-            if let Some((link, true)) = self.chain.find_matching_or_covering(&name_suffix(name, labels)) {
+            if let Some((link, true)) =
+                self.chain.find_matching_or_covering(&name_suffix(name, labels))
+            {
                 self.add_nsec(link);
                 self.add_covering_nsec(&name_suffix(name, labels + 1));
                 return;

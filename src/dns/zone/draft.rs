@@ -116,8 +116,9 @@ impl ZoneDraft {
         ZONE_RECORDS_MAX < self.record_count
     }
 
-    /// Sets the apex from the first SOA. For a later SOA below the apex, reports an error and
-    /// returns `true`.
+    /// Handles an SOA record. The first one sets the zone's apex. A later one below the apex would
+    /// start another zone, so it is reported as an error. Returns `true` in that case, meaning that
+    /// the record must be dropped.
     fn set_apex_or_reject_soa(
         &mut self,
         owner: &Name,

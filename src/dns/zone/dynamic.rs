@@ -52,8 +52,9 @@ fn build_rrsets(records: &[ZoneRecord]) -> NodeRrsets {
     )
 }
 
-/// Decodes uncompressed record data. Returns `None` if it is malformed for its type, because one
-/// such record makes secondaries reject the whole zone.
+/// Decodes uncompressed RDATA. Returns `None` if it is malformed for its type. Such data must not
+/// enter a zone, because a single malformed record makes secondaries reject the whole zone
+/// transfer.
 #[must_use]
 pub fn decode_rdata(type_code: u16, wire: &[u8]) -> Option<RData> {
     let is_well_formed = layout::find_by_type_code(type_code)

@@ -81,8 +81,9 @@ pub(super) fn parse_rdata(
     if is_generic {
         tokens.next();
         encode_generic_rdata(tokens, &mut wire)?;
-        // Validate generic data only for the types that lictor interprets. BIND, NSD and Knot
-        // disagree about the others.
+        // Check data in the generic `\#` format against its type's layout only for the types that
+        // lictor itself decodes, such as A, CNAME and SRV. Other types are accepted unchecked,
+        // since BIND, NSD and Knot disagree on what is valid for them.
         let is_interpreted = matches!(type_code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33 | DNAME);
         if is_interpreted
             && layout.is_some_and(|layout| !wire::matches_layout(layout.fields, &wire))
@@ -250,9 +251,10 @@ fn encode_field(
             )?);
         }
         RdataField::Hex => {
-            tokens
-                .peek()
-                .map_or_else(|| tokens.expect_next_token("hexadecimal data").map(|_| ()), |_| Ok(()))?;
+            tokens.peek().map_or_else(
+                || tokens.expect_next_token("hexadecimal data").map(|_| ()),
+                |_| Ok(()),
+            )?;
             encode_remaining_hex_tokens(tokens, wire)?;
         }
         RdataField::Base64 => encode_remaining_base64_tokens(tokens, wire)?,
@@ -277,7 +279,9 @@ fn encode_field(
             dnssec_fields::encode_timestamp(tokens.expect_next_token("a timestamp")?, wire)?;
         }
         RdataField::Salt => dnssec_fields::encode_salt(tokens.expect_next_token("a salt")?, wire)?,
-        RdataField::Hash => dnssec_fields::encode_nsec3_hash(tokens.expect_next_token("a hash")?, wire)?,
+        RdataField::Hash => {
+            dnssec_fields::encode_nsec3_hash(tokens.expect_next_token("a hash")?, wire)?
+        }
     }
     Ok(())
 }

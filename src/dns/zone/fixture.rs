@@ -98,7 +98,8 @@ pub(super) fn format_test_rdata(data: &RData) -> String {
             for byte in &bytes {
                 write!(digits, "{byte:02x}").unwrap();
             }
-            // Mark the types that hickory decoded. It sends all other types as raw bytes.
+            // Append "known" if hickory decoded the record into a typed value, so that tests can
+            // distinguish it from data that is kept as raw bytes.
             let known = if matches!(other, RData::Unknown { .. }) { "" } else { " known" };
             format!("\\# {} {digits}{known}", bytes.len()).trim_end().to_owned()
         }

@@ -82,7 +82,9 @@ impl GenerateRange {
 }
 
 /// Joins the remaining tokens into the record template, preserving quotes and escapes.
-fn read_generate_record_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxError> {
+fn read_generate_record_template(
+    tokens: &mut TokenCursor<'_, '_>,
+) -> Result<String, ZoneSyntaxError> {
     let at = tokens.offset();
     let mut line = token_with_quotes(tokens.expect_next_token("an owner")?);
     let mnemonic = loop {
@@ -94,7 +96,8 @@ fn read_generate_record_template(tokens: &mut TokenCursor<'_, '_>) -> Result<Str
         }
     };
     let first = tokens.expect_next_token("data")?;
-    // BIND accepts several data fields inside one pair of quotes.
+    // BIND accepts all data fields inside one pair of quotes, as in `MX "10 mail$"`. Remove those
+    // quotes, unless the type's data starts with a string, as for TXT.
     let is_string = layout::find_by_mnemonic(mnemonic)
         .and_then(|layout| layout.fields.first())
         .is_some_and(|field| matches!(field, RdataField::String | RdataField::Strings));
@@ -125,7 +128,8 @@ fn token_with_quotes(token: ZoneToken<'_>) -> String {
 enum GenerateSegment {
     Text(String),
     Number {
-        /// Added to the iterator value.
+        /// The `OFFSET` of `${OFFSET,WIDTH,BASE}`, which is added to the `$GENERATE` counter before
+        /// it is formatted.
         offset: i64,
         /// Minimum width in characters.
         width: usize,
@@ -252,7 +256,8 @@ fn write_nibbles(number: u64, width: usize, case: HexCase, line: &mut String) {
         }
         line.push('.');
         left = left.saturating_sub(1);
-        // A trailing dot would produce an empty label.
+        // All digits are written and the dot filled the width. Remove the dot, because a trailing
+        // dot would produce an empty label.
         if rest == 0 && left == 0 {
             line.pop();
             return;

@@ -1,5 +1,5 @@
-//! Defines the fields of each record type. The table is used for both text and generic (RFC 3597)
-//! record data.
+//! Defines the RDATA fields of each record type. The table drives the parsing of zone file text,
+//! and the validation of data in the generic `\#` format (RFC 3597).
 
 /// The mnemonic, type code and data fields of a record type.
 #[derive(Debug)]

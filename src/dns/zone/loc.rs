@@ -40,7 +40,8 @@ pub(super) fn format_loc(bytes: &[u8]) -> Option<String> {
     let altitude = u64::from(u32::from_be_bytes(*altitude));
     let sign = if altitude < SEA_LEVEL { "-" } else { "" };
     let (metres, part) = (altitude.abs_diff(SEA_LEVEL) / 100, altitude.abs_diff(SEA_LEVEL) % 100);
-    let sizes: Option<Vec<String>> = sizes.iter().map(|size| format_size_or_precision(*size)).collect();
+    let sizes: Option<Vec<String>> =
+        sizes.iter().map(|size| format_size_or_precision(*size)).collect();
     let sizes = sizes?.join(" ");
     Some(format!("{latitude} {longitude} {sign}{metres}.{part:02}m {sizes}"))
 }

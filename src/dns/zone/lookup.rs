@@ -201,7 +201,8 @@ impl StaticZone {
                     answer.outcome = outcome;
                     return answer;
                 }
-                // A looping or overlong chain keeps the initial outcome, `ChainOnly`.
+                // If the CNAME chain loops or is too long, return the CNAMEs collected so far.
+                // `answer.outcome` still has its initial value, `ChainOnly`.
                 None if is_looping_or_too_long(&answer) => return answer,
                 None => {}
             }
@@ -250,8 +251,9 @@ impl StaticZone {
         self.nsec_chain.as_ref()
     }
 
-    /// Looks up `answer.name`. Returns the outcome, or `None` after following a CNAME or DNAME and
-    /// updating `answer`.
+    /// Looks up `answer.name` once. Returns the final outcome, or `None` if the name has a CNAME or
+    /// DNAME: that record is then appended to the chain, and `answer.name` is set to the next name
+    /// to look up.
     fn lookup_or_follow_cname<'z>(
         &'z self,
         answer: &mut ZoneAnswer<'z>,
@@ -335,8 +337,9 @@ impl StaticZone {
             RData::NS(server) => Some(&server.0),
             _ => None,
         });
-        let glue = servers
-            .flat_map(|owner| self.address_rrsets_at(owner).map(move |set| GlueRrset { owner, set }));
+        let glue = servers.flat_map(|owner| {
+            self.address_rrsets_at(owner).map(move |set| GlueRrset { owner, set })
+        });
         Referral {
             cut: name_suffix(name, cut.labels),
             ns: cut.ns,

@@ -16,7 +16,8 @@ pub(super) fn is_valid_naptr_regexp(text: &[u8]) -> bool {
     !matches!(delimiter, b'0'..=b'9' | b'\\' | b'i')
         && !text.contains(&0)
         && flags.iter().all(|flag| *flag == b'i')
-        && validate_and_count_groups(pattern).is_some_and(|groups| has_valid_backrefs(replacement, groups))
+        && validate_and_count_groups(pattern)
+            .is_some_and(|groups| has_valid_backrefs(replacement, groups))
 }
 
 /// The kind of the most recently parsed token in a regular expression.
@@ -86,8 +87,9 @@ fn skip_bracket_expression(list: &[u8]) -> Option<&[u8]> {
             [b'[', b':', rest @ ..] => {
                 let after = |class: &&str| rest.strip_prefix(class.as_bytes())?.strip_prefix(b":]");
                 match CHARACTER_CLASSES.iter().find_map(after)? {
-                    // POSIX forbids `-_` or `-.` after a character class, but it is common and BIND
-                    // accepts it.
+                    // POSIX forbids a dash directly after a character class, as in `[[:alnum:]-_]`
+                    // or `[[:alnum:]-.]`. Accept these two forms, because they are common and BIND
+                    // accepts them.
                     [b'-', b'_' | b'.', rest @ ..] | rest => rest,
                 }
             }

@@ -13,7 +13,8 @@ use crate::zone::rrset::{NodeRrsets, Rrset};
 /// names must not appear to exist (RFC 5155 §7.2.8).
 #[derive(Clone, Debug)]
 pub(super) struct NsecChain {
-    /// Sorted by owner in canonical order (RFC 4034 §6.1). Never empty.
+    /// The zone's NSEC or NSEC3 records, sorted by owner in canonical order (RFC 4034 §6.1). Never
+    /// empty.
     pub(super) links: Box<[NsecLink]>,
     /// The hash parameters, or `None` if the chain uses NSEC.
     nsec3: Option<Nsec3Params>,
@@ -38,8 +39,9 @@ struct Nsec3Params {
 }
 
 impl NsecChain {
-    /// Builds the chain from `links`, which must be sorted by owner. Returns `None` if the zone has
-    /// no chain, or only an unsupported one.
+    /// Builds a zone's NSEC or NSEC3 chain from `links`, which must be sorted by owner. Returns
+    /// `None` if the zone has no usable chain, for example because NSEC3 uses an unsupported hash
+    /// or too many iterations.
     pub(super) fn new(
         links: impl IntoIterator<Item = NsecLink>,
         apex: &Name,
@@ -77,7 +79,8 @@ impl NsecChain {
         };
         let key = hashed.as_ref().unwrap_or(name);
         let after = self.links.partition_point(|link| link.owner <= *key);
-        // The chain is circular, so the last link covers names that sort before the first.
+        // The NSEC chain wraps around: a name that sorts before the first owner is covered by the
+        // last record.
         let link = self.links.get(after.checked_sub(1).unwrap_or(self.links.len() - 1))?;
         Some((link, link.owner == *key))
     }

@@ -1,6 +1,7 @@
-//! Formats wire-format record data as master file text. This is the inverse of `field`.
+//! Formats wire-format record data as zone file text. The `field` module does the opposite
+//! conversion.
 //!
-//! The output matches that of other tools and parses back to the same bytes. Unknown types and
+//! The output matches that of other DNS tools and parses back to the same bytes. Unknown types and
 //! malformed data use the generic format of RFC 3597 §5.
 
 use std::fmt::Write;

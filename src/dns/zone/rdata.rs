@@ -8,9 +8,9 @@ use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use crate::zone::layout::{self, RdataField};
 use crate::zone::{rdata_rules, wire};
 
-/// Copies the record data at `range` of a message, with its names decompressed (RFC 3597 §4) and
-/// their case preserved. Returns `None` if a name, or a field before a name, is malformed. Empty
-/// data, as in a deletion, stays empty.
+/// Copies the RDATA at `range` of a message, with its names decompressed (RFC 3597 §4) and their
+/// case preserved. Returns `None` if a name, or a field before a name, is malformed. Empty RDATA,
+/// which a dynamic update uses to delete an RRset, is returned as is.
 #[must_use]
 pub fn decompress_rdata(type_code: u16, message: &[u8], range: Range<usize>) -> Option<Vec<u8>> {
     let (message, mut offset) = (message.get(..range.end)?, range.start);

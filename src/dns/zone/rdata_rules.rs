@@ -16,13 +16,14 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         (CAA, [_, length, rest @ ..]) => {
             rest.iter().take(usize::from(*length)).all(u8::is_ascii_alphanumeric)
         }
-        (SVCB | HTTPS, [_, _, rest @ ..]) => {
-            wire::split_off_leading_name(rest).is_some_and(|(_, rest)| svc_params::are_valid_svc_params(rest))
-        }
+        (SVCB | HTTPS, [_, _, rest @ ..]) => wire::split_off_leading_name(rest)
+            .is_some_and(|(_, rest)| svc_params::are_valid_svc_params(rest)),
         (NAPTR, [_, _, _, _, strings @ ..]) => {
             third_character_string(strings).is_some_and(is_valid_naptr_regexp)
         }
-        (SSHFP, [_, hash, digest @ ..]) => has_valid_digest_length(*hash, digest, &[(1, 20), (2, 32)]),
+        (SSHFP, [_, hash, digest @ ..]) => {
+            has_valid_digest_length(*hash, digest, &[(1, 20), (2, 32)])
+        }
         (DS | CDS | TA | DLV, [_, _, _, hash, digest @ ..]) => {
             has_valid_digest_length(*hash, digest, &[(1, 20), (2, 32), (4, 48)])
         }
@@ -65,14 +66,17 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
             !address.is_empty() && is_digits(address)
         }
         (ISDN, _) => third_character_string(wire).is_none(),
-        // For these types, data that matched none of the patterns above is malformed.
+        // Each of these types has a match arm above for its valid forms, so data that reaches this
+        // arm is malformed.
         (A6 | AMTRELAY | HIP | IPSECKEY | LOC | RKEY | TA | X25, _) => false,
-        _ => fields_of_generic_only_type(type_code).is_none_or(|fields| wire::matches_layout(fields, wire)),
+        _ => fields_of_generic_only_type(type_code)
+            .is_none_or(|fields| wire::matches_layout(fields, wire)),
     }
 }
 
-/// Locates the names in the RDATA of a type whose layout varies or is not in the `layout` table.
-/// Returns a byte offset and the consecutive fields from that offset, which include all the names.
+/// Finds the domain names in the RDATA of types that `layout::LAYOUTS` cannot describe or does not
+/// list, such as IPSECKEY, A6 and HIP. Returns a byte offset and the sequence of fields that starts
+/// there and contains all the names.
 pub(super) fn locate_embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
     match (type_code, wire) {
         (IPSECKEY, [_, 3, ..]) => Some((3, vec![F::Name])),
@@ -80,14 +84,16 @@ pub(super) fn locate_embedded_names(type_code: u16, wire: &[u8]) -> Option<(usiz
         (A6, [prefix @ 1..=128, ..]) => Some((1 + usize::from(16 - prefix / 8), vec![F::Name])),
         (HIP, [tag, _, high, low, ..]) => {
             let offset = 4 + usize::from(*tag) + usize::from(u16::from_be_bytes([*high, *low]));
-            // Names fill the rest of the record, and each takes at least one byte.
+            // A HIP record ends with any number of rendezvous server names. Each takes at least one
+            // byte, so listing one name field per remaining byte is enough.
             Some((offset, vec![F::Name; wire.len().saturating_sub(offset)]))
         }
         _ => fields_of_generic_only_type(type_code).map(|fields| (0, fields.to_vec())),
     }
 }
 
-/// Returns the fields of a type that BIND validates but lictor only supports in generic format.
+/// Returns the RDATA fields of a rare type that zone files can only give in the generic `\#`
+/// format. The fields are needed to reject data that a BIND secondary would reject.
 fn fields_of_generic_only_type(type_code: u16) -> Option<&'static [F]> {
     Some(match type_code {
         NSAP_PTR => &[F::Name],

@@ -63,7 +63,8 @@ impl<'f> ZoneReader<'f> {
         self.read_file_with_inherited_owner(PreviousOwner::None, name, bytes, origin);
     }
 
-    /// Reads a file whose leading indented records inherit `owner` from the including file.
+    /// Reads a zone file. If its first records have no owner name (their lines begin with
+    /// whitespace), they get `owner`, the last owner before the `$INCLUDE`.
     fn read_file_with_inherited_owner(
         &mut self,
         owner: PreviousOwner,
@@ -112,7 +113,8 @@ impl<'f> ZoneReader<'f> {
                         tokens.expect_end()
                     }
                     "TTL" => {
-                        self.default_ttl = Some(token::parse_ttl(tokens.expect_next_token("a TTL")?)?);
+                        self.default_ttl =
+                            Some(token::parse_ttl(tokens.expect_next_token("a TTL")?)?);
                         tokens.expect_end()
                     }
                     "INCLUDE" => self.read_include(context, token, tokens),
@@ -167,8 +169,9 @@ impl<'f> ZoneReader<'f> {
         Ok(())
     }
 
-    /// Parses `[OWNER] [TTL] [CLASS] TYPE DATA`, with TTL and class in either order. Diagnostics
-    /// for a generated record point to `directive_offset`.
+    /// Parses `[OWNER] [TTL] [CLASS] TYPE DATA`, with TTL and class in either order, and adds the
+    /// record to the zone. For a record produced by `$GENERATE`, `directive_offset` is the position
+    /// of that directive, for use in diagnostics.
     pub(super) fn read_record(
         &mut self,
         context: &mut FileContext,

@@ -35,8 +35,8 @@ impl IncludeResolver for NoIncludes {
     }
 }
 
-/// A byte position in a source file. Lines and columns are computed after parsing, because doing so
-/// per position would take quadratic time for a file with many errors.
+/// A byte position in a zone file. Lines and columns are computed for all positions at once after
+/// parsing, because rescanning the file for each error would take quadratic time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SourceMark {
     /// Index of the source file. Every `$INCLUDE` gets a new index.
@@ -101,8 +101,8 @@ struct SourceText {
     /// The file's name in diagnostics.
     name: Arc<str>,
     content: Arc<str>,
-    /// Sorted offsets of the `\DDD` escapes that replace invalid UTF-8 bytes. Each counts as one
-    /// column, not four.
+    /// The sorted offsets in `content` at which a byte of invalid UTF-8 was replaced with a `\DDD`
+    /// escape. Each escape counts as one column, so that reported columns match the original file.
     escapes: Vec<usize>,
 }
 
@@ -143,7 +143,8 @@ impl SourceMap {
                 (Arc::from(before), Some(decode_error))
             }
         };
-        // Decoding can enlarge a file: two bytes of UTF-16 may become three bytes of UTF-8.
+        // Count the larger of the raw and the decoded size towards the zone's size limit. Decoding
+        // can enlarge a file: two bytes of UTF-16 may become three bytes of UTF-8.
         self.bytes = self.bytes.saturating_add(bytes.len().max(decoded.len()));
         self.sources.push(SourceText {
             name: Arc::from(name),
@@ -181,7 +182,10 @@ impl SourceMap {
     }
 
     /// Resolves the positions of diagnostics to lines and columns, scanning each file once.
-    pub(super) fn to_errors_with_locations(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
+    pub(super) fn to_errors_with_locations(
+        &self,
+        diagnostics: &DiagnosticList,
+    ) -> Vec<ConfigError> {
         let mut marks: BTreeSet<SourceMark> = BTreeSet::new();
         for diagnostic in &diagnostics.entries {
             marks.insert(diagnostic.mark);

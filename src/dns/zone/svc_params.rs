@@ -27,8 +27,9 @@ pub(super) fn encode_svc_params(
             ZoneSyntaxError::new(token.offset, text)
                 .hint("write `keyNUMBER=VALUE` for an unsupported parameter")
         })?;
-        // RFC 9460 §2.1: the value of `keyN` is raw bytes. However, NSD parses `key0` to `key6`
-        // like their named forms, and users rely on that.
+        // RFC 9460 §2.1: a parameter written as `keyN` has raw bytes as its value. As an exception,
+        // `key0` to `key6` are parsed like their named forms (`key3=443` like `port=443`), because
+        // NSD does so and existing zone files rely on it.
         let is_generic = name.starts_with("key") && IPV6_HINT < key;
         let value = match value {
             Some(value) if is_generic => token::parse_string(value, usize::from(u16::MAX))?,

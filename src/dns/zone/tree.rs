@@ -1,5 +1,5 @@
-//! Stores domain names in a tree with a hash map at each node, so that a lookup costs one probe per
-//! label.
+//! Stores domain names in a tree with one level per label. Each node keeps its children in a hash
+//! map, so finding a name costs one hash lookup per label.
 
 use std::collections::HashMap;
 
@@ -46,7 +46,10 @@ impl<T: Default> NameTree<T> {
     ) -> bool {
         if let (Some(label), Some(children)) =
             (labels.next().map(FoldedLabel::new), &mut self.children)
-            && children.0.get_mut(label.as_bytes()).is_some_and(|next| next.remove_empty_leaves(labels, is_empty))
+            && children
+                .0
+                .get_mut(label.as_bytes())
+                .is_some_and(|next| next.remove_empty_leaves(labels, is_empty))
         {
             children.0.remove(label.as_bytes());
         }

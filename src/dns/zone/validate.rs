@@ -16,8 +16,9 @@ use crate::zone::token::{format_labels, format_name};
 use crate::zone::tree::{NameTree, labels_from_root};
 use crate::zone::{StaticZone, layout};
 
-/// Validates a draft and builds the zone. Returns `None` if there are errors. A missing SOA or NS
-/// is only reported if the whole input parsed.
+/// Validates the parsed records and builds the zone. Returns `None` if there are errors. A missing
+/// SOA or NS record is reported only if there were no syntax errors, since it may be on a line that
+/// failed to parse.
 pub(super) fn build_zone(
     draft: ZoneDraft,
     diagnostics: &mut ZoneDiagnostics,
@@ -143,14 +144,24 @@ fn validate_subtree(
 ) {
     let is_apex = path.len() == context.apex_labels;
     let is_cut = !is_apex && node.value.iter().any(|set| set.type_code == NS);
-    // RFC 4592 §4.2 leaves NS records at a wildcard undefined. Like NSD, keep the wildcard's other
-    // records.
+    // RFC 4592 §4.2 leaves the meaning of NS records at a wildcard undefined. As in NSD, they do
+    // not hide the wildcard's other records, as a normal delegation would.
     let is_wildcard = path.last().is_some_and(|label| label == b"*");
     match occlusion {
-        Occlusion::Cut => drop_rrsets_hidden_by_delegation(&mut node.value, path, &[], context, diagnostics),
-        // A CNAME at a zone cut is retained so that it is reported as an error below.
+        Occlusion::Cut => {
+            drop_rrsets_hidden_by_delegation(&mut node.value, path, &[], context, diagnostics)
+        }
+        // At a delegation, keep only NS, DS, RRSIG and glue. A CNAME is kept too, so that
+        // `find_cname_or_dname_conflict` reports it as an error instead of it being dropped with a
+        // warning.
         Occlusion::None if is_cut && !is_wildcard => {
-            drop_rrsets_hidden_by_delegation(&mut node.value, path, &[NS, DS, CNAME, RRSIG], context, diagnostics);
+            drop_rrsets_hidden_by_delegation(
+                &mut node.value,
+                path,
+                &[NS, DS, CNAME, RRSIG],
+                context,
+                diagnostics,
+            );
         }
         Occlusion::None | Occlusion::Dname(_) => {}
     }
@@ -160,8 +171,10 @@ fn validate_subtree(
             let mnemonic = layout::format_type_code(set.type_code);
             let first = set.source_position();
             for (_, mark) in set.data.iter().skip(1) {
-                let message =
-                    format!("`{}` has a second {mnemonic}, the first is at", format_labels_as_name(path));
+                let message = format!(
+                    "`{}` has a second {mnemonic}, the first is at",
+                    format_labels_as_name(path)
+                );
                 diagnostics
                     .errors
                     .add(Diagnostic::new(*mark, message).related(first).hint("keep one of them"));
@@ -228,8 +241,13 @@ fn report_anomaly(
     diagnostics: &mut ZoneDiagnostics,
 ) {
     for (_, mark) in &set.data {
-        let name =
-            || format!("{} of `{}`", layout::format_type_code(set.type_code), format_labels_as_name(path));
+        let name = || {
+            format!(
+                "{} of `{}`",
+                layout::format_type_code(set.type_code),
+                format_labels_as_name(path)
+            )
+        };
         diagnostics.record_anomaly(anomaly, *mark, name);
     }
 }
@@ -245,7 +263,8 @@ fn find_cname_or_dname_conflict(
     let mnemonic = layout::format_type_code(type_code);
     // RFC 6672 §2.4 forbids records below a DNAME. NSD and Knot also reject them.
     if let Occlusion::Dname(dname) = occlusion {
-        let message = format!("{mnemonic} of `{}` is below the DNAME at", format_labels_as_name(path));
+        let message =
+            format!("{mnemonic} of `{}` is below the DNAME at", format_labels_as_name(path));
         return Some((
             message,
             dname,
@@ -274,8 +293,10 @@ fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut Diagno
         let is_new = at.next().copied().unwrap_or(true);
         if !is_new {
             let mnemonic = layout::format_type_code(type_code);
-            let message =
-                format!("{mnemonic} of `{}` is a duplicate and is ignored", format_labels_as_name(path));
+            let message = format!(
+                "{mnemonic} of `{}` is a duplicate and is ignored",
+                format_labels_as_name(path)
+            );
             warnings.add(Diagnostic::new(*mark, message));
         }
         is_new

@@ -17,7 +17,8 @@ pub(super) fn matches_layout(fields: &[RdataField], wire: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// Returns whether `wire` is zero or more repetitions of `field`, which must be self-delimiting.
+/// Returns whether `wire` consists of zero or more values of the kind `field`. That kind must
+/// encode its own length, as a name or a character string does.
 pub(super) fn consists_of_repeated_field(field: RdataField, mut wire: &[u8]) -> bool {
     while let Some(rest) = skip_field(field, wire) {
         wire = rest;
@@ -54,7 +55,9 @@ pub(super) fn skip_field(field: RdataField, wire: &[u8]) -> Option<&[u8]> {
         RdataField::U8(_) | RdataField::Algorithm => wire.get(1..),
         RdataField::U16(_) | RdataField::CertType | RdataField::Type => wire.get(2..),
         RdataField::String | RdataField::Salt => skip_string(wire),
-        RdataField::Strings => consists_of_repeated_field(RdataField::String, skip_string(wire)?).then_some(&[]),
+        RdataField::Strings => {
+            consists_of_repeated_field(RdataField::String, skip_string(wire)?).then_some(&[])
+        }
         RdataField::CaaTag | RdataField::Hash => {
             skip_string(wire).filter(|_| wire.first() != Some(&0))
         }
@@ -96,7 +99,9 @@ fn skip_type_bitmap(wire: &[u8]) -> Option<&[u8]> {
 
 /// Skips SVCB parameters, whose keys must be in ascending order (RFC 9460 §2.2).
 fn skip_svc_params(wire: &[u8]) -> Option<&[u8]> {
-    svc_params::split_wire_svc_params(wire)?.is_sorted_by(|(key, _), (next, _)| key < next).then_some(&[])
+    svc_params::split_wire_svc_params(wire)?
+        .is_sorted_by(|(key, _), (next, _)| key < next)
+        .then_some(&[])
 }
 
 /// Maximum label length (RFC 1035 §2.3.4). A larger length byte is a compression pointer.

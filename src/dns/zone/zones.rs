@@ -19,10 +19,12 @@ pub struct ZoneSet {
     zones: Vector<Arc<StaticZone>>,
 }
 
-/// Maps zone apexes to positions in a list that the caller owns.
+/// An index from zone apexes to numbers 0, 1, 2, … in insertion order. The caller uses a number as
+/// the position of that zone in its own list.
 #[derive(Clone, Debug, Default)]
 pub struct ApexIndex {
-    /// The list position of each apex. Ancestors of an apex are nodes with the value `None`.
+    /// A tree of names in which each apex holds its zone's position in the caller's list. Nodes
+    /// that are only ancestors of an apex hold `None`.
     tree: NameTree<Option<usize>>,
     count: usize,
 }
@@ -45,8 +47,9 @@ impl ZoneSet {
         }
     }
 
-    /// Returns the zone whose apex is the longest suffix of `name`. A catalog domain such as
-    /// `consul` may be a longer match; the caller has to check that.
+    /// Returns the zone whose apex is the longest suffix of `name`. Only the zones in this set are
+    /// considered, so the caller must check whether a catalog domain such as `consul` matches more
+    /// closely.
     #[must_use]
     pub fn find_enclosing_zone(&self, name: &Name) -> Option<&StaticZone> {
         self.find_zone_with_max_labels(name, name.iter().len())
@@ -72,7 +75,9 @@ impl ZoneSet {
     /// labels.
     #[must_use]
     pub fn find_zone_with_max_labels(&self, name: &Name, labels_max: usize) -> Option<&StaticZone> {
-        self.zones.get(self.index.find_enclosing_apex_position(name, labels_max)?).map(AsRef::as_ref)
+        self.zones
+            .get(self.index.find_enclosing_apex_position(name, labels_max)?)
+            .map(AsRef::as_ref)
     }
 }
 

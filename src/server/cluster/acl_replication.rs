@@ -55,8 +55,9 @@ impl AclReplicator {
                     if FAILURES_BEFORE_WARNING <= std::mem::take(&mut failures) {
                         tracing::info!("ACL replication from the primary datacenter has resumed");
                     }
-                    // After a change, poll again without blocking: the change may have freed a name
-                    // that another replicated policy or role needs.
+                    // After a change, compare with the primary datacenter again without blocking.
+                    // Names are unique, so a policy or role may only be replicable now that the
+                    // change has freed its name.
                     wait = if has_changed { Duration::ZERO } else { POLL_WAIT };
                     sleep(BATCH_DELAY).await;
                 }
@@ -118,19 +119,20 @@ impl AclReplicator {
     }
 }
 
-/// Returns whether `command`, which was computed from the older view `planned`, would undo a
-/// snapshot restore or token update that has happened since.
+/// Returns whether the ACL replication `command` would undo a snapshot restore or a token update
+/// that happened between `planned`, the catalog view that it was computed from, and `current`.
 fn would_undo_newer_change(command: &Command, planned: &View, current: &View) -> bool {
     let is_token_changed = |id| planned.acl_token(id) != current.acl_token(id);
     planned.table_revisions().restored != current.table_revisions().restored
         || matches!(command, Command::AclTokenSet(token) if is_token_changed(&token.accessor))
 }
 
-/// How long a call blocks waiting for a change at the primary. It also bounds the time to detect a
-/// local snapshot restore.
+/// Timeout of the blocking call that waits for an ACL change in the primary datacenter. The local
+/// ACLs are compared only after each call, so it also bounds the time until a local snapshot
+/// restore is noticed.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// Delay between rounds, which batches changes that occur in quick succession.
+/// Delay between ACL replication rounds, so that changes in quick succession are fetched together.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);

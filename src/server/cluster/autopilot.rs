@@ -61,8 +61,8 @@ impl AutopilotRunner {
     }
 
     /// Transfers leadership if this server's disk is full, because a leader without disk space
-    /// rejects all writes. `last_step_down` limits the rate, since a transfer does not help if all
-    /// disks are full.
+    /// rejects all writes. `last_step_down` is the time of the previous transfer. It limits the
+    /// rate, since transfers do not help if every server's disk is full.
     async fn step_down_if_disk_full(&self, last_step_down: &mut Option<Instant>) {
         let cluster = self.raft.cluster_status();
         let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
@@ -72,7 +72,8 @@ impl AutopilotRunner {
         }
         *last_step_down = Some(Instant::now());
         tracing::warn!("this server's disk is full; transferring leadership to another server");
-        let transferred = self.raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+        let transferred =
+            self.raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
         if let Err(error) = transferred {
             tracing::warn!(error = %error, "cannot transfer leadership to another server");
         }
@@ -89,9 +90,13 @@ impl AutopilotRunner {
             let settings = self.reader.load().autopilot_settings();
             let local = (&self.node, &self.datacenter);
             let members = self.pool.members();
-            let Some(change) =
-                servers.plan_next_membership_change(clock::now(), &cluster, local, &members, &settings)
-            else {
+            let Some(change) = servers.plan_next_membership_change(
+                clock::now(),
+                &cluster,
+                local,
+                &members,
+                &settings,
+            ) else {
                 return;
             };
             if let PeerChange::Add(peer) = &change
@@ -149,7 +154,8 @@ fn describe_peer_change(
     }
 }
 
-/// The advice that is logged if two servers belong to different clusters.
+/// The advice that is logged if a server cannot be added to Raft because it belongs to a different
+/// cluster.
 const SEPARATE_CLUSTERS_HINT: &str = "each cluster has its own catalog. If that is a mistake, set the same `bootstrap_expect` on \
      all servers (a flag overrides a file), and restart the servers of the unwanted cluster with \
      empty data directories";
@@ -157,5 +163,6 @@ const SEPARATE_CLUSTERS_HINT: &str = "each cluster has its own catalog. If that 
 /// Minimum interval between leadership transfers that are caused by a full disk.
 const STEP_DOWN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Interval between periodic reconciliations. Membership changes also trigger one.
+/// Interval at which autopilot compares the Raft peers with the gossip pool's members. A membership
+/// change also triggers a comparison.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);

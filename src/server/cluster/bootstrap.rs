@@ -30,9 +30,10 @@ pub(crate) struct BootstrapCoordinator {
     /// The number of servers required to bootstrap, or 0 if this server does not initiate a
     /// bootstrap.
     expect: u32,
-    /// The `bootstrap_wait` setting.
+    /// The `bootstrap_wait` setting: how long to wait for the servers of an earlier cluster to come
+    /// back before giving up that cluster's data.
     wait: Duration,
-    /// The `retry_join` setting.
+    /// The `retry_join` addresses. Unreachable ones may be the servers of an earlier cluster.
     seeds: Vec<SeedAddress>,
     pool: PoolHandle,
     raft: RaftNode,
@@ -65,7 +66,10 @@ impl BootstrapCoordinator {
     /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
     /// for the servers of an earlier cluster to come back.
     pub(in crate::server) fn operator_warning(&self) -> Option<String> {
-        self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait_for_earlier_cluster())
+        self.raft
+            .storage_error()
+            .map(|error| error.to_string())
+            .or_else(|| self.describe_wait_for_earlier_cluster())
     }
 
     fn describe_wait_for_earlier_cluster(&self) -> Option<String> {
@@ -93,7 +97,8 @@ impl BootstrapCoordinator {
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
         tracing::warn!(reason, "starting over without the data of the earlier cluster");
         lock(&self.state).is_starting_over = cluster_id.is_none();
-        let missing = MissingCluster::find_among_members(cluster_id, &self.pool.members()).unwrap_or_default();
+        let missing = MissingCluster::find_among_members(cluster_id, &self.pool.members())
+            .unwrap_or_default();
         for server in &missing.failed_servers {
             self.pool.force_leave(server, false).await?;
         }
@@ -136,7 +141,9 @@ impl BootstrapCoordinator {
                     .as_ref()
                     .map(describe_signs_of_earlier_cluster),
             };
-            if self.record_wait_for_earlier_cluster(reason).is_some_and(|waited| self.wait <= waited)
+            if self
+                .record_wait_for_earlier_cluster(reason)
+                .is_some_and(|waited| self.wait <= waited)
                 && let Err(reason) = self.abandon_earlier_cluster().await
             {
                 tracing::warn!(reason, "cannot start over");
@@ -149,8 +156,8 @@ impl BootstrapCoordinator {
         }
     }
 
-    /// Records why this server is waiting for an earlier cluster, and returns the time waited so
-    /// far. A `reason` of `None` ends the wait.
+    /// Records why this server is waiting for the servers of an earlier cluster to come back, and
+    /// returns the time waited so far. A `reason` of `None` ends the wait.
     fn record_wait_for_earlier_cluster(&self, reason: Option<String>) -> Option<Duration> {
         let mut state = lock(&self.state);
         let before = state.waiting.take();
@@ -193,7 +200,8 @@ impl BootstrapCoordinator {
                 if let Some(reason) = self.find_earlier_cluster(servers).await {
                     return Some(reason);
                 }
-                // Contacting the seeds may have added members, so check the readiness again.
+                // `find_earlier_cluster` may have joined the `retry_join` addresses and discovered
+                // more members, so bootstrap only if the set of expected servers is still the same.
                 let members = self.pool.members();
                 if check_bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
                     match self.raft.bootstrap_cluster(servers.clone()).await {
@@ -221,11 +229,13 @@ impl BootstrapCoordinator {
         if let Some(missing) = MissingCluster::find_among_members(None, &members) {
             return Some(describe_signs_of_earlier_cluster(&missing));
         }
-        // No running agent belongs to an earlier cluster, but unreachable `retry_join` addresses
-        // may still be the servers of one.
+        // No member of the gossip pool belongs to an earlier cluster. However, unreachable
+        // `retry_join` addresses may be the servers of one, so wait if they outnumber half of the
+        // servers that are about to bootstrap.
         let initial_servers =
             members.iter().filter(|it| servers.iter().any(|server| server.node == it.name));
-        let unreachable = self.pool.find_unreachable_earlier_servers(&self.seeds, initial_servers).await;
+        let unreachable =
+            self.pool.find_unreachable_earlier_servers(&self.seeds, initial_servers).await;
         if let Some(missing) = MissingCluster::find_among_members(None, &self.pool.members()) {
             return Some(describe_signs_of_earlier_cluster(&missing));
         }

@@ -1,4 +1,5 @@
-//! Probes an agent as soon as an RPC connection to it breaks.
+//! Sends a gossip probe to an agent as soon as an RPC connection to it breaks, so that its failure
+//! is detected sooner.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(super) async fn probe_on_disconnect(
             }
             CatalogBackend::Remote(remote) => remote.fail_over_after_disconnect(address),
         };
-        // Client agents are identified by their gossip address.
+        // If `address` is not a server's RPC address, look for a client agent that has it as its
+        // gossip address.
         let has_address =
             |member: &&Member| SocketAddr::new(member.address, member.port) == address;
         let client = || pool.members().iter().find(has_address).map(|member| member.name.clone());

@@ -17,8 +17,8 @@ use crate::server::cluster::pool::PoolHandle;
 pub(super) struct PoolJoiner {
     settings: JoinSettings,
     pool: PoolHandle,
-    /// Used to shut down the agent when the retries are exhausted. If `None`, the failure is only
-    /// logged.
+    /// Channel to the agent's main loop, used to shut the agent down when the join retries are
+    /// exhausted. If `None`, the failure is only logged.
     requests: Option<mpsc::Sender<MainLoopRequest>>,
     /// Whether this server can run without joining any other agent.
     is_standalone: bool,
@@ -146,8 +146,9 @@ impl PoolJoiner {
         }
     }
 
-    /// On a server, periodically joins the seeds that are not in the pool. If addresses changed
-    /// during a network partition, neither side could otherwise find the other.
+    /// On a server, periodically joins the `retry_join` addresses that are not live pool members.
+    /// If the servers' IP addresses changed during a network partition, gossip alone could not
+    /// reconnect the two sides.
     async fn join_missing_seeds_periodically(&self) {
         let mut known = BTreeSet::new();
         while self.pool.members().first().is_some_and(Member::is_server) {
@@ -164,8 +165,8 @@ fn backoff_delays(retry_interval: Duration) -> impl Iterator<Item = Duration> {
     std::iter::successors(Some(RETRY_DELAY_MIN.min(retry_interval)), next)
 }
 
-/// Joins the other servers of this datacenter, as found in the LAN pool, to the WAN pool until
-/// `stop` is cancelled.
+/// Finds this datacenter's other servers in the LAN pool and joins them in the WAN pool too.
+/// Repeats until `stop` is cancelled.
 pub(super) async fn join_local_servers_to_wan(
     mut lan: PoolHandle,
     wan: PoolHandle,
@@ -222,7 +223,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
 /// together.
 const WARN_AFTER: Duration = Duration::from_secs(8);
 
-/// How often a server tries to join seeds that are not in its pool.
+/// How often a server tries to join the `retry_join` addresses that are not live members of its
+/// gossip pool.
 const PARTITION_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often to look for local servers that have not joined the WAN pool.

@@ -63,7 +63,8 @@ use crate::server::relay::RelayHandler;
 use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_with_restart_on_panic;
 
-/// This agent's RPC client and related state. It is created before the Raft node that uses it.
+/// This agent's RPC client, its own RPC address and its TLS configuration. They are needed to
+/// create the Raft node, so they exist before the rest of the cluster service.
 pub(in crate::server) struct RpcEndpoint {
     /// The address at which other servers reach this one. The port is 0 if there is no RPC
     /// listener.
@@ -100,8 +101,8 @@ impl RpcEndpoint {
         tls: AgentTls,
     ) -> Self {
         let (on_disconnect, disconnects) = disconnects::disconnect_channel();
-        // When a connection breaks, the peer uses this address to identify this agent. A client
-        // agent has no RPC port and uses its gossip port.
+        // This agent sends this address to its RPC peers, so that they know which agent to probe if
+        // the connection breaks. A client agent has no RPC port and sends its gossip port instead.
         let advertised_addr = port.or(pool_port).map(|port| SocketAddr::new(address, port));
         let options =
             RpcClientOptions { local_addr: advertised_addr, on_disconnect: on_disconnect.clone() };
@@ -151,7 +152,8 @@ pub(in crate::server) struct ClusterService {
     pub(in crate::server) lan_pool: PoolHandle,
     /// The gossip pool of the servers in all datacenters. `None` on a client agent.
     pub(in crate::server) wan_pool: Option<PoolHandle>,
-    /// Handles HTTP requests that client agents forward, once the API is ready.
+    /// Serves the HTTP requests that client agents forward to this server. It accepts none until
+    /// the HTTP API has started.
     pub(in crate::server) relay_handler: Arc<RelayHandler>,
     pub(in crate::server) role: ClusterRole,
     backend: CatalogBackend,
@@ -161,8 +163,8 @@ pub(in crate::server) struct ClusterService {
     stop_gossip: CancellationToken,
 }
 
-/// The state that tracks which cluster this agent belongs to, on a server or on a client agent.
-/// Clones share the same state.
+/// Tracks which cluster this agent belongs to. A server and a client agent each have their own
+/// variant. Clones share the same state.
 #[derive(Clone)]
 pub(crate) enum ClusterRole {
     Server(Arc<BootstrapCoordinator>),

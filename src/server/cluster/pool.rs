@@ -110,7 +110,8 @@ impl PoolHandle {
         self.pool.as_ref().map(GossipPool::peer_coordinates).unwrap_or_default()
     }
 
-    /// Returns whether the WAN pool spans more than one datacenter. Always true for the LAN pool.
+    /// Returns `true` for the LAN pool. For the WAN pool, returns whether it has members from more
+    /// than one datacenter; until then, a WAN join does not count as successful.
     pub(super) fn is_lan_or_multi_datacenter(&self) -> bool {
         let members = self.members.borrow();
         let mut datacenters = members.iter().map(|member| member.tags.get("dc"));
@@ -164,8 +165,9 @@ impl PoolHandle {
         }
     }
 
-    /// Joins the seeds that are not live members of the pool. `known` remembers the joined
-    /// addresses, so that a member that advertises a different address is not joined repeatedly.
+    /// Joins the seed addresses that do not belong to a live member of the pool. `known` collects
+    /// the addresses that were joined successfully, and these are skipped on later calls. Otherwise
+    /// a member that advertises an address other than its seed address would be joined every time.
     pub(super) async fn join_seeds_missing_from_pool(
         &self,
         seeds: &[SeedAddress],
@@ -188,8 +190,12 @@ impl PoolHandle {
         known.extend(joined.into_iter().flatten());
     }
 
-    /// Returns the unreachable seeds, which may be earlier servers that `servers` have replaced.
-    /// Returns an empty list if all of `servers` are seeds themselves.
+    /// Tries to join each of `seeds` (the `retry_join` addresses), and returns those that do not
+    /// respond.
+    ///
+    /// `servers` are the servers that are about to bootstrap a new cluster, and an unreachable seed
+    /// may be a server of an earlier cluster that they would replace. If `seeds` lists all of
+    /// `servers`, they are the intended servers, so no seed is contacted and the result is empty.
     pub(super) async fn find_unreachable_earlier_servers(
         &self,
         seeds: &[SeedAddress],
@@ -258,7 +264,8 @@ impl PoolHandle {
         let deadline = clock::monotonic() + FAILURE_DETECTION_TIMEOUT;
         loop {
             match pool.force_leave(name, is_pruned).await {
-                // A member that has just died still counts as alive, so probe it and retry.
+                // Gossip may not have detected yet that the member has just died. Probe it to speed
+                // that up, and retry.
                 Err(GossipError::MemberAlive(_)) if clock::monotonic() < deadline => {
                     pool.probe(name);
                     sleep(POLL_INTERVAL).await;
@@ -289,7 +296,8 @@ impl PoolHandle {
         Ok(())
     }
 
-    /// Runs a keyring operation on all members, and returns their reports.
+    /// Lists or changes the gossip encryption keys on all members, and returns each member's
+    /// result.
     pub(in crate::server) async fn broadcast_keyring_op(
         &self,
         operation: &KeyringOperation,
@@ -300,7 +308,7 @@ impl PoolHandle {
         }
     }
 
-    /// Runs a keyring operation on this agent only.
+    /// Lists or changes the gossip encryption keys on this agent only.
     pub(in crate::server) fn apply_keyring_op_locally(
         &self,
         operation: &KeyringOperation,

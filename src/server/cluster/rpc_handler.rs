@@ -52,8 +52,9 @@ impl ServerRpcHandler {
 }
 
 impl ServerRpcHandler {
-    /// Serves a blocking catalog subscription. It is refused immediately on shutdown, because
-    /// another server can take over.
+    /// Serves a blocking call with which another agent waits for changes to the catalog data that
+    /// it caches. The call is refused as soon as this server shuts down or its disk stalls or
+    /// fails, so that the agent switches to another server.
     async fn serve_subscription(
         &self,
         subscriber: SubscriberKind,
@@ -79,7 +80,8 @@ impl ServerRpcHandler {
             let message = "this server has ACLs disabled, or a different `primary_datacenter`";
             return Err(RpcError::Refused(message.to_owned()));
         }
-        // A stale response would undo changes that the secondary has already replicated.
+        // Confirm with a read barrier that this server's catalog is current. Stale ACLs would undo
+        // changes that the secondary datacenter has already replicated.
         let barrier = self.raft.read_barrier(ReadConsistency::Lease).await;
         barrier.map_err(|error| RpcError::Refused(error.to_string()))?;
         let response = self.stop.run_until_cancelled(request.respond(&self.reader)).await;
@@ -90,7 +92,8 @@ impl ServerRpcHandler {
     /// `operator` write access.
     fn is_request_allowed(&self, principal: &Principal, command: Option<&Command>) -> bool {
         let tokens = self.dns.token.tokens();
-        // `Principal::Agent` bypasses ACLs only within this process, so treat a remote one as
+        // `Principal::Agent` bypasses ACLs, which is only safe for requests from within this
+        // process. If an RPC caller claims it while ACLs are enabled, treat the caller as
         // anonymous.
         let is_agent = tokens.is_acl_enabled() && *principal == Principal::Agent;
         let principal = if is_agent { &Principal::Anonymous } else { principal };
@@ -133,7 +136,8 @@ impl RpcHandler for ServerRpcHandler {
                     if let Some(lookup) =
                         self.dns.token.tokens().fetch_token(&client_request.principal)
                     {
-                        // Ignore the result: `authorize` checks the resolved token.
+                        // This only loads the token into the cache. A failure can be ignored,
+                        // because `authorize` checks the token afterwards.
                         let _ = lookup.await;
                     }
                     Ok(remote::handle_client_request(
@@ -145,7 +149,9 @@ impl RpcHandler for ServerRpcHandler {
                     .await)
                 })
             }
-            RpcMethod::Resolve => Box::pin(async move { self.dns.answer_forwarded_query(&body).await }),
+            RpcMethod::Resolve => {
+                Box::pin(async move { self.dns.answer_forwarded_query(&body).await })
+            }
             RpcMethod::Diagnostics => Box::pin(async move {
                 self.diagnostics.handle_request(self.dns.token.tokens(), &body).await
             }),

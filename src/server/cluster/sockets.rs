@@ -34,8 +34,9 @@ impl ClusterSockets {
         binder: &mut DualStackBinder,
     ) -> Result<Self, ServerError> {
         let rpc_port = config.ports.server.filter(|_| config.server);
-        let rpc = binder
-            .bind_all(&[config.bind_addr], rpc_port, |at| bind_tcp_and_return_port(at, "servers"))?;
+        let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| {
+            bind_tcp_and_return_port(at, "servers")
+        })?;
         let rpc = rpc_port.map(|_| TcpListeners::new(rpc));
         let mut addresses: Vec<_> = rpc.iter().flat_map(TcpListeners::addresses).collect();
         let mut bind_pool = |ip, port: Option<u16>, purpose| {
@@ -49,8 +50,8 @@ impl ClusterSockets {
         let lan = bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE)?;
         let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
         let wan_port = config.ports.serf_wan.filter(|_| config.server);
-        // A WAN bind error is not fatal, so that a second server can run on the same host without
-        // federation.
+        // Failing to bind the WAN gossip port is not fatal. A second server on the same host can
+        // then still run, but cannot reach other datacenters.
         let (wan, wan_error) = match bind_pool(wan_address, wan_port, WAN_PURPOSE) {
             Ok(sockets) => (sockets, None),
             Err(error) => (None, Some(error)),

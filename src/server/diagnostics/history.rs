@@ -41,8 +41,9 @@ impl ClusterDiagnostics {
             };
             let before = std::mem::replace(&mut list, members.members());
             if !Arc::ptr_eq(&before, &list) {
-                // Skip newly discovered members, which may have joined long ago. The catalog's
-                // history records when a node was added.
+                // Record only status changes of members that were already known. A member that this
+                // agent sees for the first time may have joined long ago, and the catalog's history
+                // already records when its node was added.
                 let before: BTreeMap<_, _> =
                     before.iter().map(|it| (&it.name, it.status)).collect();
                 let changed = list.iter().filter(|it| {
@@ -69,8 +70,11 @@ impl ClusterDiagnostics {
     }
 
     pub(super) fn local_history(&self) -> AgentHistory {
-        let catalog =
-            self.reader.load().has_entire_catalog().then(|| self.reader.recent_catalog_changes().snapshot(self.started));
+        let catalog = self
+            .reader
+            .load()
+            .has_entire_catalog()
+            .then(|| self.reader.recent_catalog_changes().snapshot(self.started));
         AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
     }
 
@@ -93,8 +97,9 @@ fn merge_histories(
     checks: HistoryLog,
     mut all: Vec<AgentHistory>,
 ) -> HistoryLog {
-    // Agents detect a member's failure at different times, so use the member events of the server
-    // with the longest history.
+    // Each agent detects a member's failure at a different time, so merging their member events
+    // would produce duplicates. Sort the server with the longest history first, and use its member
+    // events.
     all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
     let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
     let since = catalog_since.max(all.first().map(|it| it.members.since)).unwrap_or_default();
@@ -110,7 +115,8 @@ fn merge_histories(
         catalog_entries.extend(
             catalog.unwrap_or_default().entries.into_iter().filter(|it| !is_in_local_history(it)),
         );
-        // Keep every agent's own start event, because other agents do not notice a quick restart.
+        // Take all member events from the first history. From the others take only the agent's own
+        // start event, because other agents do not notice a quick restart.
         entries.extend(members.entries.into_iter().filter(|it| number == 0 || it.state == STARTED));
     }
     entries.extend(catalog_entries.into_iter().chain(checks.entries));

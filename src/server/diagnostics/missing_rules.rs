@@ -14,11 +14,16 @@ use tokio_util::sync::CancellationToken;
 use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 impl ClusterDiagnostics {
-    /// Periodically logs and counts the missing rules that this agent has recorded.
+    /// Periodically logs and counts the ACL rules that tokens used on this agent would need if the
+    /// default policy were `deny`.
     ///
-    /// A client agent also reports them to a server, because it authorizes DNS queries and agent
-    /// endpoints locally. Each report contains all rules, in case the server has restarted.
-    pub(in crate::server) async fn report_missing_rules_periodically(self: Arc<Self>, stop: CancellationToken) {
+    /// A client agent also sends these rules to a server, which does not see the DNS queries and
+    /// agent endpoints that the client agent authorizes itself. It sends the full list every time,
+    /// in case the server has restarted.
+    pub(in crate::server) async fn report_missing_rules_periodically(
+        self: Arc<Self>,
+        stop: CancellationToken,
+    ) {
         let mut seen = BTreeMap::new();
         while stop.run_until_cancelled(tokio::time::sleep(REPORT_INTERVAL)).await.is_some() {
             let mut rules = self.local_missing.list();
@@ -47,8 +52,9 @@ impl ClusterDiagnostics {
     }
 
     pub(super) fn record_rules_from_client_agent(&self, rules: Vec<MissingRule>) {
-        // Drop reported rules for the `acl` resource. No default policy grants ACL management, so
-        // an agent must not be able to suggest that an operator grant it.
+        // Drop reported rules for the `acl` resource. Not even the default policy `allow` grants
+        // ACL management, so switching to `deny` never requires such a rule. Accepting one would
+        // let an agent trick an operator into granting it.
         for missed in rules
             .into_iter()
             .filter(|it| it.rule.subject != RuleSubject::ClusterWide(ClusterResource::Acl))
@@ -64,10 +70,12 @@ impl ClusterDiagnostics {
         tokens: &dyn TokenResolver,
         principal: &Principal,
     ) -> Result<Vec<MissingRule>, RpcError> {
-        // Use only the token secret, so that a caller cannot claim an internal principal.
+        // Rebuild the principal from its token secret, so that an RPC caller cannot claim to be
+        // `Principal::Agent`, which bypasses ACLs.
         let client = Principal::from_secret(principal.secret());
         if let Some(lookup) = tokens.fetch_token(&client) {
-            // Ignore the result: the authorizer below checks the resolved token.
+            // This only loads the token into the cache. A failure can be ignored, because the token
+            // is checked below.
             let _ = lookup.await;
         }
         let can_read = tokens.authorizer(&client).is_ok_and(|acl| acl.can_read_acl());

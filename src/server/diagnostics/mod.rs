@@ -1,4 +1,5 @@
-//! Collects diagnostics that are not part of the catalog: the change history and missing ACL rules.
+//! Collects diagnostics that are not part of the catalog: the history of recent changes, and the
+//! ACL rules that tokens would need if the default policy were `deny`.
 //!
 //! The data is kept in memory only. Servers observe different events and start at different times,
 //! so all of them are queried.
@@ -32,7 +33,7 @@ pub(in crate::server) struct ClusterDiagnostics {
     /// Member and leader changes. They are separate from the catalog's history, so that a flapping
     /// check cannot evict them.
     member_history: ChangeHistory,
-    /// ACL rules that tokens lacked in this agent's own authorization checks.
+    /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
     pub(in crate::server) local_missing: MissingRules,
     /// Missing ACL rules that client agents have reported to this server.
     reported_missing: MissingRules,
@@ -45,8 +46,8 @@ pub(in crate::server) struct ClusterDiagnostics {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DiagnosticsRequest {
-    /// Requests the change history. Any agent may read it, like the catalog; the calling agent
-    /// checks the token of its API client.
+    /// Requests the history of recent changes. The server checks no token, because the calling
+    /// agent checks the token of its own API client.
     History,
     /// Requests the missing ACL rules. The principal needs ACL read access.
     MissingRules(Principal),

@@ -16,8 +16,8 @@ pub(in crate::server) struct DnsCaller {
     pub(super) wants_wan: bool,
     /// Set if the query comes from another datacenter.
     pub(super) remote: Option<RemoteCaller>,
-    /// The forwarding agent's permissions and their authorizer, which is used instead of this
-    /// agent's DNS token.
+    /// The DNS permissions of the agent that forwarded the query, and the authorizer built from
+    /// them. They apply instead of this agent's DNS token.
     delegated: Option<(DnsPermissions, Authorizer)>,
 }
 
@@ -36,8 +36,12 @@ impl DnsCaller {
         Self { client, wants_wan, remote: None, delegated }
     }
 
-    /// Creates the caller of a forwarded query. `tokens` is this server's token resolver.
-    pub(super) async fn from_forwarded_request(request: ResolveRequest, tokens: &dyn TokenResolver) -> Self {
+    /// Describes the DNS client of a query that another agent forwarded to this server. `tokens` is
+    /// this server's token resolver.
+    pub(super) async fn from_forwarded_request(
+        request: ResolveRequest,
+        tokens: &dyn TokenResolver,
+    ) -> Self {
         let ResolveRequest { client, wants_wan, visit, rights: permissions, .. } = request;
         let Some(visit) = visit else { return Self::new(client, wants_wan, permissions) };
         let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
@@ -79,7 +83,8 @@ pub(super) struct ForwardedCaller {
 }
 
 impl ForwardedCaller {
-    /// Builds the RPC request for a server. `visit` is set if that server is in another datacenter.
+    /// Builds the RPC request that forwards the DNS message `query` to a lictor server. `visit` is
+    /// set if that server is in another datacenter.
     pub(super) fn build_resolve_request(
         &self,
         query: &[u8],

@@ -15,11 +15,12 @@ use crate::server::dns::responder::{DnsResponder, UNKNOWN_PORT};
 impl DnsResponder {
     /// Explains how a query would be answered now, showing only data that `viewer` may read.
     ///
-    /// A client agent first fetches the parts of the catalog that the query needs. Returns `None`
-    /// if a server has to produce the answer, and an error message for the user if the query is
-    /// invalid.
+    /// A client agent first fetches the services and nodes that the query needs. Returns `None` if
+    /// the client agent would forward the query to a lictor server, and an error message for the
+    /// user if the query is invalid.
     ///
-    /// `permissions` is set when this server explains a query on behalf of a client agent.
+    /// `permissions` holds a client agent's DNS permissions when this server explains a query on
+    /// that agent's behalf.
     pub(in crate::server) async fn explain(
         &self,
         request: &ExplainRequest,

@@ -1,8 +1,8 @@
-//! Resolves queries that need upstream lookups.
+//! Resolves DNS queries that cannot be answered from local data.
 //!
-//! The `dns` crate returns the lookups that it is missing. This module performs them against
-//! recursors and servers, then calls it again. This runs outside the listeners, so queries for
-//! local names never wait for it.
+//! For such a query, the `dns` crate returns a list of the lookups that it needs. This module
+//! performs them against recursors and lictor servers, then passes the query to the crate again
+//! with the results. This runs outside the listeners, so queries for local names never wait for it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -44,14 +44,14 @@ pub(in crate::server) struct PendingQuery {
 /// Performs the upstream lookups of pending queries and produces their answers.
 pub(in crate::server) struct UpstreamFetcher {
     forwarder: Arc<Forwarder>,
-    /// Fetches data and answers from the servers. Set on client agents only.
+    /// Fetches catalog data and DNS answers from the lictor servers. Set on client agents only.
     servers: Option<ServerResolver>,
     /// Routes queries to other datacenters. Set on servers only.
     datacenters: Option<DatacenterRouter>,
     /// Limits the number of pending queries.
     permits: Semaphore,
-    /// The worker and metrics for pending queries. The worker has no answer cache, because the
-    /// forwarder already caches the upstream answers.
+    /// The `DnsWorker` that builds the replies to pending queries, and their metrics. The worker
+    /// has no answer cache, because the forwarder already caches the recursors' answers.
     state: Mutex<(DnsWorker, QueryMetrics)>,
 }
 
@@ -113,8 +113,9 @@ impl UpstreamFetcher {
                 self.forwarder.probe_if_loop_suspected(caller.client, upstream_query);
             }
         }
-        // Each round follows one more CNAME, so the chain limit bounds the rounds. A service that
-        // is too large to cache needs one extra round.
+        // Each round of lookups follows one more CNAME, so the maximum CNAME chain length bounds
+        // the rounds. One extra round is needed if a service turns out to be too large for a client
+        // agent's cache, so that a server must answer the query.
         for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
             let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
             let fetches = lookups
@@ -132,8 +133,8 @@ impl UpstreamFetcher {
         None
     }
 
-    /// Performs only the lookups that a query needs from the servers, including follow-up lookups.
-    /// Recursors are not queried.
+    /// Performs the lookups that a client agent needs from the lictor servers to answer a query,
+    /// including follow-up lookups. Recursors are not queried.
     pub(in crate::server) async fn fetch_from_servers(
         &self,
         responder: &DnsResponder,
@@ -202,8 +203,8 @@ impl UpstreamFetcher {
         needs.collect()
     }
 
-    /// Wraps `results` as an `UpstreamSource`. A `caller` of `None` means a client that queried
-    /// this agent directly.
+    /// Wraps the lookup `results` as an `UpstreamSource`, from which the `dns` crate reads them. A
+    /// `caller` of `None` means a client that queried this agent directly.
     pub(in crate::server) fn results_as_upstream_source<'a>(
         &'a self,
         results: &'a FetchResults,
@@ -247,20 +248,24 @@ impl UpstreamFetcher {
         let servers = self.servers.as_ref().filter(|_| may_fetch);
         match (lookup, servers) {
             (PendingLookup::Recursor(upstream_query), _) if may_fetch => {
-                let result = self.forwarder.answer_from_cache_or_recursors(upstream_query.clone()).await;
+                let result =
+                    self.forwarder.answer_from_cache_or_recursors(upstream_query.clone()).await;
                 FetchOutcome::FromRecursor(upstream_query, result)
             }
             (PendingLookup::Recursor(upstream_query), _) => FetchOutcome::FromRecursor(
                 upstream_query,
                 UpstreamResult::Failed(UpstreamError::Overloaded),
             ),
-            (PendingLookup::Excerpt(key), Some(servers)) => match servers.fetch_and_subscribe(&key).await {
-                None => FetchOutcome::Cached,
-                Some(reason) => FetchOutcome::Missing(key, reason),
-            },
+            (PendingLookup::Excerpt(key), Some(servers)) => {
+                match servers.fetch_and_subscribe(&key).await {
+                    None => FetchOutcome::Cached,
+                    Some(reason) => FetchOutcome::Missing(key, reason),
+                }
+            }
             (PendingLookup::Excerpt(key), None) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
-            // A client agent sends these three kinds of lookup to a local server, which can route
-            // them to other datacenters.
+            // A client agent forwards the question to a server of its own datacenter, even if it is
+            // about another datacenter or a prepared query's failover. Only servers can reach other
+            // datacenters.
             (
                 PendingLookup::Server(upstream_query)
                 | PendingLookup::Datacenter(_, upstream_query)
@@ -308,7 +313,7 @@ impl FetchResults {
     pub(in crate::server) const NONE: &'static Self =
         &Self { from_recursors: Vec::new(), missing: Vec::new(), from_servers: Vec::new() };
 
-    /// Returns whether any question was sent to a server to resolve.
+    /// Returns whether any of the lookups forwarded a DNS question to a lictor server.
     pub(in crate::server) fn has_server_answer(&self) -> bool {
         !self.from_servers.is_empty()
     }
@@ -346,8 +351,9 @@ impl UpstreamSource for FetchedUpstream<'_> {
         {
             return Some(result.clone());
         }
-        // The query that this agent sent to detect forwarding loops has come back, which proves a
-        // loop. Forwarding it again would keep it circulating.
+        // Check whether this is the probe query that this agent sends to its recursors to detect
+        // forwarding loops. If so, a recursor has sent it back, and forwarding it again would keep
+        // it circulating.
         let forwarder = &self.fetcher.forwarder;
         if forwarder.intercept_loop_probe(&upstream_query.name) {
             return Some(UpstreamResult::Failed(UpstreamError::Loop));
@@ -375,9 +381,10 @@ impl UpstreamSource for FetchedUpstream<'_> {
     }
 
     fn failover_datacenters(&self, failover: &QueryFailover) -> Vec<Datacenter> {
-        // A prepared query sent by another datacenter runs only here. The originating server
-        // continues the failover.
-        let is_remote_query = self.forwarding_datacenter_params().is_some_and(|remote| remote.query.is_some());
+        // If another datacenter sent this prepared query as part of its failover, do not fail over
+        // again from here. The originating server tries the next datacenter itself.
+        let is_remote_query =
+            self.forwarding_datacenter_params().is_some_and(|remote| remote.query.is_some());
         let context = self.fetcher.datacenters.as_ref().filter(|_| !is_remote_query);
         context
             .map(|context| failover.candidate_datacenters(&context.remote_datacenters()))

@@ -67,7 +67,7 @@ use crate::server::sockets::SocketHandover;
 pub(in crate::server) struct DnsServer {
     pub(in crate::server) responder: Arc<DnsResponder>,
     forwarder: Arc<Forwarder>,
-    /// The zones loaded from files, along with the state of those files.
+    /// The zones loaded from zone files, each with the path of its file.
     pub(in crate::server) zone_files: ZoneFiles,
     udp: Vec<UdpThreads>,
     stream: StreamServer,
@@ -173,7 +173,8 @@ impl DnsServer {
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = std::mem::take(&mut self.zone_files);
         self.zone_files = zone_files.reload(config.settings.zones_dir.clone()).await;
-        self.responder.replace_settings_and_zones(config.to_dns_config(node), self.zone_files.zones());
+        self.responder
+            .replace_settings_and_zones(config.to_dns_config(node), self.zone_files.zones());
     }
 
     /// Stops accepting queries and waits for in-flight answers.

@@ -1,4 +1,5 @@
-//! Tracks which secondaries still need a NOTIFY, without visiting the zones that did not change.
+//! Tracks which secondary DNS servers still need a NOTIFY message (RFC 1996). Zones that did not
+//! change are not examined.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,12 +10,13 @@ use lictor_base::model::dns_config::DnsConfig;
 pub(super) struct NotifySchedule {
     /// The secondaries to notify, keyed by zone.
     targets: BTreeMap<String, Vec<NotifyTarget>>,
-    /// The domains served from the catalog, such as `consul`. No event signals a change of their
-    /// serial, so it is checked whenever due NOTIFY messages are computed.
+    /// The DNS domains served from the catalog, such as `consul`. Unlike other zones, they are not
+    /// marked as pending when their SOA serial changes, so `due_notifications` checks them on every
+    /// call.
     domains: Vec<String>,
     /// Zones that have changed, or whose serial a secondary has not confirmed yet.
     pub(super) pending: BTreeSet<String>,
-    /// The last confirmed serial, keyed by zone and secondary.
+    /// The last SOA serial whose NOTIFY was acknowledged, keyed by zone and secondary DNS server.
     confirmed: BTreeMap<(String, SocketAddr), u32>,
 }
 

@@ -33,8 +33,9 @@ impl DnsResponder {
     }
 
     async fn keep_prefetch_selection_updated(&self, cache: &CatalogCache, members: &PoolHandle) {
-        // Also wake when this agent's own node changes: it is cached with the first response from a
-        // server, which shows that one is reachable.
+        // Wake on ACL changes, and also when this agent's own node changes in the cache. That node
+        // arrives with the first response from a server, so its arrival means that the DNS token
+        // can now be resolved.
         let local_node = Topic::Node(self.config.load().node.clone());
         let mut changed = self.reader.register_waiter(vec![Topic::Acl, local_node]);
         loop {
@@ -43,8 +44,9 @@ impl DnsResponder {
                 Err(TokenError::Unknown) => UNKNOWN_TOKEN_INTERVAL,
                 Ok(_) | Err(TokenError::Denied) => POLL_INTERVAL,
             };
-            // Keep the prefetched data while no server can confirm the token. This is safe because
-            // every answer is filtered by the token.
+            // `Denied` means that no server could resolve the DNS token, so leave the prefetched
+            // services as they are. This exposes nothing, because the token is checked again for
+            // every answer.
             if !matches!(authorizer, Err(TokenError::Denied)) {
                 cache.configure_prefetch(PrefetchScope {
                     rules: authorizer
@@ -59,11 +61,11 @@ impl DnsResponder {
     }
 }
 
-/// Returns the DNS token's permissions as confirmed by a server, never those granted by
-/// `down_policy`.
+/// Returns the DNS token's permissions as resolved by a server, never those that `down_policy`
+/// grants during an outage.
 ///
-/// Calling this also keeps the token subscribed while there are no queries, so that it is cached
-/// during an outage.
+/// Calling this also keeps the token in the client agent's cache while there are no DNS queries, so
+/// that it is available during an outage.
 async fn resolve_dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer, TokenError> {
     if let Some(lookup) = tokens.fetch_token(&Principal::Dns) {
         lookup.await?;

@@ -1,4 +1,5 @@
-//! Handles signed queries, dynamic updates and zone transfer requests.
+//! Handles the requests that lictor serves as a primary DNS server: TSIG-signed queries, dynamic
+//! updates and zone transfers.
 //!
 //! The protocol logic is in the `dns` crate's `primary` module. This module adds the async work,
 //! the limits and the logging.
@@ -31,17 +32,21 @@ use crate::server::dns::transfer_limiter::{TransferLimiter, TransferPermit};
 pub(super) struct PrimaryState {
     /// Commits dynamic updates through Raft. `None` on a client agent.
     pub(super) proposer: Option<Arc<dyn Proposer>>,
-    /// Wakes the NOTIFY task, which sleeps while no secondaries are configured.
+    /// Wakes the task that sends DNS NOTIFY messages after a configuration reload. That task sleeps
+    /// while no primary DNS features are configured.
     pub(super) reconfigured: Notify,
     requests: Arc<Semaphore>,
     transfers: TransferLimiter,
-    /// The current second, and the number of dynamic updates per TSIG key during that second.
+    /// State of the rate limit for dynamic updates: the current Unix time in seconds, and the
+    /// number of updates per TSIG key in that second.
     rates: Mutex<(u64, HashMap<String, u32>)>,
-    /// Rate-limits warnings, because any client can trigger a refusal.
+    /// Suppresses repeated warnings by client address and cause, because any client could flood the
+    /// log with refused requests.
     logged: Mutex<RepeatSuppressor<(IpAddr, String)>>,
-    /// The next nonce, which distinguishes separate DoH or DoQ updates that have the same TSIG
-    /// signature. Starts at a random value, so that nonces differ between agents and across
-    /// restarts.
+    /// The next nonce for an encrypted dynamic update with message ID 0, as DoH and DoQ clients
+    /// send. Without a unique ID, two separate updates can have the same TSIG signature, and the
+    /// nonce keeps the second from being discarded as a duplicate. Starts at a random value, so
+    /// that nonces differ between agents and across restarts.
     next_nonce: AtomicU64,
 }
 
@@ -93,8 +98,11 @@ impl PrimaryState {
     pub(super) fn warn_rate_limited(&self, client: IpAddr, message: &str, cause: &str) {
         let (mut logged, now) = (lock(&self.logged), clock::now());
         if logged.next_deadline().is_some_and(|due| due <= now) {
-            let count: u32 =
-                logged.take_due_summaries(now).iter().map(|summary| summary.count).fold(0, u32::saturating_add);
+            let count: u32 = logged
+                .take_due_summaries(now)
+                .iter()
+                .map(|summary| summary.count)
+                .fold(0, u32::saturating_add);
             if 0 < count {
                 tracing::warn!(
                     count,
@@ -102,7 +110,10 @@ impl PrimaryState {
                 );
             }
         }
-        if logged.record_and_should_log(&(client, cause.replace(|it: char| it.is_ascii_digit(), "")), now) {
+        if logged.record_and_should_log(
+            &(client, cause.replace(|it: char| it.is_ascii_digit(), "")),
+            now,
+        ) {
             tracing::warn!(%client, cause, "{message}");
         }
     }
@@ -132,8 +143,8 @@ impl PrimaryState {
         let try_propose =
             || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
         let reply = match try_propose().await {
-            // The leader was lost, so retry. If the update was committed, the catalog has recorded
-            // its signature and does not apply it twice.
+            // The leader was lost, so it is unknown whether the update was committed. Retrying is
+            // safe: the catalog records each update's TSIG signature and does not apply it twice.
             Err(ProposeError::Unknown) => try_propose().await,
             reply => reply,
         };
@@ -164,8 +175,9 @@ impl DnsResponder {
         )
     }
 
-    /// Like `start_primary_request`, but with the nonce chosen by the agent that first received the
-    /// message. The nonce distinguishes separate updates that have the same TSIG signature.
+    /// Like `start_signed_or_transfer_request`, but takes the `nonce` that the agent which first
+    /// received the message chose. The nonce keeps a DoH or DoQ update from being discarded as a
+    /// duplicate of a separate update with the same TSIG signature.
     pub(super) fn start_request_with_update_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
@@ -193,10 +205,12 @@ impl DnsResponder {
             if let Some((builder, rejection)) = refused {
                 return Some(self.build_rcode_reply(builder, Err(rejection), client));
             }
-            return Some(match servers.forward_dynamic_update(incoming.bytes, client, nonce).await {
-                Some(reply) => Some(reply.into()).into(),
-                None => DnsReplies::servfail(incoming.bytes),
-            });
+            return Some(
+                match servers.forward_dynamic_update(incoming.bytes, client, nonce).await {
+                    Some(reply) => Some(reply.into()).into(),
+                    None => DnsReplies::servfail(incoming.bytes),
+                },
+            );
         }
         let (mut builder, task) = primary::authorize_request(
             &self.query_context(&self.snapshot(), &NoUpstream),
@@ -211,9 +225,11 @@ impl DnsResponder {
             }
             Ok(PrimaryTask::Transfer) => match self.primary.transfers.acquire(client).await {
                 Some(permit) => {
-                    return spawn_blocking(move || self.handle_zone_transfer(&message, builder, permit))
-                        .await
-                        .ok();
+                    return spawn_blocking(move || {
+                        self.handle_zone_transfer(&message, builder, permit)
+                    })
+                    .await
+                    .ok();
                 }
                 None => Err(PrimaryError::new(
                     ResponseCode::ServFail,
@@ -221,10 +237,10 @@ impl DnsResponder {
                 )),
             },
             Ok(PrimaryTask::Update(key, mut update)) => {
-                // The catalog detects duplicate updates by their TSIG MAC. If it has recorded the
-                // unmodified MAC, this message replays one that was sent in plaintext. Otherwise
-                // mix in the nonce, so that separate encrypted updates with the same MAC are each
-                // applied.
+                // The catalog discards an update whose TSIG MAC it has already recorded. Separate
+                // DoH or DoQ updates can have the same MAC, so XOR it with the nonce to make it
+                // unique. Skip that if the unmodified MAC is already recorded: the message then
+                // replays an update that was sent without a nonce, and must be discarded.
                 if self.reader.load().previous_update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
@@ -272,8 +288,8 @@ impl DnsResponder {
             Some(outcome) => outcome,
             None => {
                 self.primary.enforce_update_rate_limit(key)?;
-                // Import the zone file first, or the update would create the zone without the
-                // file's records.
+                // If the zone is not in the catalog yet, import its zone file first. Otherwise the
+                // update would create the zone without the file's records.
                 self.import_zone_file(&update.zone).await?;
                 let outcome = self.primary.commit_update_through_raft(update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
@@ -283,7 +299,8 @@ impl DnsResponder {
                 outcome
             }
         };
-        // Refresh before replying, so that the client's next query sees its update.
+        // Rebuild the served zones before replying, so that the client's next query sees its
+        // update.
         self.rebuild_zones_on_blocking_thread().await;
         primary::outcome_to_rcode(update, outcome)
     }
@@ -331,9 +348,12 @@ mod tests {
     async fn update_rate_is_limited_per_key() {
         let primary = PrimaryState::new(None, 0);
         let work = async {
-            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.enforce_update_rate_limit("a").is_ok()));
             assert!(
-                primary.enforce_update_rate_limit("a").is_err() && primary.enforce_update_rate_limit("b").is_ok()
+                (0..UPDATES_PER_SECOND_MAX).all(|_| primary.enforce_update_rate_limit("a").is_ok())
+            );
+            assert!(
+                primary.enforce_update_rate_limit("a").is_err()
+                    && primary.enforce_update_rate_limit("b").is_ok()
             );
             sleep(Duration::from_secs(1)).await;
             assert!(primary.enforce_update_rate_limit("a").is_ok());

@@ -31,9 +31,9 @@ pub(in crate::server) struct QueryMetrics {
     latency: Histogram,
     /// Answer latency of PTR queries, in milliseconds.
     latency_ptr: Histogram,
-    /// Number of answers since the last `start_batch`.
+    /// Number of answers since the last `start_batch_timer`.
     answered: usize,
-    /// Number of PTR answers since the last `start_batch`.
+    /// Number of PTR answers since the last `start_batch_timer`.
     answered_ptr: usize,
     /// The value of the `transport` label.
     transport: &'static str,

@@ -1,8 +1,8 @@
 //! Keeps secondary DNS servers up to date.
 //!
-//! The leader sends a NOTIFY for each new serial (RFC 1996). Each server proposes a new serial when
-//! its DNS settings or permissions change. The same task also imports the zone files of dynamic
-//! zones.
+//! The Raft leader sends a NOTIFY for each new SOA serial (RFC 1996). Each lictor server proposes a
+//! new serial through Raft when its DNS settings or its DNS token's permissions change. The same
+//! task also imports the zone files of dynamic zones.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -40,8 +40,9 @@ struct PendingNotify {
 }
 
 impl DnsResponder {
-    /// Sends NOTIFY messages until `stop` is cancelled. They are sent from an address in `sources`,
-    /// because secondaries only accept them from their primaries.
+    /// Sends NOTIFY messages to the secondary DNS servers until `stop` is cancelled. Their source
+    /// address is one of `sources`, because a secondary only accepts a NOTIFY from the address of
+    /// its configured primary.
     pub(in crate::server) async fn run_notify_loop(
         self: Arc<Self>,
         sources: Vec<IpAddr>,
@@ -66,7 +67,11 @@ impl DnsResponder {
                     imports = self.zones.seed_files.load().keys().cloned().collect();
                 }
                 imports.extend(
-                    changes.updated.iter().filter(|zone| self.needs_zone_file_reimport(zone)).cloned(),
+                    changes
+                        .updated
+                        .iter()
+                        .filter(|zone| self.needs_zone_file_reimport(zone))
+                        .cloned(),
                 );
                 schedule.pending.extend(changes.updated);
                 self.import_zone_files(&mut imports).await;
@@ -76,8 +81,8 @@ impl DnsResponder {
                 } else {
                     Vec::new()
                 };
-                // Wait for the change to reach the other servers, because a secondary may query any
-                // of them.
+                // Delay the NOTIFY until the change has been replicated to the other lictor
+                // servers, because a secondary DNS server may transfer the zone from any of them.
                 sleep(POLL_INTERVAL).await;
                 if !due.is_empty() {
                     let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(POLL_INTERVAL);
@@ -89,12 +94,14 @@ impl DnsResponder {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Returns two hashes of the settings that affect the records served from the catalog: one for
-    /// a restricted DNS token, and one for a token that allows everything.
+    /// Returns two hashes of the DNS settings that affect the records served from the catalog. The
+    /// first is used if the DNS token is restricted, and the second if it allows everything, so
+    /// that switching between the two also changes the hash.
     fn hash_dns_settings(&self) -> [u64; 2] {
         let config = self.config.load();
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
-        // Zone apexes are included, because a zone below the domain shadows names in it.
+        // Hash the zone names too: a zone such as `example.consul` hides the catalog's names below
+        // it, so adding or removing one changes the records.
         let zones: BTreeSet<_> =
             self.zones.published.load().iter().map(|it| it.apex().clone()).collect();
         [false, true].map(|allows_all| {
@@ -103,10 +110,11 @@ impl DnsResponder {
         })
     }
 
-    /// Proposes a new serial if the DNS settings or permissions have changed.
+    /// Proposes a new SOA serial if the DNS settings or the DNS token's permissions have changed,
+    /// so that secondary DNS servers transfer the zone again.
     ///
-    /// `previous` holds the digest and permissions of the last serial increase that this process
-    /// knows of.
+    /// `previous` holds the settings hash and the permissions that the current serial is known to
+    /// reflect. It is `None` on the first call.
     async fn bump_serial_on_settings_change(
         &self,
         proposer: &dyn Proposer,
@@ -117,9 +125,13 @@ impl DnsResponder {
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
             Some((old, permissions)) => *old == digest && permissions.is_clone_of(&acl),
-            // First check since this task started. The catalog does not store the previous DNS
-            // permissions, so assume that they changed unless they allow everything.
-            None => self.reader.load().table_revisions().dns_settings == Some(digest) && acl.allows_all(),
+            // On the first check, compare with the settings hash stored in the catalog. The catalog
+            // does not store the DNS token's previous permissions, so assume that they changed
+            // unless the token allows everything.
+            None => {
+                self.reader.load().table_revisions().dns_settings == Some(digest)
+                    && acl.allows_all()
+            }
         };
         let command = Command::DnsSettingsChanged(DnsSettingsChanged { digest });
         if is_same || proposer.propose(&Principal::Agent, command).await.is_ok() {
@@ -142,8 +154,9 @@ impl DnsResponder {
             .collect()
     }
 
-    /// Sends the due NOTIFY messages. An unconfirmed one is sent again in every round, so that a
-    /// secondary catches up soon after it recovers.
+    /// Sends the `due` NOTIFY messages and records which are acknowledged. The others are sent
+    /// again on every pass of the NOTIFY loop, so that a secondary DNS server catches up soon after
+    /// it recovers.
     async fn send_notifications(
         &self,
         due: Vec<PendingNotify>,

@@ -26,8 +26,9 @@ impl DnsToken {
         &*self.tokens
     }
 
-    /// Returns the token's authorizer, and whether a server must resolve the token before the
-    /// authorizer can be used.
+    /// Returns the DNS token's permissions, and whether the caller should first have a server
+    /// resolve the token. An unresolved token denies everything, and its lookup is due at most once
+    /// per `LOOKUP_RETRY_INTERVAL`.
     pub(in crate::server) fn current_authorizer(&self, now: Now) -> (Authorizer, bool) {
         match self.tokens.authorizer(&Principal::Dns) {
             Ok(acl) => (acl, false),

@@ -1,5 +1,6 @@
-//! Limits the number of zone transfers that a server buffers, in total and per secondary, so that
-//! one slow secondary cannot block the others.
+//! Limits the number of concurrent zone transfers, each of which is held in memory until it is
+//! sent. There is a total limit and one per secondary DNS server, so that one slow secondary cannot
+//! block the others.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

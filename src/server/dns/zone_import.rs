@@ -12,15 +12,15 @@ use crate::server::clock;
 use crate::server::dns::responder::DnsResponder;
 
 impl DnsResponder {
-    /// Returns whether a dynamic zone was emptied by a snapshot restore and has a zone file to
-    /// import its records from.
+    /// Returns whether a dynamic zone must be imported from its zone file again, because a snapshot
+    /// restore has emptied it.
     pub(super) fn needs_zone_file_reimport(&self, zone: &str) -> bool {
         self.zones.seed_files.load().contains_key(zone)
             && self.reader.load().dynamic_zone(zone).is_some_and(|stored| stored.is_reset)
     }
 
-    /// Imports the files of the `pending` zones. After a temporary error, the remaining zones stay
-    /// in the set.
+    /// Imports the zone file of each dynamic zone in `pending`, and removes the zone from that set.
+    /// After a temporary error, the remaining zones stay in `pending` for the next call.
     pub(super) async fn import_zone_files(&self, pending: &mut BTreeSet<String>) {
         while let Some(zone) = pending.last().filter(|_| self.reader.load().is_ready()) {
             match self.import_zone_file(zone).await {
@@ -75,7 +75,8 @@ impl DnsResponder {
         let receipt =
             UpdateReceipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
         let update = import.into_update(stored.as_ref(), receipt);
-        let is_imported = self.primary.commit_update_through_raft(&update).await? == UpdateOutcome::Done;
+        let is_imported =
+            self.primary.commit_update_through_raft(&update).await? == UpdateOutcome::Done;
         if is_imported {
             tracing::info!(zone, names, "Imported a zone file into a dynamic zone");
         }

@@ -18,10 +18,11 @@ use crate::server::dns::responder::DnsResponder;
 pub(super) struct ZoneState {
     pub(super) published: ArcSwap<ZoneSet>,
     served: Mutex<ServedZones>,
-    /// The zone files whose zones are also listed in `dns_zones`, keyed by lowercase apex.
+    /// The zone files that provide the initial records of dynamic zones, keyed by lowercase zone
+    /// name.
     pub(super) seed_files: ArcSwap<BTreeMap<String, Arc<StaticZone>>>,
-    /// The changes that the NOTIFY task has yet to process. They have their own lock, because
-    /// `served` stays locked while a large zone is built.
+    /// The zone changes that the task which sends DNS NOTIFY messages has yet to process. They have
+    /// their own lock, because `served` stays locked while a large zone is built.
     pub(super) changes: Mutex<ZoneChanges>,
 }
 
@@ -35,8 +36,8 @@ pub(super) struct ZoneChanges {
 }
 
 impl DnsResponder {
-    /// Publishes a zone set with the catalog's current dynamic zones. If `files` is given, it
-    /// replaces the file-based zones.
+    /// Updates the zones that queries are answered from with the catalog's current dynamic zones.
+    /// If `files` is given, it replaces the zones loaded from zone files.
     pub(super) fn rebuild_served_zones(&self, files: Option<ZoneSet>) {
         let mut served = lock(&self.zones.served);
         let config = self.config.load_full();
@@ -52,7 +53,8 @@ impl DnsResponder {
             self.zones.seed_files.store(Arc::new(seed_files));
         }
         let change = served.sync_with_catalog(&self.reader.load(), &config);
-        // Do not publish an unchanged set, because a new pointer would clear the answer caches.
+        // If no zone changed, keep the current `Arc`. Storing a new one would make the listeners
+        // clear their answer caches.
         if change == ServedZonesChange::Updated(Vec::new()) {
             return;
         }
@@ -64,8 +66,8 @@ impl DnsResponder {
         }
     }
 
-    /// Runs `publish_zones` on a blocking thread, because it can be slow: after a snapshot restore,
-    /// every name in the dynamic zones has changed.
+    /// Runs `rebuild_served_zones` on a blocking thread, because it can be slow: after a snapshot
+    /// restore, every name in the dynamic zones has changed.
     pub(super) async fn rebuild_zones_on_blocking_thread(self: &Arc<Self>) {
         if !self.config.load().primary.zones.is_empty() {
             let responder = Arc::clone(self);
@@ -74,9 +76,12 @@ impl DnsResponder {
         }
     }
 
-    /// Republishes the zones on every catalog change, such as an update accepted by another server,
-    /// until `stop` is cancelled.
-    pub(in crate::server) async fn keep_served_zones_updated(self: Arc<Self>, stop: CancellationToken) {
+    /// Rebuilds the served zones whenever the catalog changes, for example after another server
+    /// accepted a dynamic update. Runs until `stop` is cancelled.
+    pub(in crate::server) async fn keep_served_zones_updated(
+        self: Arc<Self>,
+        stop: CancellationToken,
+    ) {
         let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
         self.rebuild_zones_on_blocking_thread().await;
         while stop.run_until_cancelled(waiter.changed()).await.is_some() {

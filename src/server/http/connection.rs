@@ -1,8 +1,8 @@
 //! Serves the HTTP/1 requests of one connection with hyper.
 //!
 //! A fully received request is processed even if the client closes the connection, because scripts
-//! disconnect right after sending a write. Blocking queries and endless responses are cancelled
-//! instead.
+//! often disconnect right after sending a write. Blocking queries and responses that stream
+//! indefinitely, such as the log monitor, are cancelled instead.
 
 use std::convert::Infallible;
 use std::future::{self, Ready, poll_fn};
@@ -51,14 +51,14 @@ pub(super) async fn serve_connection(
     let phase = Arc::clone(&service.phase);
     let mut connection = http1::Builder::new()
         .title_case_headers(true)
-        // `IdleTimer` limits the wait for a request, and `TimeoutStream` the wait for the rest of
-        // its head.
+        // Disable hyper's header timeout. `IdleTimer` limits the wait for a request's first byte,
+        // and `TimeoutStream` the wait for the rest of its headers.
         .header_read_timeout(None)
         .max_buf_size(server.head_bytes_max)
         .serve_connection(TokioIo::new(TimeoutStream::new(stream, Arc::clone(&phase))), service);
     let result = tokio::select! {
-        // Poll the connection first, so that a response does not wait for the cancellation token's
-        // lock.
+        // Poll the connection first. Polling the cancellation token takes a lock that all
+        // connections share, which would delay the response.
         biased;
         result = poll_connection_until_done(&mut connection, &phase) => result,
         () = server.stop.cancelled() => {
@@ -68,8 +68,8 @@ pub(super) async fn serve_connection(
     };
     // This also drops the handler of a request that is still in progress.
     let stream = connection.into_parts().io.into_inner();
-    // The handler has been dropped, so stop hiding the client's EOF. The lingering close below
-    // waits for it.
+    // `TimeoutStream` hides the client's EOF while a request must run to completion. Turn that off,
+    // because `lingering_close` below waits for the EOF.
     phase.set_complete_despite_disconnect(false);
     shutdown_and_discard_input(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
     if let Err(error) = result {
@@ -126,7 +126,10 @@ impl Service<Request<Incoming>> for ApiService {
         let is_blocking = may_block(&request);
         self.phase.start_request(is_blocking);
         if let Some(rejection) = reject_invalid_host_header(&request) {
-            return Either::Left(future::ready(Ok(record_response_started(rejection, &self.phase))));
+            return Either::Left(future::ready(Ok(record_response_started(
+                rejection,
+                &self.phase,
+            ))));
         }
         self.phase.set_complete_despite_disconnect(true);
         let wrap_body = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
@@ -143,8 +146,9 @@ impl Service<Request<Incoming>> for ApiService {
 struct PendingResponse {
     responding: ResponseFuture,
     phase: Arc<RequestPhase>,
-    /// Set for blocking queries. On shutdown they can complete before hyper disables keep-alive, so
-    /// `poll` adds `Connection: close` itself.
+    /// The shutdown signal, set only for blocking queries. Shutdown makes them return, possibly
+    /// before hyper has disabled keep-alive, so `poll` checks this and adds `Connection: close`
+    /// itself.
     stop: Option<CancellationToken>,
 }
 

@@ -1,7 +1,8 @@
 //! Serves the API over HTTPS, and DNS at `/dns-query` if that is enabled.
 //!
-//! HTTP/2 is used only for DNS, and is negotiated only with clients that offer nothing else. The
-//! connection limits therefore still bound the number of concurrent API requests.
+//! HTTP/2 is used only for DNS, and is negotiated only with clients that do not offer HTTP/1.1. An
+//! API connection therefore carries one request at a time, so the connection limits also bound the
+//! number of concurrent API requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -81,11 +82,9 @@ impl IncomingConnection for (TcpStream, Arc<HttpsService>) {
         if stream.get_ref().1.alpn_protocol() != Some(ALPN_HTTP2) {
             return Ok(Some(stream));
         }
-        Box::pin(
-            service.dns.serve_http2(stream, client, || {
-                service.api.is_endpoint_blocked(DnsStreamService::HTTPS_PATH)
-            }),
-        )
+        Box::pin(service.dns.serve_http2(stream, client, || {
+            service.api.is_endpoint_blocked(DnsStreamService::HTTPS_PATH)
+        }))
         .await;
         Ok(None)
     }

@@ -25,7 +25,7 @@ use std::time::Duration;
 use lictor_api::router::HttpService;
 use lictor_base::accept::{
     Accept, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
-    wait_for_connections_to_close, shutdown_and_discard_input,
+    shutdown_and_discard_input, wait_for_connections_to_close,
 };
 use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -114,8 +114,9 @@ trait IncomingConnection: Sized + Send + 'static {
     /// Sets socket options and performs the TLS handshake, if there is one.
     fn handshake(self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// Performs the handshake for an admitted connection. Returns `None` if it was a
-    /// DNS-over-HTTP/2 connection, which this call has then served until it closed.
+    /// Performs the handshake for a connection that is within the connection limits, and returns
+    /// the stream for API requests. If the client negotiates HTTP/2, which is only used for DNS,
+    /// serves the connection until it closes and returns `None`.
     fn handshake_for_api(self) -> impl Future<Output = io::Result<Option<Self::Stream>>> + Send {
         async { self.handshake().await.map(Some) }
     }
@@ -170,7 +171,8 @@ async fn serve<L>(listener: L, server: HttpServerContext)
 where
     L: Accept<Stream: IncomingConnection, Peer: HttpPeer>,
 {
-    // Dropping this set on return aborts any connections that outlast the drain.
+    // Connections get a limited time to finish on shutdown. Dropping this set on return aborts
+    // those that are still open.
     let mut connections = JoinSet::new();
     accept_until_stopped(
         &listener,
@@ -227,7 +229,7 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a rejected client to close its connection.
 const REJECT_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The response to a connection that exceeds the limit.
+/// The response to a client that exceeds the per-client connection limit.
 const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\n\
     Content-Type: text/plain\r\nConnection: close\r\n\r\n\
     this address has too many open connections (limits.http_max_conns_per_client)\n";

@@ -19,10 +19,11 @@ impl RequestLineEncoder {
         Self { is_in_first_line: true }
     }
 
-    /// Encodes the bytes of `buffer` from offset `before` in place.
+    /// Percent-encodes, in place, the illegal URL characters in `buffer` from offset `before` on.
     ///
-    /// Returns the bytes that no longer fit, which the caller must read next. Encoding them a
-    /// second time does not change them.
+    /// Encoding makes the data longer. Returns the bytes that no longer fit into `buffer`, which
+    /// the caller must deliver on its next read. Passing them through this function again does not
+    /// change them.
     pub(super) fn encode(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> Vec<u8> {
         let arrived = buffer.filled().get(before..).unwrap_or_default();
         if !self.is_in_first_line {

@@ -17,12 +17,12 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::server::http::request_line::RequestLineEncoder;
 
-/// Tracks a connection's progress through its requests. The service reports when each request
-/// starts and finishes.
+/// Tracks whether an HTTP connection is idle, receiving request headers or serving a request, which
+/// determines the timeout that applies. `ApiService` reports when each request starts and finishes.
 #[derive(Default)]
 pub(super) struct RequestPhase {
-    /// The number of finished requests times `PHASE_COUNT`, plus the phase of the current request:
-    /// `IDLE`, `READING_HEAD` or `SERVING`.
+    /// The request number and the phase (`IDLE`, `READING_HEAD` or `SERVING`), packed into one
+    /// atomic as `finished_requests * PHASE_COUNT + phase`.
     step: AtomicU64,
     /// Whether a write is blocked until the client reads.
     is_stalled: AtomicBool,
@@ -30,7 +30,8 @@ pub(super) struct RequestPhase {
     is_streaming: AtomicBool,
     /// Whether the request must be completed even if the client closes its side.
     must_complete: AtomicBool,
-    /// Whether the client has closed its side and that EOF is being hidden from hyper.
+    /// Whether the client has closed its side of the connection while a request had to run to
+    /// completion. hyper is not shown that EOF, because it would abort the request.
     is_eof: AtomicBool,
     /// Whether the most recent request may be a blocking query.
     may_block: AtomicBool,
@@ -92,13 +93,14 @@ impl RequestPhase {
         self.must_complete.store(must_complete, Ordering::Relaxed);
     }
 
-    /// Returns whether the client has closed its side and that EOF is being hidden from hyper.
+    /// Returns whether the client has closed its side of the connection while a request had to run
+    /// to completion. hyper is not shown that EOF, because it would abort the request.
     pub(super) fn is_eof(&self) -> bool {
         self.is_eof.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the client has closed its side and no request other than a blocking query is
-    /// in progress.
+    /// Returns whether the connection can be dropped: the client has closed its side, and either no
+    /// request is in progress or the request may be a blocking query.
     pub(super) fn is_abandoned_by_client(&self) -> bool {
         self.is_eof() && (self.is_idle() || self.may_block.load(Ordering::Relaxed))
     }
@@ -109,8 +111,8 @@ impl RequestPhase {
     /// The EOF is hidden only while a request that must complete is in progress.
     fn try_hide_eof_from_hyper(&self) -> bool {
         let is_serving = self.step.load(Ordering::Relaxed) % PHASE_COUNT == SERVING;
-        let is_deferred =
-            (is_serving || self.has_unwritten_response()) && self.must_complete.load(Ordering::Relaxed);
+        let is_deferred = (is_serving || self.has_unwritten_response())
+            && self.must_complete.load(Ordering::Relaxed);
         self.is_eof.fetch_or(is_deferred, Ordering::Relaxed);
         is_deferred
     }
@@ -139,8 +141,8 @@ impl RequestPhase {
 
 /// Detects a connection that has been idle for too long.
 ///
-/// It fires after one to two times [`HTTP_IDLE_TIMEOUT`], because it only checks for new requests
-/// at the end of each period.
+/// To avoid resetting a timer for every request, it only checks once per `HTTP_IDLE_TIMEOUT`
+/// whether a request has arrived. A connection can therefore stay idle for up to twice that time.
 #[derive(Default)]
 pub(super) struct IdleTimer(Option<(u64, Pin<Box<Sleep>>)>);
 
@@ -241,8 +243,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
                     let overflow = self.line_encoder.encode(buffer, before);
                     self.prepend_unread_bytes(overflow);
                 } else if self.phase.try_hide_eof_from_hyper() {
-                    // No waker is needed: the response in progress wakes the task, and
-                    // `drive_connection` then checks whether the connection is finished.
+                    // Hide the EOF from hyper by returning `Pending`. No waker is needed: the
+                    // response in progress wakes the task, and `poll_connection_until_done` then
+                    // checks whether the connection is finished.
                     return Poll::Pending;
                 }
                 Poll::Ready(result)

@@ -22,7 +22,8 @@ use crate::server::relay::ConnectionTasks;
 /// The open HTTP/2 connections to the current server.
 pub(super) struct RelayConnectionPool<D> {
     dialer: D,
-    /// Throttles the warning about a server's connection limit.
+    /// Rate-limits the warning that a server has refused a connection because of its connection
+    /// limit.
     limit_warning: LogThrottle,
     /// Stays locked while a connection is being opened, so that concurrent requests share the new
     /// connection.
@@ -31,7 +32,8 @@ pub(super) struct RelayConnectionPool<D> {
 
 struct RelayPoolState {
     connections: Vec<Arc<RelayConnection>>,
-    /// The adaptive timeout for the next connection attempt.
+    /// The timeout for the next connection attempt. It doubles after a timeout, and is set to three
+    /// times the connect time after a success, within fixed bounds.
     connect_timeout: Duration,
 }
 
@@ -82,7 +84,8 @@ impl<D: Dialer> RelayConnectionPool<D> {
         let started = Instant::now();
         let connecting = connect(&self.dialer, server, &self.limit_warning);
         let Ok(connection) = timeout(*connect_timeout, connecting).await else {
-            // Increase the timeout, because all servers may be on high-latency links.
+            // Double the timeout for the next attempt. If every server is on a high-latency link, a
+            // fixed timeout would never allow a connection.
             *connect_timeout = (*connect_timeout * 2).min(CONNECT_TIMEOUT_MAX);
             return Err(AcquirePermitError::Unreachable("it does not answer".to_owned()));
         };
@@ -110,16 +113,16 @@ async fn connect<D: Dialer>(
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_INTERVAL)
-        // Assume the server's stream limit, because its SETTINGS frame arrives only after the first
-        // requests.
+        // Allow the full number of concurrent requests from the start. The server's SETTINGS frame,
+        // which announces its stream limit, arrives only after the first requests are sent.
         .initial_max_send_streams(streams_max)
         // Allow every stream to be reset at once, because many clients may disconnect while the
         // server is responding to them.
         .max_concurrent_reset_streams(streams_max)
         .max_local_error_reset_streams(None)
         .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)
-        // Allow a full window for every stream, so that a client that does not read its response
-        // cannot block others.
+        // Size the connection's flow-control window as the sum of all stream windows, so that an
+        // HTTP client that does not read its response cannot block the other streams.
         .initial_connection_window_size(RELAY_STREAM_WINDOW_BYTES * RELAYED_REQUESTS_MAX)
         .handshake(TokioIo::new(stream))
         .await
@@ -138,8 +141,8 @@ impl RequestPermit {
         self.connection.server
     }
 
-    /// Sends a request and waits for the response headers. If nothing was sent, the error contains
-    /// the request.
+    /// Sends a request and waits for the response headers. If it fails before any of the request
+    /// was sent, the error returns the request, so that the caller can retry it.
     pub(super) async fn send(
         self,
         request: Request,

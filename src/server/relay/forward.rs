@@ -28,8 +28,9 @@ struct ServerRelayInner<D> {
 }
 
 impl<D: Dialer> ServerRelay<D> {
-    /// Creates a relay to the servers of `route`. Requests wait up to `hold_timeout` for an
-    /// available server. When `stop` is cancelled, blocking queries return the current data.
+    /// Creates a relay that forwards HTTP requests to the servers that `route` selects. A request
+    /// waits up to `hold_timeout` for a server to become available. When `stop` is cancelled,
+    /// blocking queries return the current data.
     pub(in crate::server) fn new(
         dialer: D,
         route: ServerRoute,
@@ -113,7 +114,10 @@ impl<D: Dialer> ServerRelayInner<D> {
 
     /// Acquires a request slot on the current server, failing over until a server is reachable or
     /// `deadline` passes.
-    async fn acquire_permit_with_failover(&self, deadline: Instant) -> Result<RequestPermit, RelayError> {
+    async fn acquire_permit_with_failover(
+        &self,
+        deadline: Instant,
+    ) -> Result<RequestPermit, RelayError> {
         let acquire = async {
             loop {
                 let server = self.route.wait_for_server().await;

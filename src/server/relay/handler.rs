@@ -56,8 +56,8 @@ impl RelayHandler {
         assert!(opened.is_ok(), "the API must be opened only once");
     }
 
-    /// Sets the signal that, while true, makes this handler refuse new connections and close open
-    /// ones.
+    /// Sets the channel that is true while this server's disk is stalled or has failed. During that
+    /// time, this handler refuses new connections and closes open ones.
     pub(in crate::server) fn set_disk_unavailable_signal(&self, shedding: watch::Receiver<bool>) {
         self.shedding.get_or_init(|| shedding);
     }
@@ -75,8 +75,8 @@ impl RelayHandler {
         std::future::pending::<()>().await;
     }
 
-    /// Waits until this server starts refusing forwarded requests and still refuses them
-    /// `SHED_GRACE` later.
+    /// Waits until this server's disk has stalled or failed, and is still unavailable `SHED_GRACE`
+    /// later.
     async fn wait_for_prolonged_disk_outage(&self) {
         loop {
             self.wait_until_disk_unavailable().await;
@@ -90,8 +90,7 @@ impl RelayHandler {
 
 impl HttpConnectionHandler for RelayHandler {
     fn is_accepting(&self) -> bool {
-        self.open.get().is_some_and(|open| !open.stop.is_cancelled())
-            && !self.is_disk_unavailable()
+        self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_disk_unavailable()
     }
 
     fn serve<'a>(
@@ -105,9 +104,9 @@ impl HttpConnectionHandler for RelayHandler {
                 tokio::select! {
                     biased;
                     () = serve(open, stream, peer, stop, self.wait_until_disk_unavailable()) => {}
-                    // This server's disk is still stalled or failed. Drop the connection, because
-                    // its blocking queries would miss changes. The agent retries them on another
-                    // server.
+                    // This server's disk is still stalled or failed after `SHED_GRACE`. Drop the
+                    // connection, because the catalog is no longer updated and blocking queries
+                    // would miss changes. The forwarding agent retries them on another server.
                     () = self.wait_for_prolonged_disk_outage() => {}
                 }
             }
@@ -124,15 +123,15 @@ async fn serve(
 ) {
     let (stream, tasks) = (SharedStream::new(stream), ConnectionTasks::default());
     let handle = |request| dispatch_request(&*open.api, peer, request).map(Ok::<_, Infallible>);
-    // Double the limit: HTTP/2 counts 32 extra bytes per header, and the forwarding agent adds its
-    // own headers.
+    // Allow twice the HTTP API's header size limit: HTTP/2 counts 32 extra bytes per header, and
+    // the forwarding agent adds its own headers.
     let head_bytes_max = u32::try_from(open.head_bytes_max * 2).unwrap_or(u32::MAX);
     let connection = http2::Builder::new(tasks.spawner())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_INTERVAL)
-        // Allow twice the agent's limit of concurrent requests, because the agent considers a
-        // request finished slightly before this server does.
+        // Allow twice as many streams as the forwarding agent uses. It may start a new request
+        // while this server still counts the previous one as open.
         .max_concurrent_streams(2 * RELAYED_REQUESTS_MAX)
         // Allow every stream to be reset at once, because all clients of an agent may disconnect at
         // the same time.
@@ -165,7 +164,9 @@ async fn serve(
         }
     };
     match result {
-        Ok(()) => shutdown_and_discard_input(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
+        Ok(()) => {
+            shutdown_and_discard_input(stream, LINGER_TIMEOUT, &CancellationToken::new()).await
+        }
         Err(error) => {
             tracing::debug!(%peer, error = %error, "a connection for forwarded HTTP requests failed");
         }
@@ -182,12 +183,13 @@ fn dispatch_request(
     api.respond(request.map(Body::new), caller)
 }
 
-/// How long in-flight requests may run once this server starts refusing forwarded requests because
-/// of its disk. It exceeds the time that a write waits by default.
+/// How long in-flight forwarded requests may keep running after this server's disk stalls or fails.
+/// It is longer than the default timeout of a write, so that writes can finish or fail on their
+/// own.
 const SHED_GRACE: Duration = Duration::from_secs(8);
 
-/// How long to wait for the agent to close the connection after the final frames, even during
-/// shutdown.
+/// How long to wait for the forwarding agent to close the connection after this server has sent its
+/// last HTTP/2 frames. It also applies during shutdown.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Idle time before an HTTP/2 ping is sent to the agent, and the timeout for its acknowledgement.

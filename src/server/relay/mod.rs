@@ -37,8 +37,9 @@ pub(in crate::server) use self::handler::RelayHandler;
 #[derive(Default)]
 struct ConnectionTasks(Arc<Mutex<JoinSet<()>>>);
 
-/// The executor for a connection's tasks. The reference is weak, because the tasks also hold the
-/// executor.
+/// The executor through which hyper spawns an HTTP/2 connection's tasks. It holds only a weak
+/// reference to the task set: the tasks own clones of the executor, so a strong one would form a
+/// cycle.
 #[derive(Clone)]
 struct TaskSpawner(Weak<Mutex<JoinSet<()>>>);
 

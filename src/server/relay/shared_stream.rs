@@ -1,4 +1,5 @@
-//! Provides a shared stream that outlives the HTTP/2 connection on it, to allow a lingering close.
+//! Provides a cloneable stream, so that the server can keep the socket open after hyper has
+//! finished the HTTP/2 connection, until the forwarding agent closes it.
 //!
 //! If a server closes its socket while requests are still arriving, the kernel sends a reset. The
 //! agent then loses the server's final frames, which identify the unprocessed requests that are

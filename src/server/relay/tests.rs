@@ -7,7 +7,9 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
-use lictor_api::fixture::{TestApi, client_agent_test_api, render_response, test_api_with_cluster_status};
+use lictor_api::fixture::{
+    TestApi, client_agent_test_api, render_response, test_api_with_cluster_status,
+};
 use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_api::{HttpCaller, HttpRules};
 use lictor_base::accept::ConnectionLimiter;

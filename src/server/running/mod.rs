@@ -32,7 +32,7 @@ use crate::server::watches::WatchSet;
 /// The state of a started agent: all components that must be reloaded or shut down.
 pub(in crate::server) struct RunningAgent {
     pub(in crate::server) sources: ConfigSources,
-    /// A summary, without secrets, of the parts of the configuration files that are in effect.
+    /// A summary of the configuration that is in effect, without secrets.
     pub(in crate::server) outline: ConfigOutline,
     pub(in crate::server) config: Config,
     /// The current configuration as JSON, shared with the API.
@@ -103,8 +103,8 @@ impl AgentSignals {
 
 /// An event that wakes the main loop.
 enum MainLoopEvent {
-    /// Shuts down, after leaving the cluster if `is_leave` is set. `left` is signalled once the
-    /// other members are notified.
+    /// Shuts the agent down. If `is_leave` is set, it first leaves the cluster, and signals the
+    /// `left` channel once the other members have been notified.
     Stop {
         is_leave: bool,
         left: Option<oneshot::Sender<()>>,
@@ -135,8 +135,8 @@ impl RunningAgent {
                          with exit code 1; start it again, as systemd does with \
                          `Restart=on-failure`"
                     );
-                    // Use a timeout: the remaining components may block on Raft, and the process
-                    // manager is waiting for the exit.
+                    // Limit the shutdown time. Components may block forever on the failed Raft
+                    // node, and the service manager cannot restart the agent until it exits.
                     let stopping = self.shutdown_gracefully(false, None);
                     let _ = tokio::time::timeout(RAFT_FAILURE_STOP_TIMEOUT, stopping).await;
                     return ExitCode::FAILURE;
@@ -223,12 +223,13 @@ impl RunningAgent {
         self.shutdown.agent.cancel();
         self.agent.wait_until_stopped().await;
         self.dns.stop().await;
-        // Remove the PID file while the data directory is still locked. Afterwards it may belong to
-        // another process.
+        // Remove the PID file while the data directory is still locked. Once the lock is released,
+        // a new agent may start and write its own PID to that file.
         drop(self.pid_file);
         self.cluster.stop_rpc().await;
         self.backend.shutdown().await;
-        // Stop gossip last, because other members consider a silent agent failed.
+        // Stop gossip last, because the other members mark this agent as failed as soon as it stops
+        // answering their probes.
         self.cluster.stop_gossip_pools().await;
         tracing::info!("stopped");
     }

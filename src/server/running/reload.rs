@@ -57,8 +57,9 @@ impl RunningAgent {
         Ok(())
     }
 
-    /// Summarizes the running configuration or the files on disk, without secrets and without
-    /// applying anything. Runs on a blocking thread, because large zones take seconds.
+    /// Summarizes either the running configuration or the configuration files on disk, without
+    /// secrets and without applying anything. Runs on a blocking thread, because processing large
+    /// DNS zones takes seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
@@ -74,7 +75,9 @@ impl RunningAgent {
 }
 
 /// Loads the configuration files and the certificates that they reference.
-fn load_config_and_certificates(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
+fn load_config_and_certificates(
+    sources: &ConfigSources,
+) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
     let loaded = loaded.map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));

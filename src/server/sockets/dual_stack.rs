@@ -14,7 +14,7 @@ use crate::server::ServerError;
 /// Binds the addresses of each listener. For a wildcard address it can also bind the wildcard of
 /// the other address family, and collects a warning if that fails.
 pub(in crate::server) struct DualStackBinder {
-    /// The `dual_stack` setting.
+    /// The `dual_stack` setting: whether binding `0.0.0.0` also binds `::`, and vice versa.
     is_dual_stack: bool,
     /// Warnings about additional wildcard addresses that could not be bound. They are logged later,
     /// because logging starts after the sockets are bound.
@@ -29,11 +29,11 @@ impl DualStackBinder {
         Self { is_dual_stack, warnings: Vec::new() }
     }
 
-    /// Returns the wildcard address of the other address family to bind as well, if `ip` is a
-    /// wildcard and `dual_stack` is enabled.
+    /// Returns the additional address to bind if `dual_stack` is enabled: `::` if `ip` is
+    /// `0.0.0.0`, and vice versa.
     ///
-    /// Returns `None` for a listener configured with addresses of both families, because an extra
-    /// wildcard would conflict with them.
+    /// Returns `None` if `configured` already has addresses of both families, because the
+    /// additional wildcard would conflict with them.
     pub(super) fn other_family_wildcard(
         &self,
         ip: IpAddr,
@@ -84,8 +84,8 @@ impl DualStackBinder {
             match open(SocketAddr::new(implied, port)) {
                 Ok((second, _)) => return Ok(vec![first, second]),
                 Err(error) if is_family_unsupported(&error) => return Ok(vec![first]),
-                // The port that the kernel chose is in use in the other family, so retry with a new
-                // one.
+                // The kernel chose a port that is free for IPv4 but not for IPv6, or vice versa, so
+                // retry with a new port.
                 Err(_) if address.port() == 0 && tries < super::BIND_TRIES_MAX => tries += 1,
                 Err(error) => {
                     let cause = error.source().map(ToString::to_string).unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Keeps the DNS sockets open across a restart in systemd's file descriptor store
 //! (sd_pid_notify_with_fds(3)), so that queries wait in the kernel for the next process.
 //!
-//! The sockets are stored only between a clean shutdown and the next start. After a crash,
-//! resolvers are refused immediately and fail over to another agent.
+//! systemd holds the sockets only between a clean shutdown and the next start. After a crash the
+//! ports are therefore closed, so resolvers get an immediate error and fail over to another agent.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -52,11 +52,12 @@ impl InheritedSockets {
         Some((UdpSockets { sockets, address }, TcpListener::from_std(tcp).ok()?))
     }
 
-    /// Closes the remaining sockets, because the new configuration may need their ports on other
-    /// addresses.
+    /// Closes the inherited sockets that match no configured address. The new configuration may
+    /// need to bind the same ports on other addresses.
     pub(super) fn close_unused(self) {
         if !self.tcp.is_empty() {
-            // systemd closes its copies asynchronously and does not report when it is done.
+            // Give systemd time to close its own descriptors for these sockets, which keep the
+            // ports bound. It does so asynchronously and does not report when it is done.
             std::thread::sleep(CLOSE_WAIT);
         }
     }

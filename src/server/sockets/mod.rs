@@ -33,11 +33,11 @@ pub(in crate::server) struct ServerSockets {
     pub(in crate::server) http: Vec<HttpListener>,
     pub(in crate::server) dns: DnsSockets,
     pub(in crate::server) cluster: ClusterSockets,
-    /// Set if the cluster ports could not be bound, which leaves this agent unreachable for other
-    /// agents.
+    /// The error if the RPC and gossip ports could not be bound. A standalone server starts despite
+    /// it, but other agents cannot reach it.
     pub(in crate::server) cluster_bind_error: Option<ServerError>,
-    /// Warnings about wildcard addresses that `dual_stack` added for the other address family and
-    /// that could not be bound.
+    /// Warnings for wildcard addresses that `dual_stack` added but that could not be bound, such as
+    /// `::` in addition to a configured `0.0.0.0`.
     pub(in crate::server) warnings: Vec<String>,
 }
 
@@ -57,8 +57,8 @@ impl ServerSockets {
         let dns = DnsSockets { udp, tcp, encrypted: bind_encrypted_dns(config, tls, &mut binder)? };
         let (cluster, cluster_bind_error) = match ClusterSockets::bind(config, &mut binder) {
             Ok(cluster) => (cluster, None),
-            // A standalone server needs no other agents, so let it start even if another one on
-            // this host has the cluster ports.
+            // A standalone server needs no other agents, so let it start even if another agent on
+            // this host has already bound the RPC or gossip port.
             Err(error) if config.bootstrap && config.join == JoinSettings::default() => {
                 (ClusterSockets::default(), Some(error))
             }
@@ -141,11 +141,8 @@ fn bind_dns_udp_and_tcp(address: SocketAddr) -> Result<(UdpSockets, TcpListener)
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut tries = 0;
     loop {
-        let udp = bind_reuseport_udp_sockets(address, threads).map_err(|source| ServerError::Bind {
-            purpose: "DNS over UDP",
-            address,
-            source,
-        })?;
+        let udp = bind_reuseport_udp_sockets(address, threads)
+            .map_err(|source| ServerError::Bind { purpose: "DNS over UDP", address, source })?;
         match bind_tcp(udp.address) {
             Ok(tcp) => return Ok((udp, tcp)),
             Err(_) if address.port() == 0 && tries < BIND_TRIES_MAX => tries += 1,
@@ -177,7 +174,8 @@ fn bind_encrypted_dns(
     Ok(over_tls.chain(over_quic).collect())
 }
 
-/// Binds a TCP listener for a [`DualStackBinder`]. `purpose` names the listener in errors.
+/// Binds a TCP listener, and returns it with the port that it got, which the kernel chooses if
+/// `address` has port 0. `purpose` names the listener in errors.
 pub(in crate::server) fn bind_tcp_and_return_port(
     address: SocketAddr,
     purpose: &'static str,

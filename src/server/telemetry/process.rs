@@ -34,7 +34,7 @@ pub(in crate::server) fn set_runtime_gauges(objects: usize) {
         "consul.runtime.num_goroutines",
         u64::try_from(task_and_worker_counts().0).unwrap_or(u64::MAX),
     );
-    // There is no garbage collector.
+    // Consul reports Go's garbage collection statistics. lictor has no garbage collector, so report 0.
     set("consul.runtime.total_gc_pause_ns", 0);
     set("consul.runtime.total_gc_runs", 0);
 }

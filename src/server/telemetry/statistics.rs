@@ -57,7 +57,9 @@ impl StatsCollector<'_> {
     /// Returns the current conditions that need an operator's attention. `lictor status` prints
     /// each message.
     fn operator_warnings_section(&self) -> StatsSection {
-        let blocked_udp = |pool: &PoolHandle| pool.members_unreachable_over_udp().map(|blocked| blocked.to_string());
+        let blocked_udp = |pool: &PoolHandle| {
+            pool.members_unreachable_over_udp().map(|blocked| blocked.to_string())
+        };
         let prefetch =
             self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
         let notices = [
@@ -69,8 +71,9 @@ impl StatsCollector<'_> {
         notices.into_iter().filter_map(|(key, message)| Some((key, message?))).collect()
     }
 
-    /// Returns the Serf statistics of a pool with the given members. Queue lengths, the health
-    /// score, and the member and query clocks are reported as constants.
+    /// Returns the `serf_lan` or `serf_wan` statistics for a gossip pool with the given members.
+    /// Serf's queue lengths, health score, and Lamport clocks for members and queries are reported
+    /// as constants.
     fn gossip_section(&self, members: &[Member], event_time: u64) -> StatsSection {
         let count = |status| members.iter().filter(|member| member.status == status).count();
         let zero = || "0".to_owned();

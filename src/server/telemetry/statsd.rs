@@ -51,8 +51,9 @@ impl StatsdSink {
         let (mut interval_ended, mut is_failing) =
             (handle.metrics.interval_ended.subscribe(), false);
         while stop.run_until_cancelled(interval_ended.changed()).await.is_some() {
-            let datagrams =
-                pack_lines_into_datagrams(&self.format_lines(&handle.metrics(MetricsWindow::Interval)));
+            let datagrams = pack_lines_into_datagrams(
+                &self.format_lines(&handle.metrics(MetricsWindow::Interval)),
+            );
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
             let (sent, address) =
                 (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);
@@ -128,8 +129,8 @@ impl StatsdSink {
     }
 }
 
-/// Synthesizes timer values with the sample's count, sum, minimum and maximum, since individual
-/// values are not stored.
+/// Makes up timer values that have the same count, sum, minimum and maximum as a histogram sample.
+/// statsd expects individual values, but the recorder stores only aggregates.
 #[expect(clippy::cast_precision_loss, reason = "statistics")]
 fn synthesize_timer_values(
     MetricSample { count, sum, min, max, .. }: &MetricSample,

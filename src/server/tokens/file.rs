@@ -45,8 +45,9 @@ pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
     }
 }
 
-/// Persists one token. The others stay as they are in the file, so that a token from the
-/// configuration is never written and can still be changed there.
+/// Saves one agent token to the token file, and leaves the file's other tokens unchanged. Tokens
+/// from the configuration are deliberately not saved along with it: the file overrides the
+/// configuration, so they could no longer be changed there.
 pub(super) fn save_token(
     path: &Path,
     kind: AgentTokenKind,

@@ -1,4 +1,5 @@
-//! Resolves principals to authorizers, using the ACL data in the catalog.
+//! Resolves the identity behind a request (a `Principal`, usually an ACL token) to its permissions
+//! (an `Authorizer`), using the ACL data in the catalog.
 //!
 //! Authorizers are cached, and rebuilt after any token, policy or role changes. A client agent
 //! fetches each token from a server on first use and then subscribes to it. Changes therefore apply
@@ -91,8 +92,9 @@ impl CatalogTokenResolver {
         }
     }
 
-    /// Replaces a `down_policy` of `allow` with `extend-cache`, so that a token that cannot be
-    /// resolved is always denied.
+    /// Changes a `down_policy` of `allow` to `extend-cache`. During an outage, a token that is not
+    /// cached is then denied instead of being granted everything, while cached tokens keep their
+    /// permissions.
     pub(in crate::server) fn without_down_policy_allow(mut self) -> Self {
         if self.config.down_policy == DownPolicy::Allow {
             self.config.down_policy = DownPolicy::ExtendCache;
@@ -103,8 +105,9 @@ impl CatalogTokenResolver {
     /// Returns whether a token with this secret is known to exist.
     fn has_token(&self, secret: SecretHash) -> bool {
         let view = self.reader.load();
-        // Check `covers_token` too, because every catalog contains the anonymous token, even a
-        // cache that never fetched it.
+        // First check that the view has current information about this token. Finding the token is
+        // not enough: every view contains a built-in anonymous token, even in a cache that never
+        // fetched it from a server.
         view.can_resolve_token_locally(secret) && view.grants_for_secret(secret).is_some()
     }
 
@@ -118,8 +121,9 @@ impl CatalogTokenResolver {
             .is_some_and(|agent_tokens| hash(agent_tokens) == hash(secret))
     }
 
-    /// Applies `down_policy` to a token that is unresolved or stale. Returns `None` if the token
-    /// should be resolved normally.
+    /// Applies the `down_policy` setting if the token could not be fetched from a server, or if the
+    /// policy is `deny` and the cache is older than `token_ttl`. Returns `None` if the token should
+    /// be resolved normally.
     fn apply_down_policy(
         &self,
         view: &View,
@@ -159,8 +163,8 @@ impl CatalogTokenResolver {
         let grants = grants.filter(|grants| !grants.is_expired(now));
         let expires = grants.as_ref().and_then(|grants| grants.expires);
         let authorizer = grants.map(|grants| grants.build_authorizer(&self.rules));
-        // Reuse the previous authorizer if the permissions are unchanged, so that answers cached
-        // under it stay valid.
+        // Reuse the previous authorizer instance if the permissions are unchanged. Cached DNS
+        // answers are tied to that instance, and a new one would invalidate them.
         let authorizer = match (authorizer, before.and_then(|before| before.authorizer)) {
             (Some(authorizer), Some(before)) => Some(authorizer.reuse_previous_if_equal(&before)),
             (authorizer, _) => authorizer,
@@ -199,8 +203,8 @@ impl TokenResolver for CatalogTokenResolver {
         Some(Box::pin(async move {
             match cache.subscribe(&key).await {
                 Ok(SubscribeOutcome::Absent) => Err(TokenError::Unknown),
-                // Too many concurrent lookups do not indicate an outage, so `down_policy` does not
-                // apply.
+                // The lookup was rejected because too many are in progress. Deny the request: the
+                // servers are not down, so `down_policy` must not grant access.
                 Err(RemoteQueryError::Overloaded) => Err(TokenError::Denied),
                 // If the servers are unreachable, `authorizer` applies `down_policy` later.
                 Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge)

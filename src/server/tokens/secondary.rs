@@ -30,7 +30,9 @@ impl SecondaryTokenResolver {
     /// Returns the resolver that currently knows the principal's token, defaulting to the local
     /// one.
     fn select_local_or_primary_resolver(&self, principal: &Principal) -> &CatalogTokenResolver {
-        let Some(secret) = self.local.token_secret_for_principal(principal) else { return &self.local };
+        let Some(secret) = self.local.token_secret_for_principal(principal) else {
+            return &self.local;
+        };
         let hash = SecretHash::from_secret(secret.as_str());
         let is_local = self.local.is_recovery_token(&secret) || self.local.has_token(hash);
         if !is_local && self.primary.has_token(hash) { &self.primary } else { &self.local }
@@ -48,8 +50,9 @@ impl TokenResolver for SecondaryTokenResolver {
             hash.is_some_and(|hash| !self.primary.reader.load().can_resolve_token_locally(hash))
         };
         match result {
-            // Report a denial, not an unknown token: the token may still exist in the primary
-            // datacenter, and clients treat `ACL not found` as final.
+            // The token is not in this datacenter, and the primary datacenter has not confirmed
+            // that it does not exist there. Return a denial, because clients treat `ACL not found`
+            // as final.
             Err(TokenError::Unknown) if is_unresolved() => Err(TokenError::Denied),
             result => result,
         }
@@ -73,8 +76,8 @@ impl TokenResolver for SecondaryTokenResolver {
         let primary_reader = self.primary.reader.clone();
         Some(Box::pin(async move {
             match local {
-                // No local lookup is pending, so this datacenter is already known not to have the
-                // token.
+                // There is nothing to look up locally, so the token is already known not to exist
+                // in this datacenter. Try the primary datacenter next.
                 None => {}
                 Some(local) => match local.await {
                     Err(TokenError::Unknown) => {}
@@ -82,12 +85,13 @@ impl TokenResolver for SecondaryTokenResolver {
                 },
             }
             match primary {
-                // The token is cached from the primary datacenter, but has since been deleted.
+                // There is nothing to look up: the cache already tracks this token in the primary
+                // datacenter, where it has been deleted.
                 None => return Err(TokenError::Unknown),
                 Some(primary) => primary.await?,
             }
-            // The primary datacenter may have been unreachable. In that case, deny access
-            // regardless of `down_policy`.
+            // The lookup also returns `Ok` if the primary datacenter was unreachable, so check that
+            // the token arrived. If not, deny access regardless of `down_policy`.
             let is_known = primary_reader.load().grants_for_secret(hash).is_some();
             if is_known { Ok(()) } else { Err(TokenError::Denied) }
         }))

@@ -42,8 +42,10 @@ impl AgentTokenStore {
         self.0.current.load()
     }
 
-    /// Returns the principal with which this agent sends a write to a server. Internal principals
-    /// are replaced with agent tokens, in Consul's order of precedence.
+    /// Returns the identity under which this agent sends a write to a server. With ACLs enabled,
+    /// the agent's own writes use the `agent` token or else the `default` token, and its service
+    /// registrations use them in the opposite order, as in Consul. Other principals are returned
+    /// unchanged.
     pub(in crate::server) fn principal_for_writes(&self, principal: &Principal) -> Principal {
         let tokens = self.load();
         let (first, second) = match principal {

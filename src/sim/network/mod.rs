@@ -76,12 +76,14 @@ enum Packet {
         to: SocketAddr,
         bytes: Vec<u8>,
     },
-    /// Stream data sent by side `end` of a connection.
+    /// Triggers delivery of the TCP segments that one side of a connection has sent. `end` is the
+    /// index of that side, 0 or 1.
     Bytes {
         connection: u64,
         end: usize,
     },
-    /// A TCP reset, delivered to side `end` because its peer has closed the connection.
+    /// A TCP reset for one side of a connection, whose peer has closed it. `end` is the index of
+    /// the receiving side, 0 or 1.
     Reset {
         connection: u64,
         end: usize,

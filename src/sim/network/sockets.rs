@@ -71,7 +71,8 @@ impl Accept for SimListener {
     async fn accept_connection(&self) -> io::Result<(SimStream, SocketAddr)> {
         match self.0.lock().await.recv().await {
             Some(accepted) => Ok(accepted),
-            // The listener was removed, so the process is about to exit.
+            // The listener is removed from the network only when its process is killed, so wait for
+            // this task to be dropped.
             None => std::future::pending().await,
         }
     }

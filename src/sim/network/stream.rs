@@ -104,8 +104,8 @@ impl NetworkState {
         self.schedule_packet_arrival(shared, at, Packet::Bytes { connection, end });
     }
 
-    /// Delivers the due segments from side `end` to its peer, or schedules a retransmission if the
-    /// link is down.
+    /// Delivers the TCP segments from one side of a connection (`end`, 0 or 1) whose arrival time
+    /// has come, or schedules a retransmission if the link is down.
     pub(super) fn deliver_segments(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
         let now = Instant::now();
         let Some(SimConnection { ends: [one, two] }) = self.connections.get(&connection) else {
@@ -127,12 +127,16 @@ impl NetworkState {
             let timeout =
                 ends[end].retransmit_timeout.map_or(RETRANSMIT_TIMEOUT, |timeout| timeout * 2);
             ends[end].retransmit_timeout = Some(timeout);
-            // Postpone all queued segments until the retransmission, so that their previously
-            // scheduled delivery events do nothing.
+            // Move the arrival time of every queued segment to the retransmission time. The
+            // delivery events already scheduled for them then find nothing to deliver.
             for (at, _) in &mut ends[end].in_flight {
                 *at = (*at).max(now + timeout);
             }
-            return self.schedule_packet_arrival(shared, now + timeout, Packet::Bytes { connection, end });
+            return self.schedule_packet_arrival(
+                shared,
+                now + timeout,
+                Packet::Bytes { connection, end },
+            );
         }
         if !is_peer_open {
             let at = now + self.random_latency();
@@ -153,7 +157,7 @@ impl NetworkState {
         self.remove_if_closed(connection);
     }
 
-    /// Handles a reset arriving at side `end`.
+    /// Handles a TCP reset that arrives at one side of a connection (`end`, 0 or 1).
     pub(super) fn handle_tcp_reset(&mut self, connection: u64, end: usize) {
         if let Some(SimConnection { ends }) = self.connections.get_mut(&connection) {
             ends[end].is_reset = true;
@@ -163,7 +167,12 @@ impl NetworkState {
         self.remove_if_closed(connection);
     }
 
-    pub(super) fn close_connection_side(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
+    pub(super) fn close_connection_side(
+        &mut self,
+        shared: &SharedNetwork,
+        connection: u64,
+        end: usize,
+    ) {
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         if std::mem::replace(&mut ends[end].is_closed, true) {
             return;
@@ -179,8 +188,8 @@ impl NetworkState {
         {
             ends[end].in_flight.clear();
         }
-        // A stream that discards on close does not retransmit its FIN, so the FIN is lost if the
-        // link is down.
+        // If the link is down and the stream discards undelivered data on close, the FIN is lost
+        // too, so the peer is not notified of the close.
         if is_link_up || !discards_on_close {
             self.send_segment(shared, connection, end, StreamSegment::Fin);
         }

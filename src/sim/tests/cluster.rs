@@ -68,8 +68,9 @@ async fn isolated_leader_is_replaced_and_reports_no_leader() {
     servers.stop().await;
 }
 
-/// A write that is truncated from the old leader's log must not be retried: the next leader may
-/// already have it, so it could be applied twice.
+/// When a deposed leader's uncommitted write is truncated from its log, the write must fail with an
+/// unknown outcome instead of being retried. Another server may still commit its copy, and a retry
+/// would then apply it twice.
 #[tokio::test(start_paused = true)]
 async fn truncated_write_is_not_retried() {
     let servers = SimServers::start_cluster(3).await;
@@ -190,7 +191,8 @@ async fn cluster_recovers_after_all_addresses_change() {
     servers.stop().await;
 }
 
-/// Holding the lease guarantees that the leader's published catalog is up to date.
+/// Once a new leader holds the leader lease, the catalog that it serves to readers must contain
+/// every committed write.
 #[tokio::test(start_paused = true)]
 async fn new_leader_is_up_to_date_once_it_has_a_lease() {
     let servers = SimServers::start_cluster(3).await;
@@ -218,7 +220,8 @@ async fn wiped_server_has_a_new_identity() {
     servers.kill(wiped);
     servers.wipe_disk(wiped);
     servers.start(wiped).await;
-    // The wiped server rejects messages for its old ID, so it cannot vote under that ID.
+    // The wiped server gets a new Raft ID and rejects messages addressed to the old one, so it
+    // receives no data until it is added to the cluster again.
     servers.set_key(leader, "meanwhile").await.unwrap();
     assert!(!servers.reader(wiped).load().is_ready());
     change_peers(&servers, leader, PeerChange::Remove(old)).await;
@@ -347,7 +350,8 @@ async fn overlapping_bootstraps_form_one_cluster() {
     assert!(error.starts_with("cannot bootstrap a cluster: "), "{error}");
     servers.wait_for_leader().await;
     // Server 2 cannot bootstrap a second cluster, because server 3 now belongs to the first.
-    let error = servers.raft_node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
+    let error =
+        servers.raft_node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
     assert_eq!(error, "cannot bootstrap a cluster: n3 already belongs to a cluster");
     for number in [2, 4] {
         change_peers(&servers, 1, PeerChange::Add(servers.raft_peer(number).unwrap())).await;
@@ -356,8 +360,8 @@ async fn overlapping_bootstraps_form_one_cluster() {
     servers.stop().await;
 }
 
-/// If the old leader can reach only one follower, its heartbeats must not stop that follower from
-/// voting for a new leader (openraft#2080).
+/// If the old leader has lost its majority but still reaches one follower, its heartbeats must not
+/// stop that follower from voting for a new leader (openraft#2080).
 #[tokio::test(start_paused = true)]
 async fn leader_that_reaches_only_one_server_is_replaced() {
     let servers = SimServers::start_cluster(5).await;
@@ -369,7 +373,10 @@ async fn leader_that_reaches_only_one_server_is_replaced() {
     // Retry, because writes forwarded to the old leader are lost.
     let written = async { while servers.set_key(other, "after").await.is_err() {} };
     timeout(Duration::from_secs(10), written).await.unwrap();
-    assert_ne!(servers.raft_node(other).cluster_status().leader, Some(servers.raft_node(leader).id()));
+    assert_ne!(
+        servers.raft_node(other).cluster_status().leader,
+        Some(servers.raft_node(leader).id())
+    );
     servers.stop().await;
 }
 

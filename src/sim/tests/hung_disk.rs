@@ -38,7 +38,8 @@ fn route_to(agent: &SimAgent, server: SocketAddr) {
 
 async fn assert_fast_write(agent: &SimAgent) {
     let set = KvSet { key: KvKey::new("k").unwrap(), value: "v".into(), flags: 0, cas: None };
-    let write = agent.run_in_process(agent.proposer.propose(&Principal::Agent, Command::KvSet(set)));
+    let write =
+        agent.run_in_process(agent.proposer.propose(&Principal::Agent, Command::KvSet(set)));
     timeout(Duration::from_millis(500), write).await.unwrap().unwrap().unwrap();
 }
 
@@ -75,7 +76,9 @@ async fn leader_and_agents_stay_when_all_disks_hang() {
     (1..=3).for_each(|number| servers.disk(number).unwrap().hang_for(Duration::from_secs(12)));
     let check = async {
         sleep(Duration::from_secs(10)).await;
-        assert!((1..=3).all(|number| !*servers.raft_node(number).subscribe_should_redirect_clients().borrow()));
+        assert!((1..=3).all(|number| {
+            !*servers.raft_node(number).subscribe_should_redirect_clients().borrow()
+        }));
     };
     tokio::join!(servers.set_key(leader, "slow"), check).0.unwrap();
     assert_eq!(servers.raft_node(leader).cluster_status().term, term);

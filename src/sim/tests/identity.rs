@@ -1,5 +1,5 @@
-//! Tests empty servers that start while the original servers are down, or after all data has been
-//! lost.
+//! Tests new servers without data that start while the cluster's original servers are down, or
+//! after all data has been lost.
 
 use std::time::Duration;
 
@@ -66,13 +66,19 @@ async fn assert_web_resolves_for(agents: &SimAgents, time: Duration) {
 
 async fn can_resolve_web(agents: &SimAgents) -> bool {
     let agent = agents.agent(1).unwrap();
-    let reply =
-        agent.run_in_process(agent.running.query_dns("web.service.consul", "A")).await.flatten().unwrap();
+    let reply = agent
+        .run_in_process(agent.running.query_dns("web.service.consul", "A"))
+        .await
+        .flatten()
+        .unwrap();
     !hickory_proto::op::Message::from_vec(&reply).unwrap().answers.is_empty()
 }
 
 fn has_cluster(servers: &SimServers) -> bool {
-    servers.running_numbers().into_iter().any(|number| servers.raft_node(number).cluster_id().is_some())
+    servers
+        .running_numbers()
+        .into_iter()
+        .any(|number| servers.raft_node(number).cluster_id().is_some())
 }
 
 /// Waits until the client agent has recorded the cluster ID of the running servers as its own.
@@ -117,7 +123,10 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
     assert!(
         server.agent.role().operator_warning().unwrap().contains("a client agent belongs to it")
     );
-    assert_eq!(server.run_in_process(server.agent.role().abandon_earlier_cluster()).await, Some(Ok(())));
+    assert_eq!(
+        server.run_in_process(server.agent.role().abandon_earlier_cluster()).await,
+        Some(Ok(()))
+    );
     await_binding(&servers, &agents).await;
 }
 

@@ -1,5 +1,5 @@
-//! Runs the scripts in `tests/sim` and some random seeds, and tests the script parser and the
-//! oracles.
+//! Runs the fault scripts in `tests/sim` and some randomly generated ones, and tests the script
+//! parser and the consistency checkers.
 
 #[path = "../../../tests/it/each_file.rs"]
 #[macro_use]
@@ -189,8 +189,9 @@ fn oracle_detects_linearizability_violations() {
     );
 }
 
-/// Builds a catalog with a `web` instance on each of two nodes. `numbers` names their checks; 0
-/// omits the node.
+/// Builds a catalog with a `web` instance on each of the nodes `m1` and `m2`. Each entry of
+/// `numbers` is the ID of the write that created one instance, stored as its check's name; 0 omits
+/// that node.
 fn catalog_with_checks(numbers: [u64; 2]) -> View {
     let mut catalog = Catalog::default();
     for (node, number) in ["m1", "m2"].into_iter().zip(numbers).filter(|(_, number)| 0 < *number) {
@@ -246,8 +247,8 @@ fn oracle_detects_lost_and_invisible_writes() {
     check(&[write(1, OperationResult::NotApplied, healthy)], 1, &["a write was lost"]);
     let hidden = InstanceWrite { is_visible: false, ..write(1, acknowledged, healthy) };
     check(std::slice::from_ref(&hidden), 1, &["an agent does not see its own write"]);
-    // An acknowledged write need not be visible on the agent if the agent waited
-    // `FIRST_EXCERPT_TIMEOUT` before acknowledging it.
+    // It is not a violation if an agent does not see its own write after it waited the full
+    // `FIRST_EXCERPT_TIMEOUT` for it.
     check(&[InstanceWrite { ended: timestamp(4), ..hidden }], 1, &[]);
 }
 

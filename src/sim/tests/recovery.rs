@@ -7,7 +7,9 @@ use tokio::time::sleep;
 
 use crate::sim::SimServers;
 
-/// Purged entries were committed by a majority, so they are not reported as lost.
+/// All log entries of a lagging server have been purged on an up-to-date server. `operator recover`
+/// must not report them as lost if it keeps the up-to-date server, because only committed entries
+/// are purged.
 #[tokio::test(start_paused = true)]
 async fn purged_entries_are_not_reported_as_lost() {
     let servers = SimServers::default();

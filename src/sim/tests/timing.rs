@@ -80,8 +80,8 @@ async fn slow_disks_cause_no_election() {
     servers.stop().await;
 }
 
-/// openraft favours the candidate with the highest ID, so a server with a lower ID that campaigned
-/// first would lose the election.
+/// After losing the leader, the server with the highest ID must start an election first. openraft
+/// favours the higher ID among candidates of the same term, so a lower ID would lose.
 #[tokio::test(start_paused = true)]
 async fn server_with_the_highest_id_campaigns_first() {
     let servers = SimServers::start_cluster(3).await;

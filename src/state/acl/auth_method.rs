@@ -7,7 +7,8 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
-/// An external identity provider.
+/// An external identity provider whose credentials, such as JWTs, clients can exchange for an ACL
+/// token by logging in.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthMethod {
     /// The auth method's name. It must be unique among auth methods, ignoring case.
@@ -34,7 +35,8 @@ pub struct AuthMethod {
     pub modify_revision: Revision,
 }
 
-/// A rule that grants a role or identity to logins that match its selector.
+/// A rule that attaches a role, service identity or node identity to the token issued by a login,
+/// if the caller's identity attributes match `selector`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindingRule {
     pub id: UuidText,
@@ -42,8 +44,8 @@ pub struct BindingRule {
     pub description: String,
     /// Name of the auth method that this rule belongs to.
     pub method: String,
-    /// A filter expression over the login's identity attributes. An empty selector matches every
-    /// login.
+    /// A filter expression over the identity attributes that the auth method verified, such as JWT
+    /// claims. An empty selector matches every login.
     #[serde(default)]
     pub selector: String,
     pub kind: BindingKind,
@@ -65,13 +67,14 @@ pub enum BindingKind {
     Node,
     /// Grants a role, if one with that name exists.
     Role,
-    /// A kind from a newer version. Grants nothing.
+    /// A `BindType` that a newer lictor version added and this version does not know. It grants
+    /// nothing.
     #[serde(other)]
     Unknown,
 }
 
 impl AuthMethod {
-    /// Returns the lowercase name used for lookups.
+    /// Returns the auth method's name in lowercase, which is its key in the catalog.
     #[must_use]
     pub fn lowercase_name(&self) -> String {
         self.name.to_lowercase()
@@ -87,13 +90,13 @@ impl fmt::Debug for AuthMethod {
 }
 
 impl BindingKind {
-    /// Parses a binding kind as named in the API.
+    /// Parses the `BindType` field of a binding rule in the HTTP API.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         [Self::Service, Self::Node, Self::Role].into_iter().find(|kind| kind.as_str() == name)
     }
 
-    /// Returns the name used in the API.
+    /// Returns the value of a binding rule's `BindType` field in the HTTP API.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,7 +1,7 @@
-//! Parses and renders bind names such as `web-${value.team}`, which interpolate identity
-//! attributes.
+//! Parses and renders the `BindName` of an ACL binding rule: the name of the role or identity to
+//! grant at login. It may contain attributes of the caller, as in `web-${value.team}`.
 
-/// A bind name that may contain `${…}` variables.
+/// The parsed `BindName` of an ACL binding rule, which may contain `${…}` variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindNameTemplate(Vec<BindNamePart>);
 
@@ -36,8 +36,8 @@ impl BindNameTemplate {
         })
     }
 
-    /// Renders the name for one identity. As in Consul, interpolated values are converted to
-    /// lowercase.
+    /// Replaces each `${…}` variable with the value that `lookup` returns for it. As in Consul,
+    /// those values are converted to lowercase.
     #[must_use]
     pub fn render<'a>(&self, lookup: impl Fn(&str) -> &'a str) -> String {
         let text = |part: &BindNamePart| match part {

@@ -1,9 +1,10 @@
-//! Defines the permissions of an agent's DNS token, in a form that the agent can send to a server
-//! that answers on its behalf.
+//! Defines the permissions of an agent's DNS token in serializable form. An agent sends them with
+//! each DNS query that it forwards to a lictor server.
 //!
 //! The agent sends its effective rules rather than just its token, because its own settings
-//! (`dns_reads_all`, `default_policy`, `down_policy`) affect the decision. The server can trust
-//! these rules, since it replicates any service to any agent in its datacenter anyway.
+//! (`dns_reads_all`, `default_policy`, `down_policy`) affect the decision. Forging the rules would
+//! gain an agent nothing, since it can already fetch any service of its datacenter from the
+//! servers.
 
 use lictor_base::model::principal::{Principal, TokenSecret};
 use serde::{Deserialize, Serialize};
@@ -15,13 +16,14 @@ use crate::acl::{
     RuleSubject, TokenResolver,
 };
 
-/// The permissions that determine what an agent's DNS server may return.
+/// The ACL permissions that decide which nodes and services may appear in an agent's DNS answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsPermissions {
-    /// The token's rules in the agent's own datacenter.
+    /// The node and service rules of the agent's DNS token, as evaluated in the agent's own
+    /// datacenter.
     pub rules: CatalogRules,
-    /// The token to use in other datacenters, where different policies may apply. `None` for the
-    /// anonymous token.
+    /// The secret of the agent's DNS token. A server in another datacenter resolves it itself,
+    /// because different policies may apply there. `None` for the anonymous token.
     #[serde(default)]
     pub secret: Option<TokenSecret>,
 }
@@ -55,7 +57,8 @@ impl DnsPermissions {
         if let Some(secret) = self.secret.as_ref().filter(|_| tokens.is_acl_enabled()) {
             let principal = Principal::Token(secret.clone());
             if let Some(lookup) = tokens.fetch_token(&principal) {
-                // Ignore the result, since `authorizer` below reports any error.
+                // A failed token lookup needs no handling here: `tokens.authorizer` below then
+                // fails too.
                 let _ = lookup.await;
             }
             if let Ok(acl) = tokens.authorizer(&principal) {
@@ -75,24 +78,28 @@ impl Authorizer {
     #[must_use]
     pub fn has_any_service_write(&self) -> bool {
         let AuthorizerKind::Rules(set) = &self.0 else { return true };
-        let mut rules = set.rules_for_resource(NamedResource::Service).to_acl_rules(NamedResource::Service);
+        let mut rules =
+            set.rules_for_resource(NamedResource::Service).to_acl_rules(NamedResource::Service);
         set.default == DefaultPolicy::Allow || rules.any(|rule| rule.access == AccessLevel::Write)
     }
 
-    /// Extracts the rules for nodes and services.
+    /// Extracts the default policy and the `node` and `service` rules, which decide what is visible
+    /// in the catalog.
     #[must_use]
     pub fn node_and_service_rules(&self) -> CatalogRules {
         let AuthorizerKind::Rules(set) = &self.0 else {
             return CatalogRules { default: DefaultPolicy::Allow, rules: Vec::new() };
         };
         let kinds = [NamedResource::Node, NamedResource::Service].into_iter();
-        let rules = kinds.flat_map(|kind| set.rules_for_resource(kind).to_acl_rules(kind)).collect();
+        let rules =
+            kinds.flat_map(|kind| set.rules_for_resource(kind).to_acl_rules(kind)).collect();
         CatalogRules { default: set.default, rules }
     }
 }
 
 impl CatalogRules {
-    /// Returns an authorizer that is valid only for node and service read checks.
+    /// Builds an authorizer from these rules. Use it only to check read access to nodes and
+    /// services, since all other rules are missing.
     #[must_use]
     pub fn to_authorizer(&self) -> Authorizer {
         Authorizer::from_rules(self.to_rule_set())
@@ -101,8 +108,8 @@ impl CatalogRules {
     /// Returns rules that allow reading a name only if both `self` and `other` do.
     fn intersect(&self, other: &Self) -> Self {
         let sets = [self.to_rule_set(), other.to_rule_set()];
-        // Emit one rule for each name and prefix in either set, so that the result distinguishes
-        // all the names that either set does.
+        // The decision can only change at a name or prefix for which one of the two sets has a
+        // rule. Emit one rule for each of those, which allows reading if both sets do.
         let rules = self.rules.iter().chain(&other.rules).map(|rule| {
             let is_allowed = sets.iter().all(|set| allows_reading_subject(set, &rule.subject));
             let access = if is_allowed { AccessLevel::Read } else { AccessLevel::Deny };
@@ -118,11 +125,13 @@ impl CatalogRules {
     }
 }
 
-/// Returns whether `subject` is readable. For a prefix, this applies to the names under it that
-/// have no more specific rule.
+/// Returns whether `set` allows reading the node or service name in `subject`. If `subject` is a
+/// prefix, the result applies to the names under it that have no more specific rule.
 fn allows_reading_subject(set: &RuleSet, subject: &RuleSubject) -> bool {
     let rule = match subject {
-        RuleSubject::Exact(kind, name) => set.rules_for_resource(*kind).access_level_for_name(&normalize_name(*kind, name)),
+        RuleSubject::Exact(kind, name) => {
+            set.rules_for_resource(*kind).access_level_for_name(&normalize_name(*kind, name))
+        }
         RuleSubject::Prefix(kind, name) => {
             set.rules_for_resource(*kind).longest_prefix_access(&normalize_name(*kind, name))
         }
@@ -162,10 +171,14 @@ mod tests {
         for _ in 0..500 {
             let (one, other) = (random_authorizer(&mut rng), random_authorizer(&mut rng));
             let copy = one.node_and_service_rules().to_authorizer();
-            let both = one.node_and_service_rules().intersect(&other.node_and_service_rules()).to_authorizer();
+            let both = one
+                .node_and_service_rules()
+                .intersect(&other.node_and_service_rules())
+                .to_authorizer();
             for kind in [NamedResource::Node, NamedResource::Service].repeat(10) {
                 let name = random_name(&mut rng);
-                let reads = |acl: &Authorizer| acl.allows_named_resource(kind, &name, AccessLevel::Read);
+                let reads =
+                    |acl: &Authorizer| acl.allows_named_resource(kind, &name, AccessLevel::Read);
                 assert_eq!(reads(&copy), reads(&one), "{name} in {one:?}");
                 assert_eq!(
                     reads(&both),

@@ -16,10 +16,11 @@ use crate::acl::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenGrants {
     pub accessor: UuidText,
-    /// The token's own policies, its roles' policies, and the synthetic policies of its identities.
+    /// The token's own policies, its roles' policies, and the policies generated from its service
+    /// identities, node identities and policy templates.
     #[serde(default)]
     pub policies: Vec<Arc<AclPolicy>>,
-    /// Rules attached directly to the token.
+    /// The inline rules of a legacy token (Consul before 1.4), which belong to no policy.
     #[serde(default)]
     pub rules: Vec<AclRule>,
     /// Whether this is a management token, which allows everything.
@@ -32,14 +33,14 @@ pub struct TokenGrants {
 /// The agent settings that affect how rules are evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSettings {
-    /// The datacenter whose policies apply.
+    /// The local datacenter. Policies that are restricted to other datacenters are ignored.
     pub datacenter: Datacenter,
     /// The decision if no rule matches.
     pub default: DefaultPolicy,
     /// Whether listing keys requires the separate `list` permission.
     pub enable_key_list_policy: bool,
-    /// If set, records accesses that only a default policy of `allow` permits
-    /// (`log_missing_rules`).
+    /// If set (`log_missing_rules`), the log of accesses that matched no rule and succeeded only
+    /// because the default policy is `allow`.
     pub missing_rules: Option<MissingRules>,
 }
 
@@ -61,8 +62,8 @@ impl TokenGrants {
     /// Builds the authorizer for these grants.
     #[must_use]
     pub fn build_authorizer(&self, settings: &RuleSettings) -> Authorizer {
-        // Skip rule evaluation only if management access is the token's sole grant, since any
-        // additional policy may contain a deny rule.
+        // A management token allows everything, unless it has another policy too, which may contain
+        // a deny rule. So skip rule evaluation only if the token has no other policy.
         let is_unrestricted = match self.policies.as_slice() {
             [] => self.is_management,
             [policy] => policy.is_global_management() && self.rules.is_empty(),
@@ -83,7 +84,8 @@ impl TokenGrants {
         datacenter: &Datacenter,
         subject: &RuleSubject,
     ) -> Option<(&AclRule, Option<&AclPolicy>)> {
-        let applicable = self.policies.iter().filter(|policy| policy.applies_in_datacenter(datacenter));
+        let applicable =
+            self.policies.iter().filter(|policy| policy.applies_in_datacenter(datacenter));
         let shared =
             applicable.flat_map(|policy| policy.rules.iter().map(|rule| (rule, Some(&**policy))));
         let rules = shared.chain(self.rules.iter().map(|rule| (rule, None)));
@@ -96,8 +98,10 @@ impl TokenGrants {
     }
 
     fn build_rule_set(&self, settings: &RuleSettings) -> RuleSet {
-        let applicable =
-            self.policies.iter().filter(|policy| policy.applies_in_datacenter(&settings.datacenter));
+        let applicable = self
+            .policies
+            .iter()
+            .filter(|policy| policy.applies_in_datacenter(&settings.datacenter));
         let rules = applicable.flat_map(|policy| &policy.rules).chain(&self.rules);
         let rules = rules.fold(settings.empty_rule_set(), RuleSet::with_rule);
         match &settings.missing_rules {

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use lictor_base::model::terminal::is_terminal_control;
 
-/// Quotes `text` as an HCL string. `$` is escaped because `${` starts an expression, in which
-/// escapes do not apply.
+/// Quotes `text` as an HCL string literal. `$` is escaped too, because the parser would read `${`
+/// as the start of an expression and stop processing backslash escapes.
 #[must_use]
 pub fn quote_hcl_string(text: &str) -> String {
     let mut quoted = String::from("\"");

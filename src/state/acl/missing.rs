@@ -26,13 +26,15 @@ struct MissingRuleCounts {
 pub struct MissingRule {
     pub accessor: UuidText,
     pub rule: AclRule,
-    /// Number of accesses that the default policy allowed in the absence of this rule.
+    /// Number of accesses that `rule` would have matched. They succeeded only because the default
+    /// policy is `allow`.
     pub count: u64,
 }
 
 impl MissingRules {
-    /// Records a missing rule. If the token already has an entry for the same resource, keeps the
-    /// higher access level and adds the counts.
+    /// Records that a token would need `rule` under a default policy of `deny`. If the token
+    /// already has an entry for the same resource, keeps the higher access level and adds the
+    /// counts.
     pub fn record_missing_rule(&self, MissingRule { accessor, rule, count }: MissingRule) {
         let MissingRuleCounts { by_token, rule_count: rules } = &mut *lock(&self.0);
         let token_rules = by_token.get(&accessor);
@@ -117,7 +119,11 @@ mod tests {
                     && acl.can_write_key_prefix("b/")
                     && acl.can_read_operator()
             );
-            assert!(acl.allows_named_resource(NamedResource::Key, "only asked about", AccessLevel::Write));
+            assert!(acl.allows_named_resource(
+                NamedResource::Key,
+                "only asked about",
+                AccessLevel::Write
+            ));
         });
         assert_eq!(
             found,

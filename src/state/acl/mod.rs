@@ -87,8 +87,8 @@ impl Authorizer {
         Self(AuthorizerKind::Rules(Arc::new(rules)))
     }
 
-    /// Returns whether both authorizers are clones of the same one, without comparing their rules.
-    /// If so, results cached for one are valid for the other.
+    /// Returns whether one authorizer is a clone of the other, without comparing their rules. If
+    /// so, a response that was filtered and cached for one is valid for the other.
     #[must_use]
     pub fn is_clone_of(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -99,8 +99,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns `previous` if it has equal rules, so that results cached for it stay valid.
-    /// Otherwise returns `self`.
+    /// Returns `previous` if it has the same rules as `self`, and otherwise `self`. Caches compare
+    /// authorizers by pointer, so reusing `previous` keeps their entries valid.
     #[must_use]
     pub fn reuse_previous_if_equal(self, previous: &Self) -> Self {
         let is_equal = match (&self.0, &previous.0) {
@@ -143,28 +143,42 @@ impl Authorizer {
     pub fn can_write_key_prefix(&self, prefix: impl AsRef<[u8]>) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::Rules(policy) => {
-                policy.allows_all_under_prefix(NamedResource::Key, prefix.as_ref(), AccessLevel::Write)
-            }
+            AuthorizerKind::Rules(policy) => policy.allows_all_under_prefix(
+                NamedResource::Key,
+                prefix.as_ref(),
+                AccessLevel::Write,
+            ),
         }
     }
 
     /// Checks permission to read a service, its instances and their checks.
     #[must_use]
     pub fn can_read_service(&self, name: &ServiceName) -> bool {
-        self.check_named_resource_access(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(
+            NamedResource::Service,
+            name.folded().as_bytes(),
+            AccessLevel::Read,
+        )
     }
 
     /// Checks permission to register and deregister a service's instances and their checks.
     #[must_use]
     pub fn can_write_service(&self, name: &ServiceName) -> bool {
-        self.check_named_resource_access(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(
+            NamedResource::Service,
+            name.folded().as_bytes(),
+            AccessLevel::Write,
+        )
     }
 
     /// Checks permission to read a node, its node-level checks and its coordinates.
     #[must_use]
     pub fn can_read_node(&self, name: &NodeName) -> bool {
-        self.check_named_resource_access(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(
+            NamedResource::Node,
+            name.folded().as_bytes(),
+            AccessLevel::Read,
+        )
     }
 
     /// Checks permission to read an instance, which requires access to both its node and its
@@ -177,31 +191,51 @@ impl Authorizer {
     /// Checks permission to register and deregister a node and its node-level checks.
     #[must_use]
     pub fn can_write_node(&self, name: &NodeName) -> bool {
-        self.check_named_resource_access(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(
+            NamedResource::Node,
+            name.folded().as_bytes(),
+            AccessLevel::Write,
+        )
     }
 
     /// Checks permission to read an agent's configuration, metrics and logs.
     #[must_use]
     pub fn can_read_agent(&self, node: &NodeName) -> bool {
-        self.check_named_resource_access(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(
+            NamedResource::Agent,
+            node.folded().as_bytes(),
+            AccessLevel::Read,
+        )
     }
 
     /// Checks permission to make an agent join, leave, reload or change its tokens.
     #[must_use]
     pub fn can_write_agent(&self, node: &NodeName) -> bool {
-        self.check_named_resource_access(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(
+            NamedResource::Agent,
+            node.folded().as_bytes(),
+            AccessLevel::Write,
+        )
     }
 
     /// Checks permission to read a node's sessions.
     #[must_use]
     pub fn can_read_session(&self, node: &NodeName) -> bool {
-        self.check_named_resource_access(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(
+            NamedResource::Session,
+            node.folded().as_bytes(),
+            AccessLevel::Read,
+        )
     }
 
     /// Checks permission to create, renew and destroy a node's sessions.
     #[must_use]
     pub fn can_write_session(&self, node: &NodeName) -> bool {
-        self.check_named_resource_access(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(
+            NamedResource::Session,
+            node.folded().as_bytes(),
+            AccessLevel::Write,
+        )
     }
 
     /// Checks permission to read user events with this name.
@@ -273,15 +307,21 @@ impl Authorizer {
         self.check_cluster_resource_access(ClusterResource::Acl, AccessLevel::Write)
     }
 
-    /// Checks access to a named resource. Unlike the `can_…` methods, this never adds to the
-    /// `log_missing_rules` log.
+    /// Checks access to a named resource such as a key or a service. Unlike the `can_…` methods,
+    /// this does not record an access that only the default policy allows (`log_missing_rules`).
     #[must_use]
-    pub fn allows_named_resource(&self, kind: NamedResource, name: &str, required: AccessLevel) -> bool {
+    pub fn allows_named_resource(
+        &self,
+        kind: NamedResource,
+        name: &str,
+        required: AccessLevel,
+    ) -> bool {
         self.allows_without_logging(&RuleSubject::Exact(kind, name.to_owned()), required)
     }
 
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`. Unlike the `can_…`
-    /// methods, this never adds to the `log_missing_rules` log.
+    /// methods, this does not record an access that only the default policy allows
+    /// (`log_missing_rules`).
     #[must_use]
     pub fn allows_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
         self.allows_without_logging(&RuleSubject::ClusterWide(kind), required)
@@ -294,7 +334,12 @@ impl Authorizer {
         }
     }
 
-    fn check_named_resource_access(&self, kind: NamedResource, name: &[u8], required: AccessLevel) -> bool {
+    fn check_named_resource_access(
+        &self,
+        kind: NamedResource,
+        name: &[u8],
+        required: AccessLevel,
+    ) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
             AuthorizerKind::Rules(policy) => policy.allows_named_resource(kind, name, required),

@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::{AclPolicy, AclRole};
 
-/// All policies and roles of the primary datacenter.
+/// All ACL policies and roles of the primary datacenter, as fetched by a secondary datacenter that
+/// replicates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrimaryAcls {
     /// Revision of the primary's last change to any token, policy or role.
     pub revision: Revision,
-    /// The policies, followed by the roles, which may refer to them.
+    /// The policies, followed by the roles. Roles come last because they link to policies.
     pub rows: Vec<ReplicatedAcl>,
 }
 

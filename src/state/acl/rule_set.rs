@@ -112,8 +112,8 @@ pub enum RuleSubject {
 }
 
 impl RuleSubject {
-    /// Returns how specifically this subject matches `requested` (higher is more specific), or
-    /// `None` if it does not match.
+    /// Ranks this rule subject as a match for `requested`: an exact name ranks highest, and a
+    /// longer prefix above a shorter one. Returns `None` if it does not match.
     pub(in crate::acl) fn match_specificity(&self, requested: &Self) -> Option<usize> {
         match (self, requested) {
             (Self::ClusterWide(own), Self::ClusterWide(requested)) => {
@@ -177,8 +177,8 @@ pub struct RuleSet {
     acl: Option<AccessLevel>,
     keyring: Option<AccessLevel>,
     operator: Option<AccessLevel>,
-    /// If set, accesses that only the default policy allows are recorded in this log under this
-    /// token accessor ID.
+    /// The log in which to record accesses that match no rule and are allowed by the default
+    /// policy, and the token's accessor ID to record them under. `None` disables recording.
     missing_rules: Option<(MissingRules, UuidText)>,
 }
 
@@ -261,7 +261,8 @@ impl RuleSet {
     /// Checks permission to list the keys under a prefix. The caller must still check read access
     /// to each key.
     pub(in crate::acl) fn allows_listing_keys(&self, prefix: &[u8]) -> bool {
-        !self.enable_key_list_policy || self.allows_named_resource(NamedResource::Key, prefix, AccessLevel::List)
+        !self.enable_key_list_policy
+            || self.allows_named_resource(NamedResource::Key, prefix, AccessLevel::List)
     }
 
     /// Checks access to a named resource. Node and service names must already be case-folded.
@@ -272,7 +273,11 @@ impl RuleSet {
         required: AccessLevel,
     ) -> bool {
         let subject = || Some(RuleSubject::Exact(kind, String::from_utf8_lossy(name).into()));
-        self.allows_by_rule_or_default(self.rules_for_resource(kind).access_level_for_name(name), required, subject)
+        self.allows_by_rule_or_default(
+            self.rules_for_resource(kind).access_level_for_name(name),
+            required,
+            subject,
+        )
     }
 
     /// Checks access to all names under a prefix, including those with more specific rules.
@@ -304,9 +309,13 @@ impl RuleSet {
         })
     }
 
-    /// Checks access without adding to the `log_missing_rules` log, for clients that only query
-    /// their permissions.
-    pub(in crate::acl) fn allows_without_logging(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
+    /// Checks access without recording a missing rule (`log_missing_rules`). Use it when a client
+    /// only asks what it is allowed to do, and accesses nothing.
+    pub(in crate::acl) fn allows_without_logging(
+        &self,
+        subject: &RuleSubject,
+        required: AccessLevel,
+    ) -> bool {
         let rule = match subject {
             RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
                 self.rules_for_resource(*kind).access_level_for_name(&normalize_name(*kind, name))
@@ -318,8 +327,8 @@ impl RuleSet {
 
     fn cluster_resource_access(&self, kind: ClusterResource) -> Option<AccessLevel> {
         match kind {
-            // ACL access never falls back to the default policy, which would make every token a
-            // management token.
+            // Without an `acl` rule, deny access instead of using the default policy. Otherwise a
+            // default of `allow` would let every token create management tokens.
             ClusterResource::Acl => self.acl.or(Some(AccessLevel::Deny)),
             ClusterResource::Keyring => self.keyring,
             ClusterResource::Operator => self.operator,
@@ -340,7 +349,11 @@ impl RuleSet {
                     && let Some(subject) = missing_subject()
                 {
                     let rule = AclRule { subject, access: required };
-                    missing.record_missing_rule(MissingRule { accessor: accessor.clone(), rule, count: 1 });
+                    missing.record_missing_rule(MissingRule {
+                        accessor: accessor.clone(),
+                        rule,
+                        count: 1,
+                    });
                 }
                 true
             }

@@ -35,9 +35,9 @@ impl ResourceRules {
             if name.starts_with(prefix) {
                 return Some(*access);
             }
-            // This rule does not match, so search again with the prefix that it shares with `name`.
-            // A matching rule longer than that would sort after this rule and would have been found
-            // first.
+            // The closest preceding rule is not a prefix of `name`, so search again from the part
+            // that the two share. For the name `abd` and the rule `abc`, continue from `ab`. A
+            // longer matching rule would sort after `abc` and would have been found first.
             let shared = prefix.iter().zip(rest).take_while(|(one, other)| one == other).count();
             rest = rest.get(..shared)?;
         }

@@ -39,7 +39,8 @@ pub struct AclToken {
     /// Name of the auth method that issued the token, if it came from a login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// Additional permissions of a legacy token from Consul before 1.4.
+    /// The type and inline rules of a legacy token from Consul before 1.4. `None` for all other
+    /// tokens.
     #[serde(default)]
     pub legacy: Option<LegacyRules>,
     #[serde(default)]
@@ -132,7 +133,8 @@ pub struct NodeIdentity {
 pub struct TemplatedPolicy {
     /// The template's name. An unknown template from a newer version grants nothing.
     pub template: String,
-    /// The name to insert into the template's rules; empty if the template takes none.
+    /// The template's argument, such as the service or node name that the generated rules apply to.
+    /// Empty if the template takes none.
     #[serde(default)]
     pub name: String,
     /// The datacenters in which the policy applies; empty means all.
@@ -260,7 +262,8 @@ impl AclPolicy {
 }
 
 impl AclIdentities {
-    /// Expands the identities into synthetic policies, as Consul does.
+    /// Generates an ACL policy for each service identity, node identity and policy template. Consul
+    /// calls these unstored policies "synthetic".
     pub fn generate_policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
         let services = self.services.iter().map(|identity| {
             let rules = PolicyTemplate::Service.generate_rules(&identity.service);
@@ -272,14 +275,19 @@ impl AclIdentities {
         });
         let templated = self.templated.iter().map(|policy| {
             let template = PolicyTemplate::from_name_or_id(&policy.template);
-            let rules = template.map(|template| template.generate_rules(&policy.name)).unwrap_or_default();
+            let rules =
+                template.map(|template| template.generate_rules(&policy.name)).unwrap_or_default();
             build_identity_policy(&policy.template, rules, policy.datacenters.clone())
         });
         services.chain(nodes).chain(templated)
     }
 }
 
-fn build_identity_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<AclPolicy> {
+fn build_identity_policy(
+    name: &str,
+    rules: Vec<AclRule>,
+    datacenters: Vec<String>,
+) -> Arc<AclPolicy> {
     Arc::new(AclPolicy {
         id: parse_builtin_id(SYNTHETIC_POLICY_ID),
         name: name.to_owned(),
@@ -321,7 +329,8 @@ pub const ANONYMOUS_SECRET: &str = "anonymous";
 /// Description of the token configured in `acl.tokens.initial_management`.
 pub const INITIAL_MANAGEMENT_DESCRIPTION: &str = "Initial Management Token";
 
-/// ID shared by all policies that are generated from identities.
+/// Placeholder ID of the policies that are generated from service identities, node identities and
+/// policy templates, and are never stored.
 const SYNTHETIC_POLICY_ID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// The rule text that the API returns for the `global-management` policy.

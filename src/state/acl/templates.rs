@@ -8,15 +8,18 @@ use crate::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubje
 pub enum PolicyTemplate {
     /// For a gateway that routes external traffic into a service mesh.
     ApiGateway,
-    /// For DNS, which reads all nodes, services and prepared queries.
+    /// The template for an agent's DNS token. It allows reading all nodes, services and prepared
+    /// queries.
     Dns,
-    /// For an agent that registers its node and discovers services.
+    /// The template for an agent's token. It allows registering the agent's node and discovering
+    /// services.
     Node,
     /// For a Nomad client, which runs workloads.
     NomadClient,
     /// For a Nomad server, which schedules workloads.
     NomadServer,
-    /// For a service that registers itself and discovers others.
+    /// The template for a service's token. It allows registering that service and discovering
+    /// others.
     Service,
 }
 
@@ -63,7 +66,8 @@ impl PolicyTemplate {
         }
     }
 
-    /// Returns whether the template takes a name as its argument.
+    /// Returns whether the template needs an argument, such as the name of the service or node that
+    /// its rules apply to.
     #[must_use]
     pub const fn needs_name_argument(self) -> bool {
         !matches!(self, Self::Dns | Self::NomadServer)

@@ -88,7 +88,8 @@ fn is_allowed(authorizer: &Authorizer, permission: &str) -> bool {
     }
 }
 
-/// Every permission, using `a` as the resource name.
+/// One example of each kind of permission check, such as reading a key or writing a service. All
+/// use the resource name `a`.
 const ALL_PERMISSIONS: &[&str] = &[
     "key_read a",
     "key_list a",
@@ -312,7 +313,5 @@ fn is_same_compares_identity() {
     let other = Authorizer::from_rules(parse_rule_set("key a read"));
     let all = Authorizer::allow_all();
     assert!(one.is_clone_of(&one.clone()) && all.is_clone_of(&Authorizer::allow_all()));
-    assert!(
-        !one.is_clone_of(&other) && !one.is_clone_of(&all) && !all.is_clone_of(&one)
-    );
+    assert!(!one.is_clone_of(&other) && !one.is_clone_of(&all) && !all.is_clone_of(&one));
 }

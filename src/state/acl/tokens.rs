@@ -7,13 +7,14 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 
 use crate::acl::Authorizer;
 
-/// A pending server lookup of a token's permissions.
+/// A future that completes when a token's permissions have been fetched from a lictor server.
 pub type TokenLookupFuture = Pin<Box<dyn Future<Output = Result<(), TokenError>> + Send>>;
 
-/// Completes when the permissions of tokens from another datacenter may have changed.
+/// A future that completes when the tokens cached from the primary datacenter may have changed.
 pub type RemoteTokenChangeFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Resolves each [`Principal`] to its permissions.
+/// Maps the caller of a request (a `Principal`, such as a client's token or the DNS server) to its
+/// ACL permissions.
 pub trait TokenResolver: Send + Sync + 'static {
     /// Returns the authorizer for `principal`.
     ///
@@ -25,20 +26,21 @@ pub trait TokenResolver: Send + Sync + 'static {
         true
     }
 
-    /// Returns whether resolving a secret may require a server lookup with
-    /// [`TokenResolver::fetch_token`].
+    /// Returns whether this agent may have to fetch a token from a lictor server, with
+    /// `fetch_token`, before it can authorize a request.
     fn needs_server_lookup(&self) -> bool {
         false
     }
 
-    /// Returns a lookup to await before calling [`TokenResolver::authorizer`], or `None` if the
-    /// principal can already be resolved.
+    /// Returns a future that fetches the principal's token from a lictor server. Await it before
+    /// calling `authorizer`. Returns `None` if nothing needs to be fetched.
     fn fetch_token(&self, _principal: &Principal) -> Option<TokenLookupFuture> {
         None
     }
 
-    /// Returns a future that completes when tokens cached from the primary datacenter change, which
-    /// the local catalog does not signal. Returns `None` if the resolver has no such cache.
+    /// Returns a future that completes when the tokens cached from the primary datacenter change.
+    /// They are not in the local catalog, so watching the catalog would miss such changes. Returns
+    /// `None` if the resolver has no such cache.
     fn watch_remote_tokens(&self) -> Option<RemoteTokenChangeFuture> {
         None
     }
@@ -74,7 +76,8 @@ pub enum AgentTokenKind {
     Default,
     /// Used for the agent's writes about its own node.
     Agent,
-    /// Grants access to the agent itself while no server is reachable.
+    /// The `agent_recovery` token, which grants access to the agent's own API even while no server
+    /// is reachable.
     Recovery,
     /// Consul's token for replicating tokens between datacenters, which lictor does not do.
     Replication,
@@ -106,7 +109,7 @@ pub enum TokenError {
     /// No token has this secret.
     #[error("ACL not found")]
     Unknown,
-    /// The token cannot be looked up right now, and access is denied in the meantime.
+    /// The token cannot be looked up right now, so access is denied until a lookup succeeds.
     #[error("Permission denied")]
     Denied,
 }

@@ -31,7 +31,8 @@ pub(in crate::catalog) struct AclTables {
     /// Auth methods by case-folded name.
     pub(in crate::catalog) methods: OrdMap<String, Arc<AuthMethod>>,
     pub(in crate::catalog) bindings: OrdMap<UuidText, Arc<BindingRule>>,
-    /// Token grants fetched from the servers. Only used on client agents.
+    /// A client agent's cache of token permissions fetched from the servers, by hash of the token's
+    /// secret. Empty on servers.
     pub(in crate::catalog) cached_grants: OrdMap<SecretHash, Arc<TokenGrants>>,
 }
 
@@ -78,11 +79,14 @@ impl Catalog {
         stored.or_else(anonymous)
     }
 
-    /// Returns whether a token is global and was restored from a snapshot. In a secondary
-    /// datacenter, such a token is a copy that Consul replicated from the primary.
+    /// Returns whether a token is global (valid in all datacenters) and came from a restored
+    /// snapshot. In a secondary datacenter, Consul had replicated such a token from the primary, so
+    /// it is not authoritative.
     #[must_use]
     pub fn is_restored_global_token(&self, token: &AclToken) -> bool {
-        !token.is_local && !token.is_anonymous() && token.create_revision < self.table_revisions.restored
+        !token.is_local
+            && !token.is_anonymous()
+            && token.create_revision < self.table_revisions.restored
     }
 
     /// Returns the built-in policy, followed by the stored policies ordered by ID.
@@ -153,8 +157,9 @@ impl Catalog {
         self.acl.cached_grants.get(&secret).cloned().or_else(stored)
     }
 
-    /// Returns the revision at which a token's grants last changed. Deletions are covered too,
-    /// because deleting a policy or role modifies the tokens that link to it.
+    /// Returns the revision at which a token, or any of its roles or policies, last changed.
+    /// Deleting a linked policy or role raises it too, because that modifies the token or role that
+    /// had the link.
     pub(in crate::catalog) fn token_grants_revision(&self, secret: SecretHash) -> Revision {
         let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));

@@ -1,4 +1,4 @@
-//! Checks the invariants between the catalog's maps.
+//! Checks that the catalog's tables and their secondary indexes are consistent with each other.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +51,8 @@ impl Catalog {
             }
         }
         if let Some(staged) = &self.staged
-            && (staged.parts.is_empty() || !staged.parts.keys().copied().eq(0..staged.uploaded_chunk_count()))
+            && (staged.parts.is_empty()
+                || !staged.parts.keys().copied().eq(0..staged.uploaded_chunk_count()))
         {
             violations.push(format!("the parts of restore {} have a gap", staged.id));
         }

@@ -79,7 +79,8 @@ pub struct CheckRegistration {
     /// The probe type, such as `http` or `ttl`.
     #[serde(default)]
     pub kind: String,
-    /// The check's definition, for external programs that run it.
+    /// The check's definition, such as its URL and interval. It is stored for external monitors
+    /// such as consul-esm, which run the check themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
 }
@@ -182,12 +183,13 @@ pub struct ReapTombstones {
 
 /// One chunk of a backup that is being restored.
 ///
-/// A backup is too large for one command, so the catalog buffers its chunks, invisibly to readers,
-/// until `CommitRestore`. The chunks are replicated state, so a server that replays the log or
-/// installs a snapshot mid-restore has them too.
+/// A backup is too large for one Raft log entry, so it is uploaded in chunks. The catalog buffers
+/// them, hidden from queries, until `CommitRestore`. They are part of the replicated state, so a
+/// server that replays the log or installs a Raft snapshot during the upload has them too.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StageRestorePart {
-    /// The restore's ID, chosen at random by the proposer.
+    /// A random ID that all commands of one restore share, so that the chunks of concurrent
+    /// restores are not mixed.
     pub restore: String,
     /// Zero-based sequence number of the chunk. Chunk 0 discards the chunks of any earlier restore.
     pub number: u32,
@@ -200,8 +202,8 @@ pub struct CommitRestore {
     pub restore: String,
     /// The number of backup chunks that must have been uploaded.
     pub parts: u32,
-    /// How long restored nodes are kept while waiting for their agents to join. `None` selects the
-    /// default.
+    /// How long a node from the backup stays in the catalog if its agent does not join this
+    /// cluster. `None` selects the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Duration>,
 }
@@ -220,8 +222,8 @@ pub struct PreparedQueryDelete {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AclBootstrap {
     pub token: AclToken,
-    /// The revision of the previous bootstrap when replacing a lost token, or 0 for the first
-    /// bootstrap.
+    /// 0 for the first ACL bootstrap. To bootstrap again after the management token was lost, this
+    /// must be the revision of the previous bootstrap.
     #[serde(default)]
     pub after: Revision,
 }

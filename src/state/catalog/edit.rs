@@ -1,7 +1,8 @@
-//! Keeps the node, service and check maps consistent while `apply` modifies them.
+//! Provides the low-level edits of nodes, services and checks that `apply` uses. Each edit also
+//! updates the secondary indexes.
 //!
-//! Passing a `revision` of 0 to these methods leaves the revisions of existing entries unchanged,
-//! as needed when the catalog is loaded from stored rows.
+//! A `revision` of 0 leaves the last-modified revision of the affected node or service unchanged.
+//! That is used to load the catalog from stored rows, which already contain those revisions.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -69,8 +70,8 @@ impl Catalog {
             node_checks: Arc::clone(&entry.node_checks),
             service_checks: before.unwrap_or_default(),
         });
-        // Reuse the node's own name string, so that the index does not keep a duplicate allocation
-        // alive.
+        // Clone the node name from the catalog's entry instead of the argument, so that all
+        // instances on the node share one string allocation.
         let (name, node) = (service.name.clone(), entry.node.name.clone());
         if let Some(ip) = service_ip(service) {
             self.service_addresses.insert((ip, name.clone(), node.clone(), id.clone()));
@@ -136,8 +137,8 @@ impl Catalog {
         self.edit_list_containing_check(&check, revision, |checks| remove_check_by_id(checks, id));
     }
 
-    /// Applies `change` to the list that `check` belongs in: its service's checks, or the node
-    /// checks that all instances share.
+    /// Calls `change` on the list that holds `check`: the checks of its service instance or, for a
+    /// node check, the list that all instances on the node share.
     fn edit_list_containing_check(
         &mut self,
         check: &Check,
@@ -173,8 +174,7 @@ impl Catalog {
         }
     }
 
-    /// Applies `change` to one instance. The cost does not grow with the node's other services and
-    /// checks.
+    /// Calls `change` on one service instance, without rebuilding the other instances on its node.
     fn edit_instance(
         &mut self,
         node: &NodeName,
@@ -194,7 +194,12 @@ impl Catalog {
     }
 
     /// Removes an instance from the service and address indexes.
-    fn remove_instance_from_indexes(&mut self, node: &NodeName, id: &ServiceId, revision: Revision) {
+    fn remove_instance_from_indexes(
+        &mut self,
+        node: &NodeName,
+        id: &ServiceId,
+        revision: Revision,
+    ) {
         let Some(service) = self.nodes.get(node).and_then(|entry| entry.services.get(id)).cloned()
         else {
             return;

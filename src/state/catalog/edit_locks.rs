@@ -11,7 +11,8 @@ use lictor_base::model::time::Now;
 use crate::catalog::state::Catalog;
 
 impl Catalog {
-    /// Inserts or replaces a key/value pair and updates the lock index.
+    /// Inserts or replaces a key/value pair, and updates `session_keys`, the index of the keys that
+    /// each session has locked.
     pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) {
         let before = self.kv.insert(pair.key.clone(), Arc::clone(pair));
         self.remove_from_session_locks(before.as_deref());
@@ -26,7 +27,8 @@ impl Catalog {
         self.remove_from_session_locks(before.as_deref());
     }
 
-    /// Removes a replaced or deleted pair from its session's set of locked keys.
+    /// If the replaced or deleted key/value pair `before` was locked, removes its key from the lock
+    /// holder's entry in `session_keys`.
     fn remove_from_session_locks(&mut self, before: Option<&KvPair>) {
         let Some((key, session)) = before.and_then(|pair| Some((&pair.key, pair.session?))) else {
             return;

@@ -1,5 +1,5 @@
-//! Builds excerpts: the parts of the catalog about one service, node or token that a client agent
-//! caches.
+//! Builds the data that a server sends to a client agent's cache. An `Excerpt` is all catalog data
+//! about one service, node or token.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
 use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 
-/// Identifies a service, node or token that a client agent caches. It is sent between agents of
-/// different versions: variants may be added, and older servers reject them.
+/// Identifies a service, node or token that a client agent caches. This type is part of the RPC
+/// protocol: variants may be added, but an older server rejects a request that uses them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExcerptKey {
@@ -28,7 +28,8 @@ pub enum ExcerptKey {
     Token(SecretHash),
 }
 
-/// The part of the catalog that describes one service, node or token.
+/// The catalog data about one service, node or token, which a server sends to a client agent for
+/// caching.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excerpt {
     /// The revision at which the service, node or token last changed.
@@ -37,19 +38,21 @@ pub struct Excerpt {
     /// Empty if the service or node does not exist.
     #[serde(default)]
     pub nodes: Vec<NodeExcerpt>,
-    /// Nodes omitted from `nodes` because they have not changed since the agent's cached revision.
+    /// Nodes that still have instances of the service, but are left out of `nodes` because the
+    /// client agent's cached data for them is current.
     #[serde(default)]
     pub unchanged: Vec<NodeName>,
     /// If a token was requested, its grants. `None` if no token has the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<TokenGrants>>,
-    /// Whether the service or node has too much data for a client agent to subscribe to it. If so,
-    /// `nodes` is omitted.
+    /// Whether the service or node has too much data for a client agent to cache. If so, `nodes` is
+    /// empty.
     #[serde(default)]
     pub is_too_large: bool,
 }
 
-/// A node with those of its services and checks that a client agent subscribes to.
+/// One node as sent to a client agent's cache: with all its services and checks if the node was
+/// requested, or only with those of the requested service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeExcerpt {
     pub node: Arc<Node>,
@@ -63,8 +66,9 @@ pub struct NodeExcerpt {
 impl Catalog {
     /// Returns the revision at which the service, node or token identified by `key` last changed.
     ///
-    /// The result is at least 1, because 0 means that the agent has nothing cached. No command has
-    /// revision 1, since the log begins with the cluster membership.
+    /// The result is at least 1, because a client agent sends 0 to mean that it has nothing cached.
+    /// Returning 1 hides no change: that Raft log entry holds the cluster membership, never a
+    /// command.
     #[must_use]
     pub fn revision_for_cache_key(&self, key: &ExcerptKey) -> Revision {
         let revision = match key {
@@ -80,8 +84,9 @@ impl Catalog {
     #[must_use]
     pub fn collect_for_client_cache(&self, key: &ExcerptKey, cached_revision: Revision) -> Excerpt {
         let revision = self.revision_for_cache_key(key);
-        // Send the full data instead of a delta if the agent's revision predates a restore, which
-        // can bring back older data, or is ahead of this catalog's, as after a cluster rebuild.
+        // Unchanged nodes can be omitted only if `cached_revision` belongs to this catalog's
+        // history. It does not if it predates a restore, which can bring back older data, or if it
+        // is too high, as after the cluster was rebuilt. Send everything in those cases.
         let is_comparable =
             self.table_revisions().restored <= cached_revision && cached_revision <= revision;
         let cached_revision = if is_comparable { cached_revision } else { Revision(0) };
@@ -89,7 +94,8 @@ impl Catalog {
         match key {
             ExcerptKey::Service(name) => {
                 if let Some(service) = self.service(name.folded()) {
-                    let is_changed = |node: &NodeName| self.has_node_changed_since(node, cached_revision);
+                    let is_changed =
+                        |node: &NodeName| self.has_node_changed_since(node, cached_revision);
                     excerpt.nodes.extend(service.instances_by_node(is_changed));
                     excerpt
                         .unchanged

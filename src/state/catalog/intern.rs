@@ -14,8 +14,8 @@ impl Catalog {
         if service_entry.name.as_str() == service.name.as_str() {
             service.name = service_entry.name.clone();
         }
-        // Compare with only one instance, since the instances of a service usually have the same
-        // tags.
+        // Look for equal tag strings in just one existing instance. That is cheap and usually
+        // enough, since the instances of a service tend to have the same tags.
         let Some(other) = service_entry.instances.values().next() else { return };
         for tag in &mut service.tags {
             let same = other.service.tags.iter().find(|other| other.as_str() == tag.as_str());

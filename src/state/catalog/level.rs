@@ -1,8 +1,9 @@
-//! Tracks which commands and fields a server supports, so that servers of different versions apply
-//! the log identically.
+//! Versions the set of Raft commands, so that servers of different lictor releases apply the log
+//! identically.
 //!
-//! A release that adds a command or a field, or changes the effect of one, adds a [`CommandLevel`].
-//! The leader proposes a command only if every server supports its level.
+//! A release that adds a command or a field, or changes the effect of one, defines a new
+//! `CommandLevel`. The leader proposes a command only if every server supports the level that the
+//! command requires.
 
 use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
 use serde::{Deserialize, Serialize};
@@ -15,13 +16,14 @@ use crate::catalog::Command;
 pub struct CommandLevel(pub u32);
 
 impl CommandLevel {
-    /// Supported by every build of version 0.1.0 that can form a cluster.
+    /// The original command set, which every build of version 0.1.0 that can form a cluster
+    /// supports.
     pub const BASE: Self = Self(1);
     /// Adds dynamic zones. Supported since the last build of version 0.1.0.
     pub const ZONES: Self = Self(2);
     /// Preserves the letter case of names in dynamic records. Supported since version 0.2.0.
     pub const RECORD_CASE: Self = Self(3);
-    /// The level of this build.
+    /// The highest command set version that this build supports.
     pub const CURRENT: Self = Self::RECORD_CASE;
 }
 
@@ -34,8 +36,8 @@ impl Command {
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
             }
-            // The restore commands need this level too, because the restored snapshot may contain
-            // dynamic zones.
+            // `StagePart` and `Restore` require `ZONES` too, because the backup that they restore
+            // may contain dynamic zones.
             Self::ZoneUpdate(_)
             | Self::DnsSettingsChanged(_)
             | Self::StagePart(_)
@@ -74,8 +76,9 @@ impl Command {
         }
     }
 
-    /// Returns the command that a release at `level` would have proposed for the same request, or
-    /// `None` if it had no such command. This keeps existing requests working during an upgrade.
+    /// Rewrites the command for servers that only support command set version `level`, by dropping
+    /// newer optional fields. Returns `None` if that version lacks the command. This keeps writes
+    /// working during a rolling upgrade.
     #[must_use]
     pub fn downgrade_to_level(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();

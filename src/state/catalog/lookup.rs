@@ -72,11 +72,12 @@ impl Catalog {
         found.unwrap_or(self.table_revisions.service_extinction).max(self.table_revisions.restored)
     }
 
-    /// Returns the blocking-query index for a service.
+    /// Returns the `X-Consul-Index` for a query about one service, which is normally the revision
+    /// at which the service last changed.
     ///
     /// If the service is unknown and no service has ever been deleted, returns the revision of the
-    /// last change to any node, service or check. Consul does the same, and clients may reuse an
-    /// index from another query.
+    /// last change to any node, service or check. This matches Consul, whose clients may wait on an
+    /// index that they got from a different query.
     #[must_use]
     pub fn service_blocking_query_index(&self, folded_name: &str) -> Revision {
         let tables = &self.table_revisions;
@@ -86,8 +87,8 @@ impl Catalog {
         tables.nodes.max(tables.services).max(tables.checks).max(tables.restored)
     }
 
-    /// Returns the blocking-query index for a node's checks. As in Consul, an unknown node gets the
-    /// revision of the last change to any check.
+    /// Returns the `X-Consul-Index` for a query about a node's checks. As in Consul, for an unknown
+    /// node it is at least the revision of the last change to any check.
     #[must_use]
     pub fn node_checks_blocking_query_index(&self, folded_name: &str) -> Revision {
         let revision = self.node_revision(folded_name);
@@ -190,8 +191,9 @@ impl Catalog {
     /// Returns the revision at which a key with this prefix was last set or deleted, which is at
     /// least 1.
     ///
-    /// If no key or tombstone matches, returns the revision of the last change to any key. Consul
-    /// does the same, and clients reuse indexes across prefixes.
+    /// If no key or tombstone has the prefix, returns the revision of the last change to any key.
+    /// This matches Consul, whose clients may wait on an index that they got for a different
+    /// prefix.
     #[must_use]
     pub fn kv_prefix_revision(&self, prefix: impl AsRef<[u8]>) -> Revision {
         let prefix = prefix.as_ref();
@@ -202,7 +204,8 @@ impl Catalog {
         revision.unwrap_or(self.table_revisions.kv).max(Revision(1))
     }
 
-    /// Returns the tombstones of deleted keys and key trees that start with `prefix`.
+    /// Returns each tombstone under `prefix`: the deleted key or key prefix, and the revision of
+    /// its deletion.
     pub(in crate::catalog) fn tombstones_with_prefix<'a>(
         &'a self,
         prefix: &'a [u8],
@@ -252,8 +255,8 @@ impl Catalog {
         found.unwrap_or(self.table_revisions.sessions).max(self.table_revisions.restored)
     }
 
-    /// Returns the last revision at which a session was created on this node or destroyed on any
-    /// node.
+    /// Returns the blocking-query index for a node's sessions: the last revision at which a session
+    /// was created on this node or destroyed on any node. Deletions are not tracked per node.
     #[must_use]
     pub fn node_session_revision(&self, node: &NodeName) -> Revision {
         let created = self.sessions_on_node(node).map(|session| session.modify_revision).max();
@@ -266,7 +269,7 @@ impl Catalog {
         self.autopilot().map(|entry| entry.settings.clone()).unwrap_or_default()
     }
 
-    /// Returns the restore in progress, if any.
+    /// Returns the backup chunks uploaded so far for an unfinished restore, if there is one.
     #[must_use]
     pub fn restore_in_progress(&self) -> Option<&Arc<StagedRestore>> {
         self.staged.as_ref()
@@ -277,9 +280,10 @@ impl Catalog {
     }
 }
 
-/// Sorts before every valid name: names contain no control characters, and space is the lowest
-/// other character.
+/// Start of a range scan that must include every node or service name. Names contain no control
+/// characters, so none sorts before a single space.
 const NAME_LOWER_BOUND: &str = " ";
 
-/// Sorts before every service ID. Unlike names, IDs may contain any character.
+/// Start of a range scan that must include every service ID. Unlike names, IDs may contain control
+/// characters.
 const ID_LOWER_BOUND: &str = "\0";

@@ -84,8 +84,9 @@ pub enum TxnOperation {
         cas: Option<Revision>,
     },
     SessionDestroy(SessionDestroy),
-    /// An invalid operation that always fails. It is evaluated with the others so that all errors
-    /// are reported together, and is never replicated.
+    /// Placeholder for an operation that the request got wrong. It always fails, so that its error
+    /// is reported together with those of the other operations. A transaction that contains it is
+    /// never written to the Raft log.
     Impossible {
         /// The error message, in Consul's wording.
         what: String,
@@ -176,8 +177,9 @@ impl TxnOutcome {
         }
     }
 
-    /// Estimates this result's size in a response. Nodes, services and checks count as a generous
-    /// constant, since only key/value pairs can be returned in large numbers.
+    /// Estimates how many bytes this result adds to a transaction's response. A node, service or
+    /// check counts as a fixed size: an operation returns only one of those, but may return any
+    /// number of key/value pairs.
     #[must_use]
     pub fn estimated_bytes(&self) -> usize {
         match self {
@@ -232,9 +234,10 @@ pub enum TxnConflict {
     SetStale(TxnSubject),
     /// A check-and-set delete of a node, service or check found a different revision.
     DeleteStale(TxnSubject),
-    /// The operation failed validation.
+    /// The write was rejected for the same reason as it would be outside a transaction, such as an
+    /// unknown node or session.
     Rejected(Rejection),
-    /// The results so far exceed [`TRANSACTION_RESULT_BYTES_MAX`].
+    /// The total size of the transaction's results exceeds `TRANSACTION_RESULT_BYTES_MAX`.
     FoundTooMuch,
     /// The operation is invalid regardless of the catalog's state.
     Impossible(String),

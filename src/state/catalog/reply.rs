@@ -63,7 +63,8 @@ pub enum LockFailure {
     Held,
     /// The session tried to release a lock that it does not hold.
     NotHeld,
-    /// The lock delay of the previous holder has not expired.
+    /// The key is in its lock delay: the session that last held the lock was invalidated too
+    /// recently for another to acquire it.
     Delayed,
 }
 
@@ -102,9 +103,11 @@ pub enum Rejection {
     PreparedQueryUnknown(PreparedQueryId),
     /// Another prepared query has this name.
     PreparedNameTaken(String),
-    /// A catch-all template (one with an empty name) already exists.
+    /// A prepared query template with an empty name, which matches every requested name, already
+    /// exists.
     PreparedTemplateTaken,
-    /// The name equals the ID of an existing prepared query.
+    /// The name of the new prepared query equals the ID of an existing one, which would make
+    /// lookups ambiguous.
     PreparedNameIsId(String),
     /// Another policy or role has this name.
     AclNameTaken {
@@ -201,11 +204,11 @@ pub enum Topic {
     Service(ServiceName),
     Checks,
     Key(KvKey),
-    /// A key with this prefix changed. Commands never emit this topic; `publish` derives it from
-    /// the changed keys.
+    /// A key with this prefix changed. `Changes` lists only the changed keys themselves; the
+    /// `publish` module then wakes the waiters for each of their prefixes.
     KeyPrefix(KvPrefix),
-    /// All keys with this prefix were deleted. Queries never wait on this topic; `publish` wakes
-    /// the affected waiters.
+    /// All keys with this prefix were deleted. Blocking queries never wait on this topic itself:
+    /// the `publish` module wakes the waiters for the affected keys and prefixes.
     KeyTree(KvPrefix),
     /// Any session was created or destroyed.
     Sessions,
@@ -213,8 +216,8 @@ pub enum Topic {
     NodeSessions(NodeName),
     /// This session was created or destroyed.
     Session(SessionId),
-    /// The entire state was replaced. Commands never emit this topic, since a restore wakes all
-    /// waiters.
+    /// A restore replaced the entire catalog. Wait on this topic to be woken by restores only: no
+    /// command lists it in `Changes`, but a restore wakes every waiter.
     Restore,
     /// Any prepared query was created, updated or deleted.
     PreparedQueries,
@@ -226,14 +229,15 @@ pub enum Topic {
     Zones,
 }
 
-/// The effects of applying a command.
+/// What a command changed: the rows to write to disk, the blocking queries to wake, and the events
+/// to log.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// Rows to rewrite in the on-disk copy of the catalog, or to delete from it if they no longer
     /// exist.
     pub rows: BTreeSet<RowKey>,
-    /// Prefixes of deleted key trees. The individual keys are not in `rows`, since there may be a
-    /// million of them.
+    /// Key prefixes that were deleted recursively. Their keys are not listed in `rows`, since there
+    /// may be a million of them.
     pub deleted_trees: BTreeSet<KvPrefix>,
     pub topics: BTreeSet<Topic>,
     /// Whether the entire state was replaced. If so, all rows must be rewritten and all waiters
@@ -241,7 +245,8 @@ pub struct Changes {
     pub is_full_reset: bool,
     /// Sessions that were invalidated while holding locks, for logging.
     pub invalidated_sessions: Vec<InvalidatedSession>,
-    /// Registrations, deregistrations and health changes, to be appended to the change history.
+    /// Registrations, deregistrations and health changes, to be appended to the in-memory list of
+    /// recent catalog changes (`ChangeHistory`).
     pub history: Vec<HistoryEntry>,
 }
 

@@ -59,17 +59,18 @@ pub struct Catalog {
     pub(in crate::catalog) lock_delays_by_expiry: OrdSet<(Now, KvKey)>,
     /// The autopilot configuration. `None` until the first leader sets it.
     pub(in crate::catalog) autopilot: Option<Arc<AutopilotEntry>>,
-    /// The restore in progress, if any.
+    /// The backup chunks uploaded so far for an unfinished restore, if there is one.
     pub(in crate::catalog) staged: Option<Arc<StagedRestore>>,
     pub(in crate::catalog) prepared_queries: OrdMap<PreparedQueryId, Arc<CompiledQuery>>,
     /// Maps case-folded prepared query names to IDs.
     pub(in crate::catalog) prepared_names: OrdMap<String, PreparedQueryId>,
-    /// Maps case-folded name prefixes to template IDs. The empty prefix matches every name.
+    /// Maps the lowercase name of each prepared query template to its ID. A template matches every
+    /// requested name that starts with its name, so an empty name matches all.
     pub(in crate::catalog) prepared_templates: OrdMap<String, PreparedQueryId>,
     /// Index of prepared queries by the session that they are bound to.
     pub(in crate::catalog) prepared_sessions: OrdSet<(SessionId, PreparedQueryId)>,
-    /// The case-folded prepared query names that contain dots, with their labels reversed, so that
-    /// a range scan finds the subdomains of a DNS name.
+    /// The lowercase prepared query names that contain dots, with their labels reversed (`db.eu`
+    /// becomes `eu.db`). A range scan then finds the queries below a DNS name.
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
     pub(in crate::catalog) acl: AclTables,
     /// Zones that accept dynamic updates, by apex.
@@ -98,7 +99,8 @@ pub struct TableRevisions {
     pub kv: Revision,
     #[serde(default)]
     pub prepared_queries: Revision,
-    /// The revision of the newest reaped tombstone. Older deletions are no longer tracked.
+    /// The revision of the newest key tombstone that has been garbage-collected. A missing key
+    /// without a tombstone counts as deleted at this revision.
     pub tombstones_reaped: Revision,
     #[serde(default)]
     pub sessions: Revision,
@@ -113,7 +115,7 @@ pub struct TableRevisions {
     /// The revision at which ACLs were bootstrapped, or 0 if they have not been.
     #[serde(default)]
     pub acl_bootstrapped: Revision,
-    /// The revision of the last restore. No query returns a lower index.
+    /// The revision at which a backup was last restored. No blocking query returns a lower index.
     #[serde(default)]
     pub restored: Revision,
     /// The time at which the last restore was proposed.
@@ -126,19 +128,21 @@ pub struct TableRevisions {
     /// The SOA serial of the service discovery domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_serial: Option<u32>,
-    /// Digest of the DNS settings for which `dns_serial` was last advanced.
+    /// Hash of the servers' DNS configuration, as of the last `DnsSettingsChanged` command. A
+    /// server whose hash differs submits that command to advance the SOA serial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_settings: Option<u64>,
 }
 
-/// The parts of a backup that have been received for a restore in progress.
+/// A backup that is being uploaded in chunks for a restore that has not been committed yet.
 #[derive(Clone, Debug)]
 pub struct StagedRestore {
     pub id: String,
     /// The chunks of the backup, numbered consecutively from 0. Never empty.
     pub parts: OrdMap<u32, Bytes>,
-    /// The incremental decoder, or the error that stopped it. Parts are decoded on arrival, because
-    /// decoding a million rows in the final command would block all other writes.
+    /// The decoder that has consumed the chunks so far, or the error that stopped it. Each chunk is
+    /// decoded on arrival, because decoding a million rows when the restore is committed would
+    /// block all other writes.
     pub(in crate::catalog) decoder: Result<BackupDecoder, String>,
 }
 

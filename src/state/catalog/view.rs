@@ -1,5 +1,5 @@
-//! Defines `View`, an immutable published catalog that records how much of the cluster's state it
-//! covers.
+//! Defines `View`, the immutable version of the catalog that queries read. On a server it is
+//! complete; on a client agent it contains only cached services, nodes and tokens.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::acl::stored::SecretHash;
 use crate::catalog::excerpt::ExcerptKey;
 use crate::catalog::state::Catalog;
 
-/// An immutable, published catalog.
+/// An immutable version of the catalog, which all readers share until the next one replaces it.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     catalog: Catalog,
@@ -31,8 +31,8 @@ enum ViewCoverage {
     Excerpts(ExcerptSet),
 }
 
-/// The services, nodes and tokens that a client agent subscribes to, each with a flag that records
-/// whether it was read recently.
+/// The services, nodes and tokens that a client agent has cached, each with a flag that records
+/// whether a query has read it recently.
 #[derive(Clone, Debug, Default)]
 pub struct ExcerptSet {
     services: OrdMap<ServiceName, AccessFlag>,
@@ -40,8 +40,8 @@ pub struct ExcerptSet {
     tokens: OrdMap<SecretHash, AccessFlag>,
 }
 
-/// A flag that is set whenever a cached service, node or token is read through any view. Clones
-/// share the same flag.
+/// Records that a query has read a service, node or token in a client agent's cache, so that unused
+/// entries can be evicted. Clones share the same flag.
 #[derive(Clone, Debug, Default)]
 pub struct AccessFlag(Arc<AtomicBool>);
 
@@ -58,8 +58,8 @@ impl View {
         Self::default()
     }
 
-    /// Creates a client agent's partial view, which covers only the cached services, nodes and
-    /// tokens in `excerpts`.
+    /// Creates a view of a client agent's cache. It can answer queries only about the services,
+    /// nodes and tokens listed in `excerpts`.
     #[must_use]
     pub fn from_client_cache(catalog: Catalog, excerpts: ExcerptSet) -> Self {
         Self { catalog, coverage: ViewCoverage::Excerpts(excerpts) }
@@ -78,22 +78,24 @@ impl View {
         matches!(self.coverage, ViewCoverage::Complete)
     }
 
-    /// Returns whether the view is authoritative for a service: it has all instances, or the
-    /// service does not exist.
+    /// Returns whether queries about this service can be answered from this view, even if the
+    /// answer is that it does not exist. On a client agent, that requires a cache entry, which this
+    /// marks as used.
     #[must_use]
     pub fn can_answer_for_service(&self, folded_name: &str) -> bool {
         self.can_answer_and_mark_used(|excerpts| excerpts.services.get(folded_name))
     }
 
-    /// Returns whether the view is authoritative for a node: it has all its services and checks, or
-    /// the node does not exist.
+    /// Returns whether queries about this node can be answered from this view, even if the answer
+    /// is that it does not exist. On a client agent, that requires a cache entry, which this marks
+    /// as used.
     #[must_use]
     pub fn can_answer_for_node(&self, folded_name: &str) -> bool {
         self.can_answer_and_mark_used(|excerpts| excerpts.nodes.get(folded_name))
     }
 
-    /// Returns whether the view is authoritative for a token: it has the token's grants, or no
-    /// token has this secret.
+    /// Returns whether this view has the token's permissions, or knows that no token has this
+    /// secret. On a client agent, that requires a cache entry, which this marks as used.
     #[must_use]
     pub fn can_resolve_token_locally(&self, secret: SecretHash) -> bool {
         self.can_answer_and_mark_used(|excerpts| excerpts.tokens.get(&secret))
@@ -149,7 +151,8 @@ impl ExcerptSet {
 
 impl AccessFlag {
     pub fn set(&self) {
-        // Query threads share this flag, so avoid writing to it if it is already set.
+        // All query threads share this flag. Skip the store if it is already set, to avoid
+        // contention on its cache line.
         if !self.is_set() {
             self.0.store(true, Ordering::Relaxed);
         }

@@ -1,5 +1,5 @@
-//! Stores the records of zones that accept dynamic updates. Each server's configuration decides
-//! which of them it serves.
+//! Stores the records of DNS zones that accept dynamic updates (RFC 2136). All servers replicate
+//! all such zones, but each answers queries only for those in its configuration.
 
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ pub struct DynamicZone {
     pub(in crate::catalog) record_count: usize,
     /// Total RDATA size of all records.
     pub(in crate::catalog) rdata_bytes: usize,
-    /// Whether the zone was emptied by restoring a snapshot that lacked it, and has not been
-    /// updated since. If so, it may be initialized from its zone file again. Older servers lack
-    /// this flag, so the outcome of a command must not depend on it.
+    /// Whether a restore emptied the zone because the backup did not contain it, and no update has
+    /// changed it since. Such a zone may be filled from its zone file again. Older lictor servers
+    /// lack this flag, so `apply` must not base a decision on it.
     pub is_reset: bool,
 }
 
@@ -57,14 +57,15 @@ impl Catalog {
         self.zones.get(apex)
     }
 
-    /// Returns all dynamic zones by apex. Clones share structure, so a diff against an earlier
-    /// clone skips unchanged zones.
+    /// Returns all dynamic zones by apex. The map is persistent, so comparing it with an earlier
+    /// clone to find the changed zones is cheap.
     #[must_use]
     pub fn dynamic_zones(&self) -> &OrdMap<String, DynamicZone> {
         &self.zones
     }
 
-    /// Returns the recorded outcome of an update that was already applied.
+    /// If the signed DNS update identified by `receipt` was already applied, returns its outcome,
+    /// so that a replay gets the same response.
     #[must_use]
     pub fn previous_update_outcome(&self, receipt: UpdateReceipt) -> Option<UpdateOutcome> {
         self.update_receipts.get(&receipt).copied()

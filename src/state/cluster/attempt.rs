@@ -19,7 +19,8 @@ impl<T> AttemptOutcome<T> {
     /// Classifies the result that a server returned.
     pub fn from_server_result(result: Result<T, ProposeError>) -> Self {
         match result {
-            // Another server is the leader, or soon will be.
+            // The server did not process the write, because it is not the leader or is shutting
+            // down. A retry can reach the new leader.
             Err(error @ (ProposeError::NoLeader | ProposeError::Stopping)) => {
                 Self::Retryable(error)
             }

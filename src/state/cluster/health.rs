@@ -1,4 +1,5 @@
-//! Computes each server's health and public ID from the cluster status.
+//! Computes each server's autopilot health, and the server ID that the HTTP API shows, from the
+//! Raft cluster's status.
 
 use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::member::{Member, MemberStatus};
@@ -30,8 +31,9 @@ impl ClusterStatus {
         members: &[Member],
         settings: &AutopilotConfig,
     ) -> ClusterHealth {
-        // Allow at least two heartbeat intervals, since on a slow network one interval can exceed
-        // `last_contact_threshold`.
+        // A follower may hear from the leader only once per heartbeat interval, which on a slow
+        // network can exceed `last_contact_threshold`. Allow at least two intervals, so that it
+        // does not appear unhealthy.
         let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat_interval);
         let is_alive = |node: &NodeName| {
             let member = members.iter().find(|member| member.name == *node);
@@ -176,7 +178,8 @@ mod tests {
         ] {
             let cluster =
                 ClusterStatus { last_log: 1_000, reports: vec![report], ..healthy_cluster(2) };
-            let health = cluster.compute_server_health(&local, &members, &AutopilotConfig::default());
+            let health =
+                cluster.compute_server_health(&local, &members, &AutopilotConfig::default());
             assert_eq!(health.peers, [true, is_healthy], "{cluster:?}");
         }
     }
@@ -184,7 +187,8 @@ mod tests {
     #[test]
     fn failure_tolerance_is_voters_beyond_quorum() {
         let mut cluster = healthy_cluster(3);
-        // Give all three peers the local node's name, so that all are healthy.
+        // Give all three peers the local node's name. They then share its health, and need no
+        // status reports of their own.
         cluster.peers.iter_mut().for_each(|peer| peer.node = NodeName::new("n1").unwrap());
         check(&cluster, MemberStatus::Alive, &[true, true, true], 1);
         cluster.peers[2].is_voter = false;

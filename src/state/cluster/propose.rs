@@ -9,14 +9,16 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{Command, Reply};
 use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
 
-/// The pending result of a write or read barrier.
+/// The future that a `Proposer` method returns, which completes when the servers have handled the
+/// request.
 pub type ProposeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send + 'a>>;
 
-/// Submits writes and read barriers to the servers. All writes use this trait.
+/// An agent's interface for writing to the replicated catalog and for waiting until its local view
+/// is fresh enough for a read.
 ///
-/// Each write names its `Principal`, so that a server that receives the write over the network can
-/// authorize it. The local Raft node skips that check, because its callers have already authorized
-/// the write against the same tokens.
+/// Each write carries its caller (`Principal`), so that a server that receives it over RPC can
+/// check its ACL token. A write that originates on the server itself is not checked again, because
+/// the API handler has already authorized it.
 pub trait Proposer: Send + Sync + 'static {
     /// Replicates and applies a command. On success, the write is durable and visible in the local
     /// view.
@@ -46,12 +48,13 @@ pub trait Proposer: Send + Sync + 'static {
     /// Returns the servers, the current leader and the progress of their logs.
     fn cluster_status(&self) -> ClusterStatus;
 
-    /// Returns whether there is a leader and the time since the last contact. Called on every read,
-    /// so it must be cheap.
+    /// Returns whether a leader is known and how long ago this agent last heard from it. Every read
+    /// request calls this, so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
 
-    /// Returns whether this client agent is switching to a new cluster and its view still contains
-    /// the old cluster's data, which lacks the current registrations.
+    /// Returns whether this client agent has connected to a different cluster but its cache still
+    /// holds the previous cluster's catalog. If so, the cache does not show what is registered in
+    /// the new cluster.
     fn is_view_from_previous_cluster(&self) -> bool {
         false
     }
@@ -85,7 +88,9 @@ pub enum ProposeError {
     /// The token does not allow the request.
     #[error("Permission denied")]
     Denied,
-    /// The membership change is not possible, or a server does not support the write.
+    /// The servers refused the request, for example because a Raft membership change is not
+    /// possible, or because one server runs a lictor version too old for this command. The message
+    /// has the reason.
     #[error("{0}")]
     Peers(String),
     #[error("the server is shutting down")]

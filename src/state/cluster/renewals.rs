@@ -8,8 +8,8 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::session::SessionId;
 use tokio::sync::Notify;
 
-/// The renewed sessions whose TTL timers the leader has not restarted yet. Clones share the same
-/// set. Callers add only existing sessions, which bounds its size.
+/// The set of sessions that clients have renewed but whose TTL timers the leader has not restarted
+/// yet. Clones share the set. It needs no size limit, because callers add only sessions that exist.
 #[derive(Clone, Debug, Default)]
 pub struct SessionRenewals {
     shared: Arc<SessionRenewalsInner>,
@@ -23,7 +23,7 @@ struct SessionRenewalsInner {
 }
 
 impl SessionRenewals {
-    /// Records a renewal and wakes the waiter.
+    /// Records that a session was renewed, and wakes the task that runs the TTL timers.
     pub fn record_renewal(&self, session: SessionId) {
         lock(&self.shared.renewed).insert(session);
         self.shared.notify.notify_one();

@@ -14,7 +14,8 @@ use crate::catalog::CommandLevel;
 pub enum ReadConsistency {
     /// Answers from the local view immediately (`?stale`).
     Stale,
-    /// At least as fresh as the leader's view, relying on its lease. This is the default.
+    /// The default: the read sees everything that the leader has applied. The leader relies on its
+    /// time-based lease instead of asking a majority whether it is still the leader.
     Lease,
     /// Requires a majority to confirm the leader after the read arrives (`?consistent`).
     Linearizable,
@@ -45,7 +46,8 @@ pub enum PeerChange {
     Lead(Option<u64>),
 }
 
-/// The status that a server reports about itself to other servers.
+/// A server's own health and Raft log position, which it reports to the other servers for
+/// autopilot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerReport {
     pub id: u64,
@@ -59,19 +61,21 @@ pub struct PeerReport {
     /// Time since `is_sound` last changed.
     #[serde(default)]
     pub unchanged_for: Duration,
-    /// The multiplier for heartbeat and election timeouts that this server's network latency
-    /// requires, relative to a fast network; 0 if not reported.
+    /// The factor by which this server needs the Raft heartbeat interval and election timeout to be
+    /// lengthened, given its network latency. 1 suits a fast network; 0 means not reported.
     #[serde(default)]
     pub pace: u32,
     /// Whether the server rejects writes because its disk is full.
     #[serde(default)]
     pub is_disk_full: bool,
-    /// The commands that the server supports; `None` if it runs version 0.1.0.
+    /// The highest version of the Raft command set that the server can apply. `None` if it runs
+    /// lictor 0.1.0, which does not report one.
     #[serde(default)]
     pub level: Option<CommandLevel>,
 }
 
-/// The cluster that a client agent is bound to. The agent stores this in its data directory.
+/// Identifies the cluster that a client agent has joined. The agent persists this in its data
+/// directory, so that it can distinguish that cluster's servers from those of another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterIdentity {
     pub id: u64,
@@ -120,8 +124,8 @@ pub struct LeaderContact {
     pub has_leader: bool,
     /// Time since the leader's last message; zero on the leader itself.
     pub last_contact: Duration,
-    /// Whether the published view already satisfies [`ReadConsistency::Lease`], so that a read need
-    /// not wait. `false` if in doubt.
+    /// Whether the local view is already fresh enough for a read with the default consistency, so
+    /// that the read can skip the read barrier. `false` if in doubt.
     pub has_lease: bool,
 }
 

@@ -42,8 +42,8 @@ pub struct RpcCall {
     pub body: Bytes,
     /// How long the caller waits for the response.
     pub timeout: Duration,
-    /// How long to wait for a connection. After that the call fails with [`RpcError::Unsent`] and
-    /// can be sent to another agent.
+    /// How long to wait for a connection to be established. On expiry the call fails with
+    /// `RpcError::Unsent`, so the caller can safely try another agent.
     pub connect_timeout: Duration,
 }
 
@@ -71,38 +71,43 @@ pub enum RpcMethod {
     /// Restarts the TTL of a session.
     RenewSession = 9,
     ChangePeers = 10,
-    /// Requests the log index that the catalog must reach before a consistent read.
+    /// Requests the Raft log index that the caller must have applied before it may answer a
+    /// consistent read.
     Barrier = 11,
     /// Requests a server's health and the position of its Raft log.
     Progress = 12,
-    /// A client agent's request that the leader must handle. It may be sent to any server.
+    /// A client agent's request that only the leader can handle, such as a write. Any server
+    /// accepts it and forwards it to the leader.
     ClientRequest = 13,
     /// A client agent's long poll, which returns when a service, node or token that it caches has
     /// changed.
     Subscribe = 14,
-    /// A client agent's request to answer a DNS query.
+    /// A DNS query that a client agent forwards to a lictor server for an answer.
     Resolve = 15,
-    /// A client agent's long poll for changes to tokens of the primary datacenter. A local server
-    /// forwards it there.
+    /// A client agent's long poll for changes to the ACL tokens that it has cached from the primary
+    /// datacenter. A server of the agent's own datacenter forwards the call to the primary.
     SubscribePrimary = 16,
-    /// Another datacenter's long poll for changes to the tokens that it caches, or to the ACL
-    /// policies and roles that it replicates.
+    /// A long poll from another datacenter, which returns when the ACL tokens that it caches from
+    /// this one, or the policies and roles that it replicates, have changed.
     SubscribeCrossDc = 17,
-    /// Requests diagnostic data that is kept outside the catalog. Any agent may send it.
+    /// Requests troubleshooting data that a server keeps in memory instead of in the catalog.
+    /// Client agents may call this too.
     Diagnostics = 18,
 }
 
 /// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RpcLane {
-    /// Votes and heartbeats. Delaying them can depose the leader.
+    /// Raft votes and heartbeats, which must not queue behind other traffic, since a delay can
+    /// trigger an election.
     Urgent,
     /// Raft log replication.
     Log,
     State,
     /// Requests on behalf of clients.
     Requests,
-    /// HTTP/2 instead of RPC calls, for the API requests that a client agent relays.
+    /// A connection that carries HTTP/2 instead of RPC calls. A client agent uses it to forward
+    /// HTTP API requests to a server.
     Http,
 }
 
@@ -148,8 +153,8 @@ impl RpcMethod {
         Self::ALL.into_iter().find(|method| *method as u8 == number)
     }
 
-    /// Returns whether agents other than this datacenter's servers may call this method. Servers
-    /// check ACL tokens for such calls.
+    /// Returns whether client agents and other datacenters may call this method, subject to ACL
+    /// checks. All other methods are reserved for the servers of this datacenter.
     #[must_use]
     pub fn is_callable_by_any_agent(self) -> bool {
         matches!(

@@ -1,7 +1,8 @@
-//! Publishes an immutable view after each applied batch, and wakes the tasks that wait for changes.
+//! Makes each new version of the catalog (a `View`) visible to readers, and wakes the blocking
+//! queries that wait for its changes.
 //!
-//! The component that applies commands owns the [`ViewPublisher`]. Every reader of the catalog has
-//! a clone of the [`ViewReader`]. A read is a single lock-free pointer load.
+//! The task that updates the catalog owns the `ViewPublisher`. Every reader has a clone of the
+//! `ViewReader`, and gets the current view with a single lock-free pointer load.
 //!
 //! This module has no async code other than `tokio::sync`.
 

@@ -11,8 +11,8 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
 use lictor_base::model::lock::lock;
 
-/// Creates a connected [`ViewPublisher`] and [`ViewReader`]. Readers see an unready view until the
-/// first one is published.
+/// Creates the writing and reading ends through which catalog views are shared. Until the first
+/// view is published, readers get an empty one whose `is_ready` is `false`.
 #[must_use]
 pub fn view_channel() -> (ViewPublisher, ViewReader) {
     let shared = Arc::new(ViewChannelInner {
@@ -38,13 +38,19 @@ pub struct ViewPublisher {
 }
 
 impl ViewPublisher {
-    /// Publishes a view, then wakes the waiters for `topics`.
-    pub fn publish_and_wake_topics<'a>(&self, view: View, topics: impl IntoIterator<Item = &'a Topic>) {
+    /// Makes `view` the catalog that readers see, then wakes the blocking queries that watch any of
+    /// `topics`.
+    pub fn publish_and_wake_topics<'a>(
+        &self,
+        view: View,
+        topics: impl IntoIterator<Item = &'a Topic>,
+    ) {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake(topics);
     }
 
-    /// Publishes a view, then wakes the waiters affected by `changes`.
+    /// Makes `view` the catalog that readers see, and wakes the blocking queries affected by
+    /// `changes`. Also records the history entries and invalidated sessions in `changes`.
     pub fn publish_changes(&self, view: View, changes: &Changes) {
         if !changes.invalidated_sessions.is_empty() {
             let mut ended = lock(&self.shared.ended_sessions);
@@ -59,14 +65,15 @@ impl ViewPublisher {
         }
     }
 
-    /// Publishes an entirely new view, as after a restore, and wakes all waiters.
+    /// Makes `view` the catalog that readers see, and wakes all blocking queries. Use it when
+    /// anything may have changed, as after a restore.
     pub fn publish_and_wake_all(&self, view: View) {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake_all();
     }
 }
 
-/// A cloneable handle for reading the published view.
+/// A cloneable handle that returns the latest version of the catalog.
 #[derive(Clone)]
 pub struct ViewReader {
     shared: Arc<ViewChannelInner>,

@@ -246,7 +246,8 @@ async fn no_exec_starts_while_previous_one_runs() {
             ]],
         );
     }
-    // The running exec does not block a check in a different container.
+    // The `docker exec` that is still running in the first container does not block a check in
+    // another container.
     check(&run("db").await, None, &timed_out);
     let ended = json_response("200 OK", PASSED);
     docker.responses.lock().unwrap().inspect = ended;

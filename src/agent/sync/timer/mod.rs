@@ -38,7 +38,8 @@ impl SyncTimer {
         self.due
     }
 
-    /// Schedules the next full sync according to `outcome`. The jitter grows with `node_count`.
+    /// Schedules the next full sync: after the regular interval if this sync succeeded, and after a
+    /// backoff otherwise. The random jitter grows with `node_count`, the size of the cluster.
     pub(super) fn schedule_next_full_sync(
         &mut self,
         outcome: SyncOutcome,
@@ -49,7 +50,8 @@ impl SyncTimer {
         let wait = match outcome {
             SyncOutcome::InSync => {
                 FULL_SYNC_INTERVAL
-                    + FULL_SYNC_INTERVAL.mul_f64(rng.f64()) * jitter_factor_for_cluster_size(node_count)
+                    + FULL_SYNC_INTERVAL.mul_f64(rng.f64())
+                        * jitter_factor_for_cluster_size(node_count)
             }
             SyncOutcome::Refused => self.refusal_backoff.mul_f64(1.0 + rng.f64()),
             SyncOutcome::NoLeader => self.no_leader_backoff,
@@ -80,8 +82,8 @@ fn jitter_factor_for_cluster_size(node_count: usize) -> u32 {
 /// Minimum interval between two periodic full syncs.
 const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Initial backoff after a refused write. It is short because in a new cluster the agent's token
-/// may be created moments later.
+/// Initial delay before a sync is retried after the servers refused a write. It is short because in
+/// a new cluster the agent's ACL token may be created moments later.
 const REFUSAL_BACKOFF_MIN: Duration = Duration::from_millis(250);
 
 /// Maximum backoff after repeatedly refused writes, before jitter.

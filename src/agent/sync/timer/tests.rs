@@ -41,7 +41,8 @@ fn refused_write_backs_off_exponentially() {
 
 #[test]
 fn jitter_grows_with_cluster_size() {
-    let scales = [0, 1, 128, 129, 256, 257, 512, 8_192, 8_193, 10_000].map(jitter_factor_for_cluster_size);
+    let scales =
+        [0, 1, 128, 129, 256, 257, 512, 8_192, 8_193, 10_000].map(jitter_factor_for_cluster_size);
     assert_eq!(scales, [1, 1, 1, 2, 2, 3, 3, 7, 8, 8]);
 }
 

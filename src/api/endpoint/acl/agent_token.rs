@@ -14,7 +14,8 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::empty_ok_response;
 
-/// Sets one of the agent's tokens, or clears it if the secret is empty.
+/// Sets the ACL token that the path names (e.g. `default` or `agent`), which this agent then uses.
+/// An empty secret clears that token.
 pub(super) async fn set_agent_token(
     api: Api,
     call: ApiCall,
@@ -33,7 +34,8 @@ pub(super) async fn set_agent_token(
     let token_name = call.path_suffix()?;
     let unknown = || ApiError::NotFound(format!("Token {token_name:?} is unknown"));
     let token = AgentTokenKind::from_api_name(&token_name).ok_or_else(unknown)?;
-    // Resolve the token first, so that its permissions are known before the agent uses it.
+    // If the new token must be looked up remotely, do that first, so that its permissions are
+    // cached by the time the agent uses it.
     if let Some(lookup) = secret
         .as_ref()
         .and_then(|secret| api.services.tokens.fetch_token(&Principal::Token(secret.clone())))

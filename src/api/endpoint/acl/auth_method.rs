@@ -33,9 +33,10 @@ pub(super) async fn list_auth_methods(api: Api, call: ApiCall) -> Result<Respons
 pub(super) async fn get_auth_method(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
     match view.auth_method(&call.required_path_suffix(MISSING_NAME)?) {
-        Some(method) => {
-            index.json_response(&call, &AuthMethodJson::new(method, secret_visibility_for_caller(&call)))
-        }
+        Some(method) => index.json_response(
+            &call,
+            &AuthMethodJson::new(method, secret_visibility_for_caller(&call)),
+        ),
         None => Ok(not_found_response(HeaderMap::new())),
     }
 }

@@ -117,7 +117,9 @@ async fn store_binding_rule(
     let name = name.ok_or_else(|| invalid("invalid BindName: a `${` has no `}`"))?;
     let verifier = LoginVerifier::new(&method.kind, &method.config);
     let verifier = verifier.map_err(|error| invalid(&error.to_string()))?;
-    if let Some(variable) = name.variables().find(|variable| !verifier.provides_identity_field(variable)) {
+    if let Some(variable) =
+        name.variables().find(|variable| !verifier.provides_identity_field(variable))
+    {
         return Err(invalid(&format!("invalid BindName: unknown variable accessed: {variable}")));
     }
     if !is_valid_bind_name(kind, &name.render(|_| "x")) {
@@ -163,8 +165,8 @@ pub(super) fn apply_binding_rules<'a>(
             continue;
         }
         let name = BindNameTemplate::parse(&rule.name);
-        // The bind name may use a variable that has since been removed from the auth method's claim
-        // mappings. Such a name is treated as invalid.
+        // The rule's name template may use a variable such as `${value.team}` that the auth method
+        // no longer provides. The name then renders as empty, which fails validation below.
         let unknown = |name: &BindNameTemplate| {
             name.variables().any(|variable| !verifier.provides_identity_field(variable))
         };

@@ -20,7 +20,9 @@ use serde::Serialize;
 use crate::Api;
 use crate::endpoint::acl::links::{generate_uuid, parse_acl_id};
 use crate::endpoint::acl::token::should_read_from_primary;
-use crate::endpoint::acl::{primary, authorize_and_read_acls, require_acl_write, require_acls_enabled};
+use crate::endpoint::acl::{
+    authorize_and_read_acls, primary, require_acl_write, require_acls_enabled,
+};
 use crate::error::ApiError;
 use crate::json::acl::LegacyTokenJson;
 use crate::json::acl::input::{LegacyTokenInput, read_legacy_token};
@@ -152,8 +154,8 @@ async fn primary_datacenter_owns_token(api: &Api, secret: &str) -> bool {
     .await
 }
 
-/// Creates or updates a legacy token. `body` is the raw form of `input`, in case the request must
-/// be forwarded.
+/// Creates or updates a legacy token. `body` is the unparsed JSON of `input`, which is forwarded
+/// instead if the primary datacenter must handle the token.
 async fn store_legacy_token(
     api: &Api,
     call: &ApiCall,

@@ -1,4 +1,5 @@
-//! Validates ACL names, IDs and identities in requests, and resolves links to policies and roles.
+//! Validates ACL names, IDs and identities in requests, and resolves a token's or role's references
+//! to policies and roles.
 
 use lictor_base::model::uuid_text::{UuidError, UuidText};
 use lictor_state::acl::PolicyTemplate;
@@ -14,7 +15,8 @@ pub(super) fn generate_uuid() -> Result<UuidText, ApiError> {
         .map_err(|error| ApiError::Internal(error.to_string()))
 }
 
-/// Parses an ID from the request path. `kind` is used in the error message.
+/// Parses the UUID of an ACL object from the request path. `kind` names the type of object in the
+/// error message.
 pub(super) fn parse_acl_id(kind: &str, text: &str) -> Result<UuidText, ApiError> {
     let refused = |error: UuidError| {
         ApiError::Refused(format!("failed acl {kind} lookup: index error: {error}"))
@@ -122,8 +124,8 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
     }
     for policy in &identities.templated {
         let template = &policy.template;
-        let needs_name =
-            PolicyTemplate::from_name_or_id(template).is_some_and(PolicyTemplate::needs_name_argument);
+        let needs_name = PolicyTemplate::from_name_or_id(template)
+            .is_some_and(PolicyTemplate::needs_name_argument);
         if needs_name && policy.name.is_empty() {
             return validation_failure(format!(
                 "Templated policy {template:?} on this {owner} needs a `Name` in `TemplateVariables`"

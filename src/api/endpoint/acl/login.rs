@@ -32,8 +32,8 @@ use crate::relay::forward_to_datacenter;
 use crate::request::call::{ApiCall, ReadFreshness};
 use crate::response::json;
 
-/// Caches one verifier per auth method, so that the identity provider's keys are reused across
-/// logins.
+/// Caches one bearer token verifier per auth method, so that the identity provider's signing keys
+/// are reused across logins.
 #[derive(Default)]
 pub(crate) struct VerifierCache(RwLock<BTreeMap<String, CachedVerifier>>);
 
@@ -64,7 +64,8 @@ impl VerifierCache {
     }
 }
 
-/// Loads an up-to-date view, so that a login is not evaluated against stale ACL data.
+/// Catches up with the Raft leader and returns a view of the catalog, so that a login is not
+/// evaluated against stale ACL data.
 async fn load_fresh_view(api: &Api) -> Result<Arc<View>, ApiError> {
     wait_for_read_consistency(api, ReadFreshness::Mode(ReadConsistency::Lease)).await?;
     Ok(api.services.reader.load_full())
@@ -86,7 +87,8 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let view = load_fresh_view(&api).await?;
     let method = view.auth_method(&input.method).cloned().ok_or(TokenError::Unknown)?;
     let refused = |error: LoginError| match error {
-        // The details concern only the operator, so log them and return a generic error.
+        // The reason describes the identity provider or the auth method's settings, which only the
+        // operator should see. Log it and return a generic error.
         LoginError::Unreachable(reason) | LoginError::InvalidConfig(reason) => {
             tracing::warn!("logins with the auth method `{}` are failing: {reason}", method.name);
             let node = &api.options.node;
@@ -99,7 +101,8 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let verifier = api.verifiers.get_or_create_verifier(&view, &method).map_err(refused)?;
     let now = api.services.backend.now();
     let identity = verifier.verify_token(&input.bearer, now).await.map_err(refused)?;
-    // Reload the view, because verification by the identity provider may have been slow.
+    // Reload the view: the identity provider may have been slow, and binding rules or roles may
+    // have changed in the meantime.
     let view = load_fresh_view(&api).await?;
     let name = method.lowercase_name();
     let rules = view.binding_rules().filter(|rule| rule.method.to_lowercase() == name);

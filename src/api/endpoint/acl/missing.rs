@@ -31,8 +31,8 @@ pub(super) async fn list_missing_rules(api: Api, call: ApiCall) -> Result<Respon
     response::json(call.pretty, &report)
 }
 
-/// Returns the rules that one token still lacks, or `None` if they have all been granted or the
-/// token was deleted.
+/// Builds one token's report entry: those of the recorded `missing` ACL rules that the token still
+/// lacks. Returns `None` if they have all been granted since, or if the token was deleted.
 fn report_rules_token_lacks(
     options: &ApiOptions,
     view: &View,
@@ -41,14 +41,13 @@ fn report_rules_token_lacks(
     let accessor = &missing.first()?.accessor;
     let token = view.acl_token(accessor);
     let grants = token.as_ref().map(|token| view.grants_for_token(token));
-    let is_still_missing =
-        |MissingRule { rule, .. }: &&MissingRule| match &grants {
-            // An explicit `deny` is intentional, so it does not count as a missing rule.
-            Some(grants) => grants.find_deciding_rule(&options.datacenter, &rule.subject).is_none_or(
-                |(granted, _)| AccessLevel::Deny < granted.access && granted.access < rule.access,
-            ),
-            None => options.primary_datacenter.is_some(),
-        };
+    let is_still_missing = |MissingRule { rule, .. }: &&MissingRule| match &grants {
+        // An explicit `deny` is intentional, so it does not count as a missing rule.
+        Some(grants) => grants.find_deciding_rule(&options.datacenter, &rule.subject).is_none_or(
+            |(granted, _)| AccessLevel::Deny < granted.access && granted.access < rule.access,
+        ),
+        None => options.primary_datacenter.is_some(),
+    };
     let rules: Vec<Value> = missing
         .iter()
         .filter(is_still_missing)

@@ -153,8 +153,8 @@ struct ReplicationStatusJson {
     last_error: &'static str,
 }
 
-/// Always reports ACL replication as disabled, because a secondary datacenter looks up global
-/// tokens in the primary instead of replicating them, and needs no replication token.
+/// Always reports Consul's ACL replication as disabled. In lictor, a secondary datacenter looks up
+/// global tokens in the primary datacenter instead of replicating them.
 async fn get_replication_status(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let never = "0001-01-01T00:00:00Z";
@@ -193,7 +193,11 @@ struct AuthorizationJson<'a> {
 }
 
 /// Checks a list of resource and access level pairs against the caller's token.
-async fn check_permissions_batch(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+async fn check_permissions_batch(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let value = parse_json(&read_json_body_bytes(body).await?)?;
     let mut decisions = Vec::new();
@@ -240,7 +244,9 @@ async fn explain_acl_decision(api: Api, call: ApiCall) -> Result<Response, ApiEr
         None if grants.is_some() => {
             "no rule of the token matches, so the default policy applies".to_owned()
         }
-        None if api.options.primary_datacenter.is_some() && call.token_sent_by_client().is_some() => {
+        None if api.options.primary_datacenter.is_some()
+            && call.token_sent_by_client().is_some() =>
+        {
             "the token and its rules are stored in the primary datacenter".to_owned()
         }
         None => "this agent's own token applies".to_owned(),

@@ -11,7 +11,8 @@ use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_uuid, parse_acl_id, require_body_id_matches_path, reject_client_supplied_id, validate_acl_name,
+    generate_uuid, parse_acl_id, reject_client_supplied_id, require_body_id_matches_path,
+    validate_acl_name,
 };
 use crate::endpoint::acl::primary::{ReplicatedAclKind, is_secondary_datacenter};
 use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
@@ -24,14 +25,16 @@ use crate::response::json;
 pub(super) async fn list_policies(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let policies = view.acl_policies();
-    let items: Vec<_> = policies.iter().map(|policy| PolicyJson::for_list_response(policy)).collect();
+    let items: Vec<_> =
+        policies.iter().map(|policy| PolicyJson::for_list_response(policy)).collect();
     index.json_response(&call, &items)
 }
 
 pub(super) async fn get_policy(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let id = call.required_path_suffix("Bad request: Missing policy ID")?;
-    let policy = view.acl_policy(&parse_acl_id("policy", &id)?).ok_or_else(policy_not_found_error)?;
+    let policy =
+        view.acl_policy(&parse_acl_id("policy", &id)?).ok_or_else(policy_not_found_error)?;
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
@@ -42,8 +45,8 @@ pub(super) async fn get_policy_by_name(api: Api, call: ApiCall) -> Result<Respon
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
-/// Returns a 404 error, like newer Consul versions. Consul 1.8 denies the request, which clients
-/// mistake for a missing permission.
+/// Builds the 404 error for an unknown policy, like newer Consul versions. Consul 1.8 responds with
+/// 403, which clients mistake for a missing permission.
 fn policy_not_found_error() -> ApiError {
     ApiError::NotFound("ACL not found".to_owned())
 }

@@ -29,9 +29,11 @@ pub(super) fn is_secondary_datacenter(api: &Api) -> bool {
     api.options.primary_datacenter.is_some()
 }
 
-/// Returns whether requests for the token that `find` looks up must be handled by the primary
-/// datacenter. True if this is a secondary datacenter and the token is either not stored here or is
-/// a global token restored from a snapshot.
+/// Returns whether requests about a token must be forwarded to the primary datacenter. `find` looks
+/// the token up in the local catalog.
+///
+/// That is the case in a secondary datacenter if the token is not stored locally, or if it is a
+/// global token that is stored locally only because a snapshot was restored.
 pub(super) async fn primary_owns_token(
     api: &Api,
     find: impl Fn(&View) -> Option<Arc<AclToken>>,
@@ -42,8 +44,9 @@ pub(super) async fn primary_owns_token(
     .await
 }
 
-/// Returns whether this is a secondary datacenter that does not store an object, even after
-/// catching up with its Raft leader. `is_stored` looks for the object in a view.
+/// Returns whether this is a secondary datacenter and an ACL object is absent from its catalog,
+/// even after this server has caught up with the Raft leader. `is_stored` tests whether a view
+/// contains the object.
 pub(super) async fn is_missing_in_secondary_datacenter(
     api: &Api,
     is_stored: impl Fn(&View) -> bool,
@@ -51,14 +54,15 @@ pub(super) async fn is_missing_in_secondary_datacenter(
     if !is_secondary_datacenter(api) || is_stored(&api.services.reader.load()) {
         return false;
     }
-    // If there is no leader, fall back to the current view.
+    // If catching up fails, e.g. because there is no leader, decide from the possibly stale local
+    // view.
     let _ = api.services.proposer.read_barrier(ReadConsistency::Lease).await;
     !is_stored(&api.services.reader.load())
 }
 
-/// Forwards a token deletion to the primary datacenter. `copy` is the same token as restored here
-/// from a snapshot, if any. It is deleted first, so that the token is revoked here even if the
-/// primary is unreachable.
+/// Forwards a token deletion to the primary datacenter. If a snapshot restore left a local `copy`
+/// of the token, deletes that first, so that the token is revoked here even if the primary is
+/// unreachable.
 pub(super) async fn forward_token_delete(
     api: &Api,
     call: &ApiCall,
@@ -75,8 +79,9 @@ pub(super) async fn forward_token_delete(
     forward_to_primary(api, call, method, Bytes::new()).await
 }
 
-/// Waits until `is_ready` returns true or `REPLICATION_TIMEOUT` elapses. Returns immediately in the
-/// primary datacenter.
+/// In a secondary datacenter, waits for ACL changes to be replicated from the primary until
+/// `is_ready` returns true or `REPLICATION_TIMEOUT` elapses. Returns immediately in the primary
+/// datacenter.
 pub(super) async fn wait_for_acl_replication(api: &Api, is_ready: impl Fn(&View) -> bool) {
     if !is_secondary_datacenter(api) {
         return;
@@ -109,8 +114,9 @@ struct PrimaryWriteResponse {
 }
 
 impl ReplicatedAclKind {
-    /// Returns whether this is a secondary datacenter and the policy or role was not created
-    /// locally.
+    /// Returns whether writes to this policy or role must be forwarded to the primary datacenter:
+    /// this is a secondary datacenter, and the object is unknown here or was replicated from the
+    /// primary.
     pub(super) fn is_owned_by_primary(self, api: &Api, id: &UuidText) -> bool {
         let description = self.find_policy_or_role_description(&api.services.reader.load(), id);
         is_secondary_datacenter(api)
@@ -125,13 +131,15 @@ impl ReplicatedAclKind {
         call: &ApiCall,
         body: Body,
     ) -> Result<Response, ApiError> {
-        let response = forward_to_primary(api, call, Method::PUT, read_json_body_bytes(body).await?).await?;
+        let response =
+            forward_to_primary(api, call, Method::PUT, read_json_body_bytes(body).await?).await?;
         let (head, body) = response.into_parts();
         let body =
             to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|_| RelayError::ConnectionLost)?;
         if let Ok(PrimaryWriteResponse { id, revision }) = serde_json::from_slice(&body) {
-            let replicated =
-                |view: &View| revision_from_replication_suffix(&self.find_policy_or_role_description(view, &id)?);
+            let replicated = |view: &View| {
+                revision_from_replication_suffix(&self.find_policy_or_role_description(view, &id)?)
+            };
             wait_for_acl_replication(api, |view| Some(revision) <= replicated(view)).await;
         }
         Ok(Response::from_parts(head, body.into()))
@@ -151,8 +159,8 @@ impl ReplicatedAclKind {
         }
         let is_gone = |view: &View| self.find_policy_or_role_description(view, &id).is_none();
         wait_for_acl_replication(api, is_gone).await;
-        // If the replica still exists, delete it directly. Replication deletes nothing when the
-        // primary datacenter has lost its data.
+        // The local replica is still there, so delete it directly. Replication may never do so: it
+        // deletes nothing while the primary datacenter appears to have lost its data.
         if !is_gone(&api.services.reader.load()) {
             let command = match self {
                 Self::Policy => Command::AclPolicyDelete(AclDelete { id }),

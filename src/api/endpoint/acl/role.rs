@@ -12,11 +12,11 @@ use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_uuid, parse_acl_id, require_body_id_matches_path, reject_client_supplied_id, resolve_policy_links,
-    validate_acl_name, validate_identities,
+    generate_uuid, parse_acl_id, reject_client_supplied_id, require_body_id_matches_path,
+    resolve_policy_links, validate_acl_name, validate_identities,
 };
 use crate::endpoint::acl::primary::{
-    ReplicatedAclKind, wait_for_acl_replication, is_secondary_datacenter,
+    ReplicatedAclKind, is_secondary_datacenter, wait_for_acl_replication,
 };
 use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;

@@ -22,11 +22,11 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_uuid, parse_acl_id, require_body_id_matches_path, resolve_policy_links, resolve_role_links,
-    validate_identities,
+    generate_uuid, parse_acl_id, require_body_id_matches_path, resolve_policy_links,
+    resolve_role_links, validate_identities,
 };
 use crate::endpoint::acl::{
-    primary, authorize_and_read_acls, require_acl_read, require_acl_write, require_acls_enabled,
+    authorize_and_read_acls, primary, require_acl_read, require_acl_write, require_acls_enabled,
 };
 use crate::error::ApiError;
 use crate::json::acl::input::{TokenInput, read_bootstrap_secret, read_token_input};
@@ -58,7 +58,8 @@ pub(super) async fn bootstrap_acl(
     let token = AclToken {
         description: "Bootstrap Token (Global Management)".to_owned(),
         created: api.services.backend.now(),
-        ..AclToken::new(generate_uuid()?, parse_or_generate_secret(&secret)?).with_global_management()
+        ..AclToken::new(generate_uuid()?, parse_or_generate_secret(&secret)?)
+            .with_global_management()
     };
     let accessor = token.accessor.clone();
     let command = AclBootstrap { token, after: last_bootstrap };
@@ -102,8 +103,9 @@ pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, 
     let (view, index) =
         read_view(&api, options, vec![Topic::Acl], |view| view.table_revisions().acl).await?;
     let secret = api.services.tokens.token_secret_for_principal(&call.principal);
-    let secret = secret
-        .filter(|secret| secret.as_str() != ANONYMOUS_SECRET || call.token_sent_by_client().is_some());
+    let secret = secret.filter(|secret| {
+        secret.as_str() != ANONYMOUS_SECRET || call.token_sent_by_client().is_some()
+    });
     let token = secret
         .and_then(|secret| view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())));
     if let Some(primary) = &api.options.primary_datacenter
@@ -114,7 +116,8 @@ pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, 
         return forward_to_datacenter(&api, &call, primary.folded(), Method::GET, Bytes::new())
             .await;
     }
-    // A caller without a token may see which token the agent uses by default, but not its secret.
+    // If the client sent no token, this is the agent's default token. Show its properties, but hide
+    // its secret.
     let visibility = if call.token_sent_by_client().is_some() {
         SecretVisibility::Visible
     } else {
@@ -147,7 +150,7 @@ pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Resul
         .await)
 }
 
-/// Reveals token secrets only to callers with `acl:write`.
+/// Decides whether the response shows token secrets: only if the caller has `acl:write`.
 pub(super) fn secret_visibility_for_caller(call: &ApiCall) -> SecretVisibility {
     if call.acl.can_write_acl() { SecretVisibility::Visible } else { SecretVisibility::Hidden }
 }
@@ -188,7 +191,8 @@ pub(super) async fn update_or_clone_token(
     };
     let accessor = parse_acl_id("token", accessor)?;
     if primary::primary_owns_token(&api, |view| view.acl_token(&accessor)).await {
-        return forward_to_primary(&api, &call, Method::PUT, read_json_body_bytes(body).await?).await;
+        return forward_to_primary(&api, &call, Method::PUT, read_json_body_bytes(body).await?)
+            .await;
     }
     let input = read_token_input(body).await?;
     let unknown = || ApiError::Refused(format!("Cannot find token {:?}", accessor.as_str()));
@@ -204,7 +208,8 @@ pub(super) async fn update_or_clone_token(
         return clone_token(&api, &call, &existing, input).await;
     }
     require_body_id_matches_path("Token Accessor", &input.accessor, &accessor)?;
-    // Clients that may not read secrets send back the `<hidden>` placeholder.
+    // An update cannot change the secret. Also accept `<hidden>`, the placeholder that a client
+    // receives instead of the secret and may send back unchanged.
     if !["", "<hidden>", existing.secret.as_str()].contains(&input.secret.as_str()) {
         return Err(ApiError::Refused("Changing a tokens SecretID is not permitted".to_owned()));
     }
@@ -253,7 +258,8 @@ async fn clone_token(
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)
 }
 
-/// Builds a token with the requested accessor, secret and expiry. Missing IDs are generated.
+/// Builds a token with the accessor ID, secret and expiry from `input`. Generates the accessor ID
+/// and the secret if they are empty, and fails if either is already in use.
 fn build_token_from_input(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
     let view = api.services.reader.load();
     let already_in_use =
@@ -389,8 +395,8 @@ pub(super) fn stored_token_response(
     json(call.pretty, &TokenJson::new(&view, &token, visibility))
 }
 
-/// The error for `/v1/acl/bootstrap` in a secondary datacenter. If that were allowed, the first
-/// caller would get a management token without the operator's knowledge.
+/// The error for `/v1/acl/bootstrap` in a secondary datacenter. Allowing it there would give the
+/// first caller a management token without the operator's knowledge.
 const BOOTSTRAP_IN_PRIMARY: &str = "Permission denied: create the first token in the primary datacenter, whose tokens are valid here";
 
 const MISSING_ID: &str = "Bad request: Missing token ID";

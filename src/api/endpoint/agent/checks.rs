@@ -114,7 +114,8 @@ async fn set_ttl_status(
     status: HealthStatus,
     output: &str,
 ) -> Result<Response, ApiError> {
-    // Like Consul, report an unknown check as having no TTL.
+    // Like Consul, report an unknown check ID with the same error as a check that is not a TTL
+    // check.
     let no_ttl = || ApiError::Agent(AgentError::NotTtl(id.to_owned()));
     let parsed = CheckId::new(id).map_err(|_| no_ttl())?;
     authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;

@@ -1,5 +1,5 @@
-//! Handles `/v1/agent/history`, which reports the recent state changes recorded by this agent and
-//! the servers.
+//! Handles `/v1/agent/history`, which reports recent changes to checks, services, nodes and gossip
+//! members, as recorded by this agent and the servers.
 //!
 //! Consul has no such endpoint.
 
@@ -13,7 +13,8 @@ use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::{Api, response};
 
-/// Returns the changes within the `?since` period (24 hours by default), and a summary of them.
+/// Returns the changes to checks, services, nodes and gossip members within the `?since` period (24
+/// hours by default), and a summary of them.
 pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let period = parse_duration(call.params.non_empty_value("since").unwrap_or("24h"));

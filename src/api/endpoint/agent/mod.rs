@@ -116,7 +116,8 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     }
     let filter = call.parse_filter(FilterSchema::MEMBER)?;
     let backend = &api.services.backend;
-    // As in Consul, `wan` only takes effect here if it has a value.
+    // As in Consul, this endpoint ignores a bare `?wan`. The parameter needs a value, as in
+    // `?wan=1`.
     let is_wan = call.params.non_empty_value("wan").is_some();
     let members = if is_wan { backend.wan_members() } else { backend.members() };
     let output = members.iter().filter(|member| call.can_see_node(&member.name));
@@ -139,11 +140,11 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty_ok_response())
 }
 
-/// Returns a summary of the running configuration, without secrets. With `?next`, summarizes the
-/// configuration that a reload would read from disk.
+/// Returns a summary of the running configuration, without secrets. With `?next`, previews a reload
+/// by summarizing the configuration files on disk instead.
 ///
-/// This preview is not a parameter of `/v1/agent/reload`, because an older agent would ignore the
-/// parameter and actually reload.
+/// The preview is deliberately not a dry-run parameter of `/v1/agent/reload`: an older agent would
+/// ignore that parameter and actually reload.
 async fn get_config_summary(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
@@ -198,9 +199,11 @@ async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty_ok_response())
 }
 
-/// Makes a new server stop waiting for the servers of an earlier cluster to return, so that a new
-/// cluster can be bootstrapped. Requires only `agent:write`, because without a cluster only the
-/// agent recovery token can be resolved.
+/// Handles `lictor operator start-over`: a server that is waiting for the servers of an earlier
+/// Raft cluster to return stops waiting, so that a new cluster can be bootstrapped.
+///
+/// Requires only `agent:write`, because until a cluster exists, the agent recovery token is the
+/// only token that can be resolved.
 async fn abandon_previous_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)

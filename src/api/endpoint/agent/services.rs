@@ -18,7 +18,9 @@ use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
-use crate::response::{self, CONTENT_HASH, empty_ok_response, json_response_with_headers, to_json_bytes};
+use crate::response::{
+    self, CONTENT_HASH, empty_ok_response, json_response_with_headers, to_json_bytes,
+};
 use lictor_agent::{AgentError, LocalView};
 
 /// Returns the local services that the caller may read, keyed by ID.
@@ -93,8 +95,8 @@ pub(crate) async fn register_service(
     let replace_checks = call.bool_param("replace-existing-checks")?;
     authorize_service_registration(&call.acl, &api.services.agent.local(), &definition)?;
     if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
-        // Reuse the caller's token for the catalog sync: a token that may register the service
-        // locally may also do so in the catalog.
+        // The definition has no token, so the agent will use the caller's token to sync this
+        // service to the catalog. The same permission is needed for both registrations.
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
     }
     api.services.agent.register_service(definition, replace_checks).await?;

@@ -1,5 +1,5 @@
-//! Handles `/v1/agent/tasks`, which lists this process's tasks and threads. It replaces Go's
-//! goroutine dump.
+//! Handles `/v1/agent/tasks`, which lists this process's async tasks and OS threads for debugging,
+//! like Consul's goroutine dump.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;

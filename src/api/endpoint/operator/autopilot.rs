@@ -119,8 +119,10 @@ fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
         now: api.services.backend.now(),
     };
     let settings = view.autopilot_settings();
-    let health = context.cluster.compute_server_health(&api.options.node, &context.members, &settings);
-    let ids = raft_servers_to_json(api, &context.cluster, &view).into_iter().map(|server| server.id);
+    let health =
+        context.cluster.compute_server_health(&api.options.node, &context.members, &settings);
+    let ids =
+        raft_servers_to_json(api, &context.cluster, &view).into_iter().map(|server| server.id);
     let peers = ids.zip(&context.cluster.peers).zip(&health.peers);
     let servers = peers
         .map(|((id, peer), is_healthy)| context.build_server_health_entry(id, peer, *is_healthy))
@@ -138,9 +140,14 @@ struct ServerHealthContext<'a> {
 }
 
 impl ServerHealthContext<'_> {
-    /// Builds one server's health entry. Its Raft statistics are zero unless the server has
-    /// reported them recently.
-    fn build_server_health_entry(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
+    /// Builds one server's entry in the autopilot health response. Its last contact, term and index
+    /// are zero unless the server has reported them recently.
+    fn build_server_health_entry(
+        &self,
+        id: String,
+        peer: &RaftPeer,
+        is_healthy: bool,
+    ) -> ServerHealthJson {
         let cluster = &self.cluster;
         let member = self.members.iter().find(|member| member.name == peer.node);
         let report = if peer.node == self.api.options.node {

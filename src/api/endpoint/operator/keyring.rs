@@ -35,7 +35,8 @@ pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response
             api.services.backend.run_keyring_operation(is_wan, KeyringOperation::List).await;
         errors.record_failures(&api, is_wan, &responses);
         pools.push(
-            serde_json::to_value(count_members_per_key(&api, is_wan, &responses)).unwrap_or_default(),
+            serde_json::to_value(count_members_per_key(&api, is_wan, &responses))
+                .unwrap_or_default(),
         );
     }
     if !is_local_only {
@@ -116,14 +117,20 @@ async fn change_keyring(
     errors.into_result().map(|()| empty_ok_response())
 }
 
-/// Returns the gossip pools to query: `true` for the WAN pool, `false` for the LAN pool.
-fn gossip_pools_to_query(call: &ApiCall, is_local_only: bool) -> impl Iterator<Item = bool> + use<> {
+/// Yields an `is_wan` flag for each gossip pool that the keyring operation applies to. The LAN pool
+/// is always included, the WAN pool only if the request is neither local-only nor from another
+/// datacenter.
+fn gossip_pools_to_query(
+    call: &ApiCall,
+    is_local_only: bool,
+) -> impl Iterator<Item = bool> + use<> {
     let includes_wan = !is_local_only && !is_from_remote_datacenter(call);
     [true, false].into_iter().filter(move |is_wan| !is_wan || includes_wan)
 }
 
-/// Returns whether a server in another datacenter forwarded the request. That server queries the
-/// WAN pool and the other datacenters itself.
+/// Returns whether a server in another datacenter forwarded this keyring request. If so, only the
+/// local LAN pool must be queried, because that server handles the WAN pool and the remaining
+/// datacenters.
 fn is_from_remote_datacenter(call: &ApiCall) -> bool {
     call.is_cross_dc()
 }
@@ -171,7 +178,11 @@ async fn query_remote_datacenters(
 }
 
 /// Counts how many members of a pool have each key.
-fn count_members_per_key(api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) -> KeyringJson {
+fn count_members_per_key(
+    api: &Api,
+    is_wan: bool,
+    responses: &[MemberKeyringReport],
+) -> KeyringJson {
     let (mut keys, mut primary_keys) = (BTreeMap::new(), BTreeMap::new());
     for MemberKeyringReport { report, .. } in responses {
         for key in &report.keys {
@@ -191,7 +202,8 @@ fn count_members_per_key(api: &Api, is_wan: bool, responses: &[MemberKeyringRepo
     }
 }
 
-/// Parses `?local-only`. Validates `?relay-factor` first, although it has no effect.
+/// Parses `?local-only`. Also rejects an invalid `?relay-factor`, as Consul does, although lictor
+/// ignores its value.
 fn parse_local_only(call: &ApiCall) -> Result<bool, ApiError> {
     if let Some(text) = call.params.non_empty_value("relay-factor") {
         let invalid = |error: std::num::ParseIntError| {
@@ -253,5 +265,6 @@ fn gossip_pool_name(api: &Api, is_wan: bool) -> String {
     if is_wan { "WAN".to_owned() } else { format!("{} (LAN)", api.options.datacenter) }
 }
 
-/// Maximum number of other members that may relay a response (Serf's limit).
+/// Largest valid `?relay-factor`. In Consul, that is the number of other gossip members through
+/// which each keyring response is also sent.
 const RELAY_FACTOR_MAX: i64 = 5;

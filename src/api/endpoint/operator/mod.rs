@@ -35,7 +35,11 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// Returns the Raft servers in the same order as `cluster.peers`.
-pub(crate) fn raft_servers_to_json(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<RaftServerJson> {
+pub(crate) fn raft_servers_to_json(
+    api: &Api,
+    cluster: &ClusterStatus,
+    view: &View,
+) -> Vec<RaftServerJson> {
     let local = (&api.options.node, api.options.node_id.as_str());
     let server = |peer: &RaftPeer| RaftServerJson {
         id: peer.server_id_for_api(view, local),

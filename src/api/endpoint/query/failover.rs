@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{QueryExecution, read_without_blocking};
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::{RelayingAgent, forward_via_relay, describe_agent_for_forwarding};
+use crate::relay::{RelayingAgent, describe_agent_for_forwarding, forward_via_relay};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
@@ -97,5 +97,6 @@ pub(super) async fn execute_failover_query(
     Ok(executed.response)
 }
 
-/// Marks a failover response that contains no instances.
+/// Header that marks a failover response without instances, so that the requesting server can try
+/// the next datacenter without parsing the body.
 const EMPTY_RESULT_HEADER: HeaderName = HeaderName::from_static("x-lictor-empty");

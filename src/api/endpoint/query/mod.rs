@@ -38,9 +38,10 @@ use crate::router::{Routes, get as on_get, method_not_allowed};
 use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default()
-        .route("/v1/query", on_get(list_queries).post(create_query))
-        .route("/v1/query/", on_get(get_execute_or_explain_query).put(update_query).delete(delete_query))
+    Routes::default().route("/v1/query", on_get(list_queries).post(create_query)).route(
+        "/v1/query/",
+        on_get(get_execute_or_explain_query).put(update_query).delete(delete_query),
+    )
 }
 
 async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
@@ -103,8 +104,9 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     call.require_local_datacenter(&api.options)?;
     let body = read_json_body_bytes(body).await?;
     let id = PreparedQueryId::new(id);
-    // Report an invalid body before an invalid or unknown ID. An empty body is parsed as an empty
-    // query.
+    // Errors in the body take precedence over an invalid or unknown query ID, so parse the body
+    // first, with the nil UUID as a placeholder for an invalid ID. An empty body is parsed as an
+    // empty query.
     let body_id = id.clone().or_else(|_| PreparedQueryId::new(&Uuid::nil().to_string()));
     let body_id = body_id.map_err(|error| ApiError::Internal(error.to_string()))?;
     let body = if body.is_empty() { &b"null"[..] } else { &body };
@@ -146,7 +148,8 @@ async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiE
     let revision = |view: &View| view.prepared_query(&id).map_or(gone, |q| q.modify_revision);
     let (view, index) = read_view(api, options, topics, revision).await?;
     let query = view.prepared_query(&id).ok_or_else(query_not_found_error)?;
-    // For an unnamed query, knowing its ID is sufficient authorization.
+    // No ACL rule applies to a prepared query without a name, so any caller that knows its ID may
+    // read it.
     deny_unless(query.acl_name().is_none() || call.can_see_query(query))?;
     index.json_response(call, &[PreparedQueryJson::new(query, call)])
 }
@@ -168,7 +171,8 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     let near = call.params.non_empty_value("near").unwrap_or(&query.service.near);
     let execution = QueryExecution { query: &query, filter: &filter, near, limit, failovers: 0 };
     let executed = execution.run(api, call, &view, &index).await?;
-    // Mesh queries do not fail over, because no datacenter has a service mesh.
+    // If no local instance was found, try the failover datacenters. Skip that if service mesh
+    // instances were requested, because no lictor datacenter has any.
     if executed.is_empty
         && !is_mesh
         && let Some(response) = failover::query_failover_datacenters(api, call, &execution).await
@@ -229,8 +233,9 @@ impl QueryExecution<'_> {
         let items =
             translated.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
         let name = ServiceName::new(&query.service.service);
-        let is_service_visible = call
-            .record_if_hidden_by_acl(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
+        let is_service_visible = call.record_if_hidden_by_acl(
+            name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)),
+        );
         let executed = QueryResultJson::new(query, items, datacenter, query_meta_json(index));
         let executed = executed.with_failover_count(self.failovers);
         let executed = if is_service_visible { executed } else { executed.without_service_name() };
@@ -254,7 +259,7 @@ async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     )
 }
 
-/// The optional action at the end of a prepared query's path.
+/// The optional `/execute` or `/explain` suffix of a prepared query's URL path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum QueryAction {
     None,
@@ -265,8 +270,8 @@ enum QueryAction {
 impl QueryAction {
     /// Splits a path into the query's name or ID and the trailing action.
     fn split_name_and_action(path: &str) -> (&str, Self) {
-        // As in Consul, a path that is just `execute` or `explain` is both the action and the name
-        // of the prepared query.
+        // As in Consul, `/v1/query/execute` executes the prepared query named `execute`, and
+        // likewise for `explain`.
         let (name, action) = path.rsplit_once('/').unwrap_or((path, path));
         match action {
             "execute" => (name, Self::Execute),

@@ -30,7 +30,8 @@ pub(crate) fn routes() -> Routes {
 #[derive(Clone)]
 pub(crate) struct SnapshotLimiter {
     saves: Arc<Semaphore>,
-    /// Has one permit, because concurrent restores would only overwrite each other.
+    /// Allows only one snapshot restore at a time, because concurrent restores would overwrite each
+    /// other.
     restores: Arc<Semaphore>,
 }
 

@@ -55,7 +55,8 @@ pub(crate) async fn restore_snapshot(
         tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, is_forced));
     let pumped = send_body_to_decoder(&api, body, sender).await;
     let decoded = decoder.await.map_err(|error| ApiError::Internal(error.to_string()))?;
-    // Report an upload error first, because it also makes decoding fail.
+    // A failed upload also makes decoding fail, so report the upload error, which is the cause,
+    // first.
     pumped?;
     let ValidatedSnapshot { index, provenance, parts } = decoded?;
     let id = uuid::Uuid::new_v4().to_string();
@@ -80,8 +81,9 @@ pub(crate) async fn restore_snapshot(
     Ok(if lines.is_empty() { empty_ok_response() } else { lines.concat().into_response() })
 }
 
-/// Returns a warning if this is a secondary datacenter and the snapshot contained global tokens.
-/// They belong to the primary datacenter, and are deleted here once it is reachable.
+/// After a restore in a secondary datacenter, returns a warning if the snapshot contained global
+/// ACL tokens. Only the primary datacenter stores those, so the restored copies are deleted as soon
+/// as it is reachable.
 fn restored_global_tokens_warning(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
@@ -135,7 +137,7 @@ async fn send_body_to_decoder(
     let error = loop {
         let chunk_deadline = deadline.min(Instant::now() + SNAPSHOT_CHUNK_TIMEOUT);
         let chunk = tokio::select! {
-            // Shutdown does not wait for a slow client.
+            // Poll the shutdown signal first, so that a slow upload cannot delay shutdown.
             biased;
             () = api.services.stop.cancelled() => break ApiError::Propose(ProposeError::Stopping),
             chunk = tokio::time::timeout_at(chunk_deadline, stream.next()) => chunk,
@@ -152,7 +154,8 @@ async fn send_body_to_decoder(
             break ApiError::TooLarge(message);
         }
         if sender.send(Ok(chunk)).await.is_err() {
-            // The decoder has already rejected the snapshot.
+            // The decoder stopped reading because it rejected the snapshot. The caller reports the
+            // decoder's error.
             return Ok(());
         }
     };

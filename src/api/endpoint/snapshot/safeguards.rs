@@ -38,15 +38,16 @@ pub(super) fn validate_consul_restore(
     )))
 }
 
-/// Describes one item that restoring `incoming` would lose, because a client wrote it after the
-/// last restore (or at any time, if there was none). Services are ignored, because agents register
-/// them again.
+/// Names one key, prepared query or ACL object that restoring `incoming` would overwrite and that a
+/// client wrote after the previous restore (or at any time, if there was none). Services are
+/// ignored, because agents register them again.
 fn find_data_lost_by_restore(view: &View, incoming: &Catalog) -> Option<String> {
     let restored = view.table_revisions().restored;
     let mut pairs = view.kv_pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
-        // Sessions from an earlier restore expire, which modifies the keys they had locked. That is
-        // not a client write, so ignore unlocked keys whose value and flags match the snapshot.
+        // A key can be modified without a client write: when a session from the previous restore
+        // expires, its keys are unlocked. So ignore unlocked keys whose value and flags equal those
+        // in the snapshot.
         let is_preserved = incoming
             .kv_pair(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
@@ -54,8 +55,8 @@ fn find_data_lost_by_restore(view: &View, incoming: &Catalog) -> Option<String> 
             && (!is_preserved || pair.session.is_some())
     });
     let query = view.prepared_queries().find(|it| restored < it.modify_revision);
-    // Ignore ACL objects written before the first restore, which only served to set up the new
-    // cluster.
+    // ACL objects count only if a restore has happened and they were written after it. Those
+    // written before the first restore were only needed to set up the new cluster.
     let is_new = |revision| 0 < restored.0 && restored < revision;
     // Replicated policies and roles are not at risk, because they are fetched again from the
     // primary datacenter.

@@ -40,10 +40,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     }
     let cluster = api.services.proposer.cluster_status();
     let now = api.services.backend.now();
-    let members = raft_servers_to_json(&api, &cluster, &view).into_iter().map(|server| ArchivedServer {
-        suffrage: u8::from(!server.voter),
-        id: server.id,
-        address: server.address,
+    let members = raft_servers_to_json(&api, &cluster, &view).into_iter().map(|server| {
+        ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
     });
     let description = ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect());
     let index = QueryMeta {
@@ -84,7 +82,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
         }
     });
     let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"))];
-    Ok((index.index_and_leader_headers(&call), content_type, Body::from_stream(chunks)).into_response())
+    Ok((index.index_and_leader_headers(&call), content_type, Body::from_stream(chunks))
+        .into_response())
 }
 
 /// A message from the encoding thread to the response body.

@@ -149,7 +149,8 @@ pub(super) async fn read_acl_body(body: Body, kind: &str) -> Result<Value, ApiEr
     prefix_decode_errors(kind, || parse_json(&bytes))
 }
 
-/// Runs `read` and prefixes any decoding error with `kind`, the type of object being decoded.
+/// Runs the parser `read`. If it fails to decode the JSON, prefixes the error message with `kind`,
+/// the type of ACL object.
 pub(super) fn prefix_decode_errors<T>(
     kind: &str,
     read: impl FnOnce() -> Result<T, ApiError>,
@@ -162,7 +163,10 @@ pub(super) fn prefix_decode_errors<T>(
     })
 }
 
-fn parse_policy_or_role_links(object: &JsonObject<'_>, key: &str) -> Result<Vec<AclLinkInput>, ApiError> {
+fn parse_policy_or_role_links(
+    object: &JsonObject<'_>,
+    key: &str,
+) -> Result<Vec<AclLinkInput>, ApiError> {
     let link = |object: JsonObject<'_>| {
         let (id, name) = (object.get_str("ID")?.to_owned(), object.get_str("Name")?.to_owned());
         Ok(AclLinkInput { id, name })
@@ -209,8 +213,8 @@ fn get_owned_string_list(object: &JsonObject<'_>, key: &str) -> Result<Vec<Strin
     Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
-/// The fields accepted in a token body. Read-only fields are included because clients send back
-/// what they read.
+/// The JSON fields accepted in a token body. Read-only fields are included because clients often
+/// read a token, edit it and send all of it back.
 const TOKEN_KEYS: &[&str] = &[
     "ID",
     "AccessorID",

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::ApiError;
-use crate::json::acl::input::{read_acl_body, read_body_or_null, prefix_decode_errors};
+use crate::json::acl::input::{prefix_decode_errors, read_acl_body, read_body_or_null};
 use crate::json::acl::{HIDDEN_SECRET, SecretVisibility};
 use crate::json::object::JsonObject;
 
@@ -106,7 +106,8 @@ pub(crate) struct AuthMethodInput {
     pub(crate) description: String,
     pub(crate) token_ttl: Duration,
     pub(crate) locality: String,
-    /// The configuration as JSON with sorted keys.
+    /// The auth method's `Config` object (the identity provider's settings), serialized as JSON
+    /// with sorted keys.
     pub(crate) config: String,
 }
 

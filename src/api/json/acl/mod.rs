@@ -103,8 +103,8 @@ impl<'a> IdentitiesJson<'a> {
 /// Controls how a token's secret appears in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SecretVisibility {
-    /// Includes the secret, and repeats it in the legacy `ID` field, as the bootstrap response
-    /// does.
+    /// For the `/v1/acl/bootstrap` response: includes the secret, and repeats it in the legacy `ID`
+    /// field.
     Bootstrap,
     Visible,
     /// Replaces the secret with a placeholder.

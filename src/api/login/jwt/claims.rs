@@ -17,12 +17,13 @@ pub(in crate::login::jwt) struct ClaimRules {
     audiences: Vec<String>,
     /// Assumed lifetime of a token without `exp`.
     expiration_leeway: Duration,
-    /// How long before `exp` a token without `nbf` and `iat` becomes valid.
+    /// For a JWT that has neither `nbf` nor `iat`: how long before its `exp` time it becomes valid.
     not_before_leeway: Duration,
     clock_skew: Duration,
 }
 
-/// Maps claims to the names that binding rules use.
+/// Maps JWT claim names to the field names under which binding rules see them (`value.NAME` and
+/// `list.NAME`).
 pub(in crate::login::jwt) struct ClaimMappings {
     values: BTreeMap<String, String>,
     lists: BTreeMap<String, String>,
@@ -41,8 +42,11 @@ impl ClaimRules {
         })
     }
 
-    /// Validates the claims. `oidc_issuer` is the issuer found by OIDC discovery, if any. In that
-    /// case `exp` is required, and `aud` is checked only if audiences are configured.
+    /// Validates a JWT's issuer, audience and time claims.
+    ///
+    /// `oidc_issuer` is set if the keys came from OIDC discovery. It then replaces the configured
+    /// issuer, `exp` becomes mandatory, and an `aud` claim is accepted even if no audiences are
+    /// configured.
     pub(in crate::login::jwt) fn validate_claims(
         &self,
         claims: &Map<String, Value>,
@@ -124,7 +128,8 @@ impl ClaimMappings {
         Ok(Self { values: read("ClaimMappings")?, lists: read("ListClaimMappings")? })
     }
 
-    /// Returns whether a single-valued claim is mapped to `name`.
+    /// Returns whether the auth method's `ClaimMappings` setting maps some JWT claim to the field
+    /// `name`.
     pub(in crate::login::jwt) fn has_mapping_to(&self, name: &str) -> bool {
         self.values.values().any(|mapped| mapped == name)
     }
@@ -197,7 +202,8 @@ fn parse_numeric_date(claim: Option<&Value>) -> Result<Option<Now>, &'static str
 
 const EXPIRED: &str = "validation failed, token is expired (exp)";
 
-/// Assumed lifetime of a token that has only a start or only an expiry time. Same as in Consul.
+/// Default for `ExpirationLeeway` and `NotBeforeLeeway`: the assumed lifetime of a JWT that has
+/// only a start time or only an expiry time. Same as in Consul.
 const LEEWAY_DEFAULT: Duration = Duration::from_secs(150);
 
 /// Default tolerance for clock differences between lictor and the token's issuer. Same as in

@@ -28,7 +28,7 @@ enum KeyMaterial {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// An encoded curve point.
+    /// A public key on the NIST P-256 curve, as an encoded curve point.
     P256(Vec<u8>),
     P384(Vec<u8>),
     Ed25519(Vec<u8>),

@@ -192,11 +192,12 @@ fn reject_login<T>(text: &str) -> Result<T, LoginError> {
     Err(LoginError::Rejected(text.to_owned()))
 }
 
-/// An algorithm that `JWTSupportedAlgs` may list alongside others, although tokens signed with it
-/// are always rejected.
+/// lictor cannot verify signatures with this algorithm. `JWTSupportedAlgs` may still list it
+/// together with other algorithms, but JWTs signed with it are always rejected.
 const UNSUPPORTED_ALGORITHM: &str = "ES512";
 
-/// The names of the settings that configure one kind of remote key source.
+/// The names of the auth method's URL and CA certificate settings for one way of fetching keys:
+/// JWKS or OIDC discovery.
 #[derive(Clone, Copy)]
 struct KeySourceSettings {
     url_key: &'static str,

@@ -16,8 +16,8 @@ use crate::login::{KEYS_AGE_MAX, KEYS_REFETCH_INTERVAL, LoginError};
 pub(in crate::login::jwt) struct RemoteKeyCache {
     source: Arc<KeySource>,
     cached: ArcSwapOption<JwtKeySet>,
-    /// Start time and result of the latest fetch. All waiters share and poll the future, so one
-    /// client's disconnect does not cancel it.
+    /// The start time and the shared future of the latest key fetch. Every login that waits for the
+    /// keys polls this future, so the fetch continues if the client that started it disconnects.
     last_fetch: Mutex<Option<(Now, KeyFetchFuture)>>,
 }
 
@@ -59,8 +59,8 @@ impl RemoteKeyCache {
         Some(Self { source, cached: ArcSwapOption::empty(), last_fetch: Mutex::new(None) })
     }
 
-    /// Returns a key set that satisfies `is_match`, refetching if the cached one does not or has
-    /// expired.
+    /// Returns the provider's key set if it satisfies `is_match`, e.g. by containing a JWT's
+    /// signing key. Fetches the keys again if the cached set has expired or does not match.
     pub(in crate::login::jwt) async fn find_key_set(
         &self,
         now: Now,
@@ -154,7 +154,8 @@ impl KeySource {
     }
 }
 
-/// Converts a fetch error into a login error that names the URL's setting.
+/// Converts a failed key fetch into a login error whose message names `setting`, the auth method
+/// setting that holds the URL.
 fn key_fetch_error(
     setting: &str,
     FetchError { reason, is_unavailable }: &FetchError,

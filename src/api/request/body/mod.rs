@@ -18,10 +18,10 @@ pub(crate) async fn read_json_body_bytes(body: Body) -> Result<Bytes, ApiError> 
     read_body_with_limits(&BODY_BUDGET, body, HTTP_BODY_BYTES_MAX, "").await
 }
 
-/// Reads the body of a transaction.
+/// Reads the body of a `/v1/txn` request.
 ///
 /// # Errors
-/// See [`read_json_body_bytes`]; the size limit is `bytes_max`.
+/// Fails like `read_json_body_bytes`, with `bytes_max` as the size limit.
 pub(crate) async fn read_transaction_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.txn_max_req_len`.";
     read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await
@@ -30,7 +30,7 @@ pub(crate) async fn read_transaction_body(body: Body, bytes_max: usize) -> Resul
 /// Reads a KV value into an allocation of its own, since the value will be stored.
 ///
 /// # Errors
-/// See [`read_json_body_bytes`]; the size limit is `bytes_max`.
+/// Fails like `read_json_body_bytes`, with `bytes_max` as the size limit.
 pub(crate) async fn read_kv_value(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.kv_max_value_size`.";
     let bytes = read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await?;
@@ -99,9 +99,11 @@ fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// Waits until `bytes` can be reserved from the shared memory budget. Small bodies are exempt and
-/// get `None`. The whole size is reserved before reading, because bodies with partial reservations
-/// could deadlock.
+/// Waits until `bytes` can be reserved from the memory budget for request bodies. Small bodies are
+/// exempt and get `None`.
+///
+/// The whole size is reserved before reading starts. Otherwise several half-read bodies could use
+/// up the budget and wait for each other forever.
 async fn reserve_body_memory(budget: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> {
     if bytes <= HTTP_BODY_EXEMPT_BYTES {
         return None;
@@ -110,8 +112,8 @@ async fn reserve_body_memory(budget: &Semaphore, bytes: usize) -> Option<Semapho
     budget.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await.ok()
 }
 
-/// Memory budget shared by all request bodies that are still being read. Raft commands built from
-/// complete bodies count against a separate budget.
+/// Limits the total size of all request bodies that are still being received. One permit is one
+/// byte. Writes that are waiting for Raft have a separate limit.
 static BODY_BUDGET: Semaphore = Semaphore::const_new(HTTP_BODIES_BUFFERED_BYTES_MAX);
 
 #[cfg(test)]

@@ -2,7 +2,8 @@ use futures_util::FutureExt as _;
 
 use super::*;
 
-/// Reads a body under the test's own budget, since tests run concurrently.
+/// Reads a body against a memory budget that belongs to one test, so that concurrent tests do not
+/// affect each other.
 async fn read_all(budget: &Semaphore, body: Body) -> Result<Bytes, ApiError> {
     read_body_with_limits(budget, body, HTTP_BODY_BYTES_MAX, "").await
 }

@@ -1,8 +1,9 @@
 //! Parses a request's `Cache-Control` header, which limits the age of a `?cached` response.
 //!
-//! The agent's View is the cache and is updated continuously, so all responses have the same age:
-//! the time since the last leader contact. A HIT is served from local state, a MISS after
-//! consulting the leader.
+//! Unlike Consul, lictor caches no individual responses: `?cached` reads the continuously updated
+//! local copy of the catalog. A response's age is therefore the time since the last contact with
+//! the leader. `HIT` means that the local copy was fresh enough, `MISS` that the leader was
+//! consulted.
 
 use std::time::Duration;
 
@@ -11,10 +12,11 @@ use axum::http::HeaderValue;
 /// The client's limits on the age of a cached response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CacheControl {
-    /// `max-age`; `None` allows any age. Zero, which `must-revalidate` also sets, always consults
-    /// the leader.
+    /// The `max-age` directive; `None` allows any age. Zero means that the leader must always be
+    /// consulted. `must-revalidate` also sets this to zero.
     pub age_max: Option<Duration>,
-    /// Additional age that is allowed if the leader is unreachable.
+    /// The `stale-if-error` directive: how much older than `max-age` a response may be if the
+    /// leader is unreachable.
     pub stale_if_error: Duration,
 }
 

@@ -20,7 +20,8 @@ use crate::request::filter::shape::{FieldKind, FilterField, FilterSchema};
 pub(in crate::request::filter) struct CompiledComparison {
     /// The source form, retained for `Display`.
     parsed: ParsedComparison,
-    /// The path to the compared value.
+    /// The field names and map keys that lead from the filtered item to the compared value, e.g.
+    /// `Service`, `Meta`, `env`.
     pub steps: Vec<SelectorStep>,
     pub predicate: FilterPredicate,
     pub is_negated: bool,
@@ -31,8 +32,8 @@ pub(in crate::request::filter) struct CompiledComparison {
 pub(in crate::request::filter) struct SelectorStep {
     /// A field name or map key.
     pub name: String,
-    /// The comparison's result if this segment is absent. A missing field counts as its zero value,
-    /// and a missing key as unequal to every value.
+    /// The result of the whole comparison if an item lacks this field or map key. A missing field
+    /// is compared as its zero value (`""`, 0, etc.). A missing map key equals no value.
     pub result_if_absent: bool,
 }
 
@@ -81,8 +82,8 @@ fn compile_comparison(
     let kind = segments.last().map_or(FieldKind::Object(schema.fields()), |segment| segment.kind);
     let predicate = compile_predicate(&parsed, kind)?;
     let is_negated = parsed.operator.is_negated;
-    // For a missing map key, `is empty` is true and every other predicate is false, before
-    // negation.
+    // If a map lacks the selected key, `is empty` is true and `==`, `in` and `matches` are false.
+    // The negated operators give the opposite.
     let result_if_no_key = matches!(predicate, FilterPredicate::Empty) != is_negated;
     let mut result_if_absent = predicate.matches_zero_value(kind) != is_negated;
     let mut steps = Vec::with_capacity(segments.len());
@@ -104,7 +105,8 @@ fn compile_comparison(
     Ok(CompiledComparison { parsed, steps, predicate, is_negated })
 }
 
-/// A selector segment and the type that it resolves to.
+/// One segment of a selector (e.g. `Meta` in `Service.Meta.env`), and the type that the schema
+/// gives it.
 struct ResolvedSegment {
     name: String,
     /// Whether the segment is a map key rather than a field name.

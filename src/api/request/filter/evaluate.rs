@@ -1,5 +1,6 @@
-//! Evaluates a comparison with a serde serializer that follows one path through an item. Fields off
-//! that path are never serialized.
+//! Evaluates a filter comparison such as `Service.Port == 80` against any `Serialize` item. A
+//! custom serde serializer descends only into the fields that the selector names, so no JSON is
+//! built.
 
 use std::fmt;
 
@@ -41,7 +42,8 @@ impl serde::ser::Error for SchemaMismatchError {
     }
 }
 
-/// A serializer that follows a selector and tests the value at its end.
+/// A serde serializer that descends into the field that a selector such as `Service.Port` names,
+/// and returns the comparison's result instead of serialized data.
 #[derive(Clone, Copy)]
 struct FilterEvaluator<'c> {
     /// The selector segments that remain to be followed.
@@ -140,11 +142,12 @@ fn fail_with_schema_mismatch<T>(found_type: &str) -> Result<T, SchemaMismatchErr
 /// Evaluation state inside a list, map or struct.
 struct CompoundEvaluator<'c> {
     evaluator: FilterEvaluator<'c>,
-    /// Whether a list element or map key has matched. While following the selector through a map,
-    /// it instead records whether the current key equals the next selector segment.
+    /// For a list or map that the selector ends at: whether it contains the searched element or
+    /// key. For a list that the selector continues into: whether any element matched. For a map
+    /// that it continues into: whether the current key is the selected one.
     found: bool,
-    /// The result for the field or entry that the next selector step names, once it has been
-    /// visited.
+    /// The comparison's result inside the selected struct field or map entry. `None` until that
+    /// field or entry has been visited.
     outcome: Option<bool>,
     /// The number of elements or entries seen so far.
     count: usize,
@@ -188,7 +191,8 @@ impl SerializeSeq for CompoundEvaluator<'_> {
     }
 
     fn end(self) -> Result<bool, SchemaMismatchError> {
-        // With selector steps remaining, the list matches if any element does.
+        // If the selector ends at this list, test the list itself. If it continues into the
+        // elements, as in `Checks.Status`, the list matches if any element does.
         if self.evaluator.steps.is_empty() { self.evaluate_collection() } else { Ok(self.found) }
     }
 }

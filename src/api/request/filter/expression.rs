@@ -7,17 +7,17 @@ use crate::request::filter::literal::quote;
 /// A boolean expression. `C` is the comparison type, either parsed or compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) enum FilterExpr<C> {
-    /// Has at least two operands.
+    /// A conjunction of at least two expressions.
     And(Vec<Self>),
-    /// Has at least two operands.
+    /// A disjunction of at least two expressions.
     Or(Vec<Self>),
     Not(Box<Self>),
     Comparison(C),
 }
 
 impl<C> FilterExpr<C> {
-    /// Evaluates the expression, using `evaluate_comparison` for its leaves. Recursion depth is
-    /// bounded by the source's nesting depth.
+    /// Evaluates the expression, calling `evaluate_comparison` for each comparison. The recursion
+    /// is bounded, because the parser limits how deeply a filter may nest.
     pub(in crate::request::filter) fn evaluate<E>(
         &self,
         evaluate_comparison: &impl Fn(&C) -> Result<bool, E>,
@@ -50,7 +50,10 @@ impl<C> FilterExpr<C> {
         map: &mut impl FnMut(C) -> Result<D, E>,
     ) -> Result<FilterExpr<D>, E> {
         let map_all = |operands: Vec<Self>, map: &mut _| {
-            operands.into_iter().map(|operand| operand.try_map_comparisons(map)).collect::<Result<Vec<_>, E>>()
+            operands
+                .into_iter()
+                .map(|operand| operand.try_map_comparisons(map))
+                .collect::<Result<Vec<_>, E>>()
         };
         Ok(match self {
             Self::And(operands) => FilterExpr::And(map_all(operands, map)?),
@@ -127,8 +130,8 @@ impl FieldSelector {
     }
 }
 
-/// Joins the segments with dots. This form appears in errors, and is the value of a selector used
-/// as an operand.
+/// Joins the segments with dots. Used in error messages, and to turn an unquoted operand such as
+/// `a.b` in `Name == a.b` back into a string.
 impl fmt::Display for FieldSelector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.0.join("."))

@@ -62,7 +62,8 @@ fn parse_digits(text: &str, count: usize, base: u32) -> Option<(u32, &str)> {
 pub(in crate::request::filter) fn quote(text: &str) -> String {
     let escape = |c: char| match c {
         '\\' => "\\\\".to_owned(),
-        // The parser ends a string at any double quote, even after a backslash.
+        // Use a hex escape instead of `\"`, because the filter parser ends a string at any double
+        // quote, even after a backslash.
         '"' => "\\x22".to_owned(),
         ' '..='~' => c.to_string(),
         other => format!("\\U{:08x}", u32::from(other)),

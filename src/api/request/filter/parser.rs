@@ -1,7 +1,7 @@
-//! Parses filter expressions by recursive descent.
+//! Parses `?filter` expressions by recursive descent.
 //!
-//! The first matching alternative wins, so parsing takes linear time. Only `not` can backtrack, and
-//! only over a few words.
+//! Parsing takes linear time, because the parser commits to the first grammar alternative that
+//! matches. The exception is `not`, which is parsed again as a name if no expression follows it.
 
 use lictor_base::model::limits::{FILTER_BYTES_MAX, FILTER_COMPARISONS_MAX, FILTER_DEPTH_MAX};
 
@@ -82,8 +82,8 @@ impl FilterParser<'_> {
         Ok(join_operands(operands, FilterExpr::And))
     }
 
-    /// Consumes `word` and the whitespace around it, if present. Otherwise consumes nothing, since
-    /// whitespace may also precede `)` or the end of input.
+    /// Consumes the keyword `word` (`and` or `or`) and the whitespace around it. If the keyword is
+    /// absent, also leaves the whitespace, which may instead precede `)` or the end of input.
     fn eat_logical_operator(&mut self, word: &str) -> ParseResult<bool> {
         let start = self.offset;
         if !(self.skip_whitespace() && self.eat_prefix(word)) {
@@ -103,7 +103,8 @@ impl FilterParser<'_> {
                 Ok(FilterExpr::Not(operand)) => return Ok(*operand),
                 Ok(operand) => return Ok(FilterExpr::Not(Box::new(operand))),
                 Err(ParseFailure::Fatal(error)) => return Err(ParseFailure::Fatal(error)),
-                // `not` can also be a selector or a value, so backtrack.
+                // No expression follows, so this `not` may be a field name or value, as in
+                // `not == x`. Backtrack and parse it as such.
                 Err(ParseFailure::Mismatch) => {}
             }
         }
@@ -162,8 +163,8 @@ impl FilterParser<'_> {
         Ok(comparison)
     }
 
-    /// Parses the operator and value after a selector. In `a in b`, the leading selector turns out
-    /// to be the value.
+    /// Parses the rest of a comparison that starts with a selector. In `a in b`, the word `a` was
+    /// parsed as a selector but is really the value to search for.
     fn parse_after_selector(&mut self, selector: FieldSelector) -> ParseResult<ParsedComparison> {
         let start = self.offset;
         for (words, kind) in BINARY_OPERATORS {
@@ -361,8 +362,8 @@ impl FilterParser<'_> {
         Err(ParseFailure::Mismatch)
     }
 
-    /// Records what was expected at the current offset, unless parsing has already failed further
-    /// on.
+    /// Records what was expected at the current offset, for the syntax error message. Only the
+    /// failure furthest into the input is reported, so earlier ones are ignored.
     fn record_expected_token(&mut self, expected: &'static str) {
         if self.furthest.0 <= self.offset {
             self.furthest = (self.offset, expected);

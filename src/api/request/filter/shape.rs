@@ -55,7 +55,10 @@ impl FilterSchema {
 }
 
 impl FilterField {
-    pub(in crate::request::filter) fn find_by_name(fields: &'static [Self], name: &str) -> Option<Self> {
+    pub(in crate::request::filter) fn find_by_name(
+        fields: &'static [Self],
+        name: &str,
+    ) -> Option<Self> {
         fields.iter().find(|field| field.name == name).copied()
     }
 }

@@ -14,17 +14,19 @@ use futures_util::StreamExt as _;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 
-/// Receives a request body back once its handler has dropped it.
+/// Gets a request body back after the handler has dropped it, so that the unread remainder can be
+/// drained.
 pub(crate) struct UnreadBody {
-    /// Resolves when the body is dropped. That can be shortly after the response if the body is
-    /// being forwarded to a server.
+    /// Delivers the body when the handler drops it. If the body is being forwarded to a server,
+    /// that can happen shortly after the response is ready.
     body: oneshot::Receiver<Body>,
     /// Whether the client is waiting for `100 Continue`. Reading the body would send that response
     /// and start the upload.
     expects_continue: bool,
 }
 
-/// A body wrapper that sends the inner body back when dropped.
+/// Wraps a request body. When the handler drops the wrapper, it sends the unread remainder to the
+/// matching `UnreadBody`.
 struct ReclaimableBody {
     body: Body,
     /// `None` once the body has been sent back.
@@ -33,7 +35,10 @@ struct ReclaimableBody {
 
 /// Wraps a request body so that it can be drained after the handler drops it. Returns no
 /// `UnreadBody` if the body is empty.
-pub(crate) fn wrap_body_for_draining(headers: &HeaderMap, body: Body) -> (Body, Option<UnreadBody>) {
+pub(crate) fn wrap_body_for_draining(
+    headers: &HeaderMap,
+    body: Body,
+) -> (Body, Option<UnreadBody>) {
     if body.is_end_stream() {
         return (body, None);
     }
@@ -103,7 +108,8 @@ impl Drop for ReclaimableBody {
 /// Longer bodies are not drained, because reconnecting is cheaper. Same limit as in Go.
 const DRAINED_BYTES_MAX: u64 = 256 * 1024;
 
-/// Long enough for a body that was sent together with the request head to arrive.
+/// How long to wait for the rest of an unread request body before closing the connection. This
+/// suffices if the client sent the body together with the headers.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

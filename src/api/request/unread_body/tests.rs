@@ -53,7 +53,7 @@ async fn refused_request_gets_no_100_continue_and_closes() {
     assert_eq!(response.headers()[header::CONNECTION], "close");
 }
 
-/// Backs a body stream that must never be read.
+/// A stream poll function that fails the test if the request body is read.
 fn panic_on_poll(_: &mut Context<'_>) -> Poll<Option<Result<Bytes, std::io::Error>>> {
     panic!("the body was read, which sends 100 Continue")
 }

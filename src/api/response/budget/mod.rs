@@ -58,7 +58,8 @@ struct BudgetReservation {
 
 impl ResponseBudget {
     fn reserve(&'static self, client: IpAddr, bytes: u64) -> Result<BudgetReservation, ApiError> {
-        // Cap the reservation at the per-client limit, so that a larger response can still be sent.
+        // A response larger than the per-client limit could never be reserved, so count it as
+        // exactly that limit.
         let bytes = bytes.min(HTTP_CLIENT_UNREAD_BYTES_MAX);
         let mut unread_bytes = self.lock();
         let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);

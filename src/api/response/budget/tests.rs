@@ -88,7 +88,11 @@ async fn response_is_charged_while_buffered_in_connection() {
     let budget = new_budget();
     let (mut client, server) = tokio::io::duplex(256);
     let serve = service_fn(move |_| async move {
-        Ok::<_, Infallible>(reserve_from_response_budget(budget, CLIENT, response_of_size(1_000_000)))
+        Ok::<_, Infallible>(reserve_from_response_budget(
+            budget,
+            CLIENT,
+            response_of_size(1_000_000),
+        ))
     });
     let connection = http1::Builder::new().serve_connection(TokioIo::new(server), serve);
     let mut tasks = tokio::task::JoinSet::new();

@@ -1,7 +1,7 @@
 //! Streams a long JSON list in chunks, each serialized once the client has read the previous ones.
 //!
-//! Serializing it all at once would hold a copy of the store for every slow client, and would block
-//! the thread for other requests.
+//! Serializing the whole list at once could hold a copy of the entire KV store in memory for every
+//! slow client, and would block other requests on the same thread.
 
 use axum::body::{Body, Bytes};
 use futures_util::{StreamExt as _, stream};
@@ -11,13 +11,14 @@ use tokio::task::yield_now;
 use crate::error::ApiError;
 use crate::response::to_json_bytes;
 
-/// Marks a response that is chunked only because of its size. The client does not wait for
-/// individual chunks, so it can be compressed.
+/// A response extension that marks a large JSON list sent in chunks. Unlike a live stream such as
+/// the log, it may be compressed, because the client only needs the complete body.
 #[derive(Clone, Copy)]
 pub(crate) struct ChunkedList;
 
-/// Streams a list as the same JSON that [`to_json_bytes`] would produce. `serialize` must encode an
-/// item as a one-element list.
+/// Streams `items` as a JSON list, with the same bytes that `to_json_bytes` would produce.
+/// `serialize` must encode one item as a one-element list, so that it has the right indentation.
+/// The brackets are then stripped.
 pub(crate) fn stream_json_list<T: Send + 'static>(
     pretty: bool,
     items: Vec<T>,
@@ -53,8 +54,11 @@ pub(crate) fn stream_json_list<T: Send + 'static>(
     Body::from_stream(chunks)
 }
 
-/// Serializes an item as a one-element list, for [`stream_json_list`].
-pub(crate) fn serialize_as_one_element_list<T: Serialize>(pretty: bool, item: T) -> Result<Vec<u8>, ApiError> {
+/// Serializes an item as a one-element JSON list, as `stream_json_list` requires.
+pub(crate) fn serialize_as_one_element_list<T: Serialize>(
+    pretty: bool,
+    item: T,
+) -> Result<Vec<u8>, ApiError> {
     to_json_bytes(pretty, &[item])
 }
 

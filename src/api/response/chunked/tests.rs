@@ -4,7 +4,8 @@ use super::*;
 
 async fn check(pretty: bool, texts: Vec<String>) {
     let expected = to_json_bytes(pretty, &texts).unwrap();
-    let body = stream_json_list(pretty, texts, |pretty, text| serialize_as_one_element_list(pretty, text));
+    let body =
+        stream_json_list(pretty, texts, |pretty, text| serialize_as_one_element_list(pretty, text));
     assert_eq!(read(body, usize::MAX).await.unwrap(), expected);
 }
 

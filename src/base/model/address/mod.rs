@@ -1,11 +1,10 @@
 //! Defines the address of a node or service: an IP address, or a host name that DNS returns as a
 //! CNAME.
 //!
-//! An address preserves the exact string that was registered, and a different notation of the same
-//! IP address counts as a change, because some clients compare strings or append a port to a
-//! bracketed address such as `[::1]`. DNS uses the parsed form, `Address::ip`. As in Consul, the
-//! API accepts any string, even an empty one; DNS omits an address that is neither an IP address
-//! nor a host name.
+//! An address preserves the exact string that was registered, because some clients compare
+//! addresses as strings or append a port to `[::1]`. So `::1` and `[::1]` are different addresses
+//! to the catalog, while DNS uses the parsed form, `Address::ip`. As in Consul, the API accepts any
+//! string, even an empty one; DNS omits an address that is neither an IP address nor a host name.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -85,23 +85,25 @@ impl Coordinate {
         }
     }
 
-    /// Estimates the round-trip time to another node. As in Serf, adjustments apply only if the
-    /// result stays positive.
+    /// Estimates the round-trip time to another node: the distance between the two coordinates plus
+    /// the `adjustment` of each. As in Serf, the adjustments are ignored unless that sum is
+    /// positive.
     #[must_use]
     pub fn estimate_rtt(&self, other: &Self) -> Duration {
         let (this, other) = (self.values(), other.values());
         let raw = this.distance(&other);
         let adjusted = raw + this.adjustment + other.adjustment;
         let seconds = if 0.0 < adjusted { adjusted } else { raw };
-        // Clients may send arbitrary values, so the result can be huge, negative or NaN.
+        // API clients can store arbitrary coordinates, so the estimate can be huge, negative or
+        // NaN.
         let seconds = if seconds.is_nan() { f64::MAX } else { seconds.max(0.0) };
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }
 }
 
 impl CoordinateValues {
-    /// Returns the distance to `other` as a round-trip time in seconds, including heights but not
-    /// adjustments.
+    /// Returns the Euclidean distance to `other` plus the `height` of both coordinates, in seconds.
+    /// The `adjustment` fields are not included.
     #[must_use]
     pub fn distance(&self, other: &Self) -> f64 {
         let squares = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b));

@@ -19,16 +19,19 @@ pub struct DnsConfig {
     /// An optional second served domain.
     pub alt_domain: Option<String>,
     pub datacenter: Datacenter,
-    /// The local node, which is listed as the name server if the catalog has no other.
+    /// The local node's name. DNS answers list it as the domain's name server if the catalog has no
+    /// servers to list.
     pub node: NodeName,
     /// Whether queries for names outside the served domains are forwarded to recursors.
     pub is_recursive: bool,
-    /// Whether answers about other datacenters use addresses that are reachable from this one.
+    /// Whether answers about nodes in other datacenters use their WAN addresses instead of their
+    /// LAN addresses.
     pub translate_wan_addrs: bool,
     pub access: DnsAccessList,
     /// Permissions for zone transfers and dynamic updates. Empty on a client agent.
     pub primary: PrimaryConfig,
-    /// On a client agent, the zones in `dns_zones`. Queries for them are forwarded to the servers.
+    /// On a client agent, the zones that accept dynamic updates (`dns_zones`). The client agent
+    /// forwards queries for them to a lictor server.
     pub server_zones: BTreeSet<String>,
     pub settings: DnsSettings,
 }
@@ -44,7 +47,8 @@ pub struct DnsSettings {
     pub answers: PerService<u16>,
     /// Whether to also exclude instances whose status is warning.
     pub only_passing: bool,
-    /// Maximum number of records in a UDP answer for a served name if the query has no EDNS; 1 to 8.
+    /// Maximum number of answer records, 1 to 8, in a UDP response to a query without EDNS. It
+    /// applies only to names that lictor serves itself.
     pub udp_answer_limit: u8,
     /// Maximum size of a UDP answer in bytes, regardless of the size that the client advertises.
     pub max_udp_size: u16,
@@ -61,7 +65,8 @@ pub struct DnsSettings {
     pub enable_browsing: bool,
     /// The service metadata keys that DNS-SD exposes; `*` matches all keys.
     pub browsing_meta: Vec<String>,
-    /// Maximum staleness of the catalog used to answer queries.
+    /// How far out of date the local catalog data may be and still be used for DNS answers
+    /// (`max_stale`).
     pub stale_age_max: Duration,
     /// A client agent caches all services in advance if the catalog has at most this many
     /// instances; 0 disables prefetching.
@@ -69,7 +74,8 @@ pub struct DnsSettings {
     pub soa: SoaTimers,
 }
 
-/// Determines when omitted records set the TC bit (the `enable_truncate` setting).
+/// Determines whether a DNS response that omits records has the TC (truncated) bit set (the
+/// `enable_truncate` setting).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncationPolicy {
     /// Never sets TC, so clients never retry over TCP.
@@ -82,11 +88,12 @@ pub enum TruncationPolicy {
     Always,
 }
 
-/// DNS answers are marked as stale once the local catalog data may be this much out of date. Consul
-/// uses the same threshold for `dns.stale_queries`.
+/// DNS answers count as stale once the agent's catalog data may be at least this far behind the
+/// leader's. Consul uses the same threshold for its `dns.stale_queries` metric.
 pub const STALE_AGE_MIN: Duration = Duration::from_secs(5);
 
-/// Ten years, like Consul's `max_stale`: a stale answer is better than none.
+/// Default of the `max_stale` setting: ten years, as in Consul, because a stale DNS answer is
+/// better than none.
 const STALE_AGE_MAX_DEFAULT: Duration = Duration::from_secs(87_600 * 3_600);
 
 /// A setting keyed by service name pattern: `web` matches exactly, `web*` matches by prefix, and

@@ -139,8 +139,8 @@ impl UserEvent {
         Ok(event)
     }
 
-    /// Returns the index for blocking queries: the XOR of the two halves of the UUID. It is never 0
-    /// and is not monotonic.
+    /// Returns the value that blocking queries on the event list use as their index: the XOR of the
+    /// two halves of the event's UUID. It is never 0, and a later event may have a lower value.
     #[must_use]
     pub fn blocking_query_index(&self) -> u64 {
         let bytes = self.id.to_be_bytes();
@@ -148,8 +148,9 @@ impl UserEvent {
         halves.fold(0, |index, half| index ^ half).max(1)
     }
 
-    /// Returns the size of the event as Serf counts it. The name appears twice, in Serf's message
-    /// and in Consul's, and the framing adds [`FRAME_BYTES`].
+    /// Returns the size in bytes that the event would have in Consul's gossip (Serf). There the
+    /// name is encoded twice, in Serf's envelope and in Consul's payload, and the other fields add
+    /// `FRAME_BYTES`.
     fn serf_message_size(&self) -> usize {
         let filter = [self.filter.node(), self.filter.service(), self.filter.tag()];
         let non_empty = filter.iter().filter(|text| !text.is_empty());
@@ -164,7 +165,8 @@ fn compile_pattern(field: &'static str, text: &str) -> Result<Option<Regex>, Eve
     }
     let built = RegexBuilder::new(text).size_limit(EVENT_REGEX_BYTES_MAX).build();
     built.map(Some).map_err(|error| {
-        // The error's first lines only mark the position; its last line has the reason.
+        // A regex syntax error spans several lines. Only the last gives the reason; the others show
+        // the position in the pattern.
         let text = error.to_string();
         let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
         EventError::InvalidPattern { field, reason: reason.to_owned() }

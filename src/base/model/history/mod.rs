@@ -25,12 +25,14 @@ pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
 /// A list of changes, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HistoryLog {
-    /// Changes before this time may be missing.
+    /// The time from which the history is complete. Earlier changes were evicted or happened before
+    /// the agent started.
     pub since: Now,
     pub entries: VecDeque<HistoryEntry>,
 }
 
-/// A single change. For a catalog change, all servers produce the same entry.
+/// One recorded change to a check, service, node or the leadership. All servers record an identical
+/// entry for the same catalog change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HistoryEntry {
     /// The catalog revision of the change; 0 if this is not a catalog change.
@@ -47,7 +49,8 @@ pub struct HistoryEntry {
     pub output: String,
 }
 
-/// The subject of a history entry, ordered from most to least urgent.
+/// The kind of item that a history entry is about. The variants are ordered from most to least
+/// urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryKind {
@@ -72,7 +75,8 @@ impl ChangeHistory {
         }
     }
 
-    /// Returns a copy of the log, with `since` no earlier than the agent's start time.
+    /// Returns a copy of the recorded changes. The history is not persisted, so the copy's `since`
+    /// is raised to at least `started_at`, the agent's start time.
     #[must_use]
     pub fn snapshot(&self, started_at: Now) -> HistoryLog {
         let log = lock(&self.0).clone();

@@ -33,8 +33,8 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
         let service = entry.service.as_ref().map_or("", ServiceName::folded);
         let key = match entry.kind {
             HistoryKind::Leader => (entry.kind, "", ""),
-            // Skip the `consul` service, since the summary line for the server's node reports the
-            // same change.
+            // Skip the `consul` service: it changes only when a server joins or leaves, which the
+            // summary line for that server's node already reports.
             HistoryKind::Service if service == CONSUL_SERVICE => continue,
             HistoryKind::Service => (entry.kind, "", service),
             HistoryKind::Check | HistoryKind::Node => {
@@ -44,7 +44,8 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
         if entry.state == "registered" {
             registered.insert((&entry.node, service));
         }
-        // A new check starts out critical, so do not report its first passing result.
+        // A newly registered check starts out critical. Its first change to passing is therefore
+        // expected, and is not reported.
         let is_new = registered.contains(&(&entry.node, service)) && !groups.contains_key(&key);
         if !(is_new && entry.state == HealthStatus::Passing.as_str()) {
             groups.entry(key).or_default().push(entry);
@@ -57,12 +58,16 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
 
 fn summarize_changes_of_item(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     let (first, last) = (group.first()?, group.last()?);
-    let failures: Vec<Now> = group.iter().filter(|it| it.is_check_turning_critical()).map(|it| it.time).collect();
+    let failures: Vec<Now> =
+        group.iter().filter(|it| it.is_check_turning_critical()).map(|it| it.time).collect();
     let (node, kind, flaps) = (&first.node, first.kind, is_flapping(&failures));
     let states = format_values_or_counts(group.iter().map(|entry| entry.state.as_str()));
     let text = match kind {
         HistoryKind::Leader => {
-            format!("leader: {}", format_values_or_counts(group.iter().map(|entry| entry.node.as_str())))
+            format!(
+                "leader: {}",
+                format_values_or_counts(group.iter().map(|entry| entry.node.as_str()))
+            )
         }
         HistoryKind::Node => format!("node {node}: {states}"),
         HistoryKind::Service => {
@@ -96,8 +101,8 @@ fn summarize_changes_of_item(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     })
 }
 
-/// Joins the values in order. A long sequence is abbreviated to the count of each distinct value,
-/// followed by the last value.
+/// Joins the values with commas, omitting consecutive duplicates. More than `VALUES_LISTED_MAX` are
+/// abbreviated to counts, as in `4 × critical, 3 × passing; last critical`.
 fn format_values_or_counts<'a>(values: impl Iterator<Item = &'a str>) -> String {
     let values: Vec<&str> = values.collect();
     let mut changes = values.clone();

@@ -18,10 +18,10 @@ pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 /// Maximum TTL of an expiring token, as in Consul.
 pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Maximum number of missing ACL rules that an agent records. A rule is missing if a token would
-/// need it under `default_policy = "deny"`.
+/// Maximum number of missing ACL rules that an agent records, to show operators which rules they
+/// must add to their tokens before switching to `default_policy = "deny"`.
 pub const MISSING_RULES_MAX: usize = 2_000;
 
-/// Number of missing ACL rules recorded per token with an exact resource name. Further names are
-/// generalized to prefix rules.
+/// Maximum number of missing ACL rules that are recorded for one token under an exact name, such as
+/// `key "app/1"`. Further ones are recorded as prefix rules, such as `key_prefix "app/"`.
 pub const MISSING_NAMES_MAX: usize = 100;

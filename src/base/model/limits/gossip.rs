@@ -5,13 +5,15 @@ use std::time::Duration;
 /// Maximum number of members that an agent tracks, in any status. Each may use 1 KiB.
 pub const MEMBERS_MAX: usize = 32_768;
 
-/// Maximum encoded size of a member's tags, as in Serf. Tags share datagrams with other updates.
+/// Maximum encoded size of a gossip member's tags, as in Serf. The tags must fit in one datagram
+/// together with other gossip messages.
 pub const MEMBER_TAGS_BYTES_MAX: usize = 512;
 
 /// Maximum number of members that an agent persists in order to rejoin after a restart.
 pub const MEMBERS_PERSISTED_MAX: usize = 512;
 
-/// Maximum size of the file of persisted members.
+/// Maximum size of the file in which an agent persists the known gossip members, in order to rejoin
+/// after a restart.
 pub const MEMBER_FILE_BYTES_MAX: u64 = 256 * 1024;
 
 /// Maximum size of a gossip datagram, chosen to avoid fragmentation at an MTU of 1,500 bytes.
@@ -37,18 +39,20 @@ pub const GOSSIP_STREAMS_MAX: usize = 1_024;
 /// Maximum number of incoming gossip streams per IP address. Several agents may share a host.
 pub const GOSSIP_STREAMS_PER_ADDRESS_MAX: u32 = 16;
 
-/// Timeout for a complete state exchange over a stream.
+/// Timeout for exchanging the complete member list with another agent over TCP (push/pull).
 pub const GOSSIP_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum number of outgoing TCP connections that carry datagrams while UDP is blocked. Further
-/// datagrams are dropped.
+/// Maximum number of outgoing connections for gossip over TCP, which replaces UDP while UDP is
+/// blocked. At the limit, further gossip messages are dropped.
 pub const GOSSIP_FALLBACK_STREAMS_MAX: usize = 64;
 
-/// Maximum number of connections to one member for gossip over TCP, used while UDP is blocked. It
-/// is below `GOSSIP_STREAMS_PER_ADDRESS_MAX`, so that the member can still accept liveness checks.
+/// Maximum number of connections to one member for gossip over TCP, which replaces UDP while UDP is
+/// blocked. The member accepts only `GOSSIP_STREAMS_PER_ADDRESS_MAX` connections from this host, so
+/// this lower limit leaves some for liveness checks.
 pub const GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX: usize = 8;
 
-/// Maximum number of datagrams in the reply to a gossip datagram that was sent over TCP.
+/// When gossip uses TCP because UDP is blocked: the maximum number of gossip messages that a member
+/// sends back in response to one message.
 pub const GOSSIP_FALLBACK_REPLIES_MAX: usize = 4;
 
 /// Timeout for sending a gossip datagram over TCP and reading the reply, which takes two round

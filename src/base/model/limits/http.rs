@@ -16,47 +16,55 @@ pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Default limit on the request line plus headers, which `http_config.max_header_bytes` overrides.
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// Minimum `http_config.max_header_bytes`: the size of a single read from a connection.
+/// Lowest allowed value of `http_config.max_header_bytes`. It equals the number of bytes that are
+/// read from a connection at a time.
 pub const HTTP_HEAD_SETTING_MIN: i64 = 8 * 1024;
 
 /// Maximum `http_config.max_header_bytes` (Go's default).
 pub const HTTP_HEAD_SETTING_MAX: i64 = 1024 * 1024;
 
-/// Time that a client has to complete a request head after starting it. [`HTTP_IDLE_TIMEOUT`]
-/// applies instead if the first bytes arrived together with the previous request.
+/// Time that a client has to send the request line and headers, measured from their first byte. If
+/// that byte was read together with the previous request (pipelining), `HTTP_IDLE_TIMEOUT` applies
+/// instead.
 pub const HTTP_HEAD_READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time that a client has to finish sending and disconnect after the final response on a
 /// connection.
 pub const HTTP_LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of bytes read and discarded during a lingering close.
+/// Maximum number of bytes that the server reads and discards after its final response, while it
+/// waits for the client to close the connection.
 pub const HTTP_LINGER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Time within which a client must read some part of a response, so that responses are not buffered
-/// forever.
+/// A connection is closed if the client reads nothing of a pending response for this long, so that
+/// responses are not buffered forever.
 pub const HTTP_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Maximum total size of buffered request bodies, excluding `HTTP_BODY_EXEMPT_BYTES` per body. At
-/// the limit, reading the next chunk waits for capacity.
+/// Maximum total size of all request bodies in memory, not counting the first
+/// `HTTP_BODY_EXEMPT_BYTES` of each. At the limit, the server stops reading bodies until memory is
+/// freed.
 pub const HTTP_BODIES_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Per-body allowance that does not count toward `HTTP_BODIES_BUFFERED_BYTES_MAX`. Most
-/// registrations and values are smaller.
+/// The first this many bytes of each request body do not count toward
+/// `HTTP_BODIES_BUFFERED_BYTES_MAX`, so that typical registrations and KV writes never wait for
+/// memory.
 pub const HTTP_BODY_EXEMPT_BYTES: usize = 16 * 1024;
 
-/// Maximum total size of responses that clients have not read yet, excluding
-/// `HTTP_UNREAD_EXEMPT_BYTES` per response. Further responses are refused.
+/// Maximum total size of the responses in memory that clients have not read yet, not counting the
+/// first `HTTP_UNREAD_EXEMPT_BYTES` of each. A response that would exceed it is replaced with an
+/// error.
 pub const HTTP_UNREAD_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// The share of `HTTP_UNREAD_BYTES_MAX` that one client address may use.
 pub const HTTP_CLIENT_UNREAD_BYTES_MAX: u64 = HTTP_UNREAD_BYTES_MAX / 4;
 
-/// Per-response allowance that does not count toward `HTTP_UNREAD_BYTES_MAX`.
+/// The first this many bytes of each response do not count toward `HTTP_UNREAD_BYTES_MAX`, the
+/// memory limit for responses that clients have not read yet.
 pub const HTTP_UNREAD_EXEMPT_BYTES: u64 = 64 * 1024;
 
-/// Maximum number of connections per protocol that are being refused with an error response.
-/// Further connections are closed silently.
+/// A connection that exceeds a connection limit is kept open briefly to send it an error response.
+/// This is the maximum number of such connections at a time, per protocol. Further ones are closed
+/// without a response.
 pub const CONNECTIONS_REFUSED_MAX: usize = 64;
 
 /// Maximum number of path prefixes in `http_config.block_endpoints`.
@@ -94,9 +102,9 @@ pub const FILTER_PATTERN_BYTES_MAX: usize = 256 * 1024;
 /// Maximum nesting of groups in a filter's regular expression.
 pub const FILTER_PATTERN_DEPTH_MAX: u32 = 64;
 
-/// Maximum number of distinct client-chosen label values in metrics, such as tags and names of
-/// unknown services. Each is retained until the process exits, so further values are counted
-/// together.
+/// Maximum number of distinct metric label values that come from client requests, such as a queried
+/// tag or the name of an unknown service. Each value uses memory until the process exits, so
+/// further values share one label.
 pub const METRIC_LABEL_VALUES_MAX: usize = 1_024;
 
 /// Maximum size of a file served from `ui_config.dir`.

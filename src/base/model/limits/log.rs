@@ -7,23 +7,24 @@ pub const LOG_FIELD_CHARS_MAX: usize = 1_024;
 /// Maximum number of characters shown from the first line of a check's output.
 pub const HEADLINE_CHARS_MAX: usize = 160;
 
-/// Number of repeated events about one subject, such as a check, that are logged individually.
-/// Further events are only summarized, until none has occurred for `REPEATS_QUIET_PERIOD`.
+/// Number of times that a repeating event, such as a status change of one check, is logged
+/// individually. Further repetitions are only counted and summarized, until there has been none for
+/// `REPEATS_QUIET_PERIOD`.
 pub const REPEATS_LOGGED_MAX: u32 = 5;
 
-/// Log suppression for a subject, such as a flapping check, ends after this long without a new
-/// event.
+/// Once a repeating event, such as the status change of a flapping check, has not occurred for this
+/// long, it is logged individually again.
 pub const REPEATS_QUIET_PERIOD: Duration = Duration::from_secs(60);
 
-/// Maximum delay before suppressed events are summarized in the log.
+/// Maximum time until a summary line reports the repeated events that were not logged individually.
 pub const REPEATS_SUMMARY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Maximum number of subjects, such as checks, whose repeated log events are rate-limited
-/// separately. All further subjects share one limit.
+/// Maximum number of items, such as checks, that each have their own rate limit for repeated log
+/// messages. All further items share one rate limit.
 pub const REPEATS_SUBJECTS_MAX: usize = 1_024;
 
-/// Capacity of the queue for logging sessions that ended while holding locks. Further sessions are
-/// not logged.
+/// Maximum number of sessions that ended while holding locks and are queued to be logged. If the
+/// queue is full, the end of a session is not logged.
 pub const ENDED_SESSIONS_QUEUED_MAX: usize = 1_024;
 
 /// Maximum number of locks listed in the log line for an ended session.

@@ -49,7 +49,8 @@ pub const KV_KEY_BYTES_MAX: usize = 32 * 1024;
 /// Default limit on the size of a KV value, matching Consul's `kv_max_value_size`.
 pub const KV_VALUE_BYTES_MAX: usize = 512 * 1024;
 
-/// Maximum time that a lock stays unavailable after its holder loses it (Consul's `MaxLockDelay`).
+/// Maximum lock delay: the time for which a KV lock cannot be acquired after the session that held
+/// it has ended (Consul's `MaxLockDelay`).
 pub const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Default for the `session_ttl_min` setting.
@@ -63,8 +64,8 @@ pub const SESSION_CHECKS_MAX: usize = 256;
 /// command.
 pub const SESSION_NAME_BYTES_MAX: usize = 64 * 1024;
 
-/// Maximum number of network segments in which one node has a coordinate. Consul's servers belong
-/// to all segments.
+/// Maximum number of network segments (Consul Enterprise's separate gossip pools) for which one
+/// node may store a network coordinate. A Consul server has one for every segment.
 pub const COORDINATE_SEGMENTS_MAX: usize = 64;
 
 /// Maximum number of checks in one service or node definition.
@@ -131,8 +132,8 @@ pub const TCP_ANSWER_RECORDS_MAX: usize = 4_096;
 /// Capacity of each thread's DNS answer cache.
 pub const DNS_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// If a service has too many instances for one DNS message, the answer contains a sample of them.
-/// This limits how long that answer is cached.
+/// How long a DNS answer is cached if it contains only a random subset of a service's instances,
+/// because they do not all fit in one message. A new subset is chosen afterwards.
 pub const DNS_SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of DNS queries waiting for an answer from a recursor, a server or another
@@ -142,7 +143,8 @@ pub const DNS_QUERIES_WAITING_MAX: usize = 8_192;
 /// Maximum number of names followed in a CNAME chain (Consul: 3).
 pub const DNS_CNAME_CHAIN_MAX: usize = 8;
 
-/// Maximum number of target hosts per answer that get glue records, and of addresses per host.
+/// Maximum number of target host names in one DNS answer whose addresses are added to the
+/// additional section. It also limits the number of addresses per host name.
 pub const DNS_GLUE_HOSTS_MAX: usize = 8;
 
 /// Maximum number of DNS over TCP connections, if the file descriptor limit allows.
@@ -151,15 +153,16 @@ pub const DNS_GLUE_HOSTS_MAX: usize = 8;
 /// users behind a NAT may share an address.
 pub const DNS_TCP_CONNECTIONS_MAX: usize = 16_384;
 
-/// Number of DNS over TCP connections allowed above `DNS_TCP_CONNECTIONS_MAX` while evicted
-/// connections are still closing.
+/// When `DNS_TCP_CONNECTIONS_MAX` is reached, existing connections are closed to admit new ones.
+/// This many extra connections may be open while the old ones are still closing.
 pub const DNS_TCP_EVICTING_MAX: usize = 64;
 
 /// Idle timeout of a DNS over TCP connection. RFC 7766 §6.2.3 recommends a value on the order of
 /// seconds.
 pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shorter idle timeout that applies while three quarters of the connection slots are in use.
+/// Idle timeout of a DNS over TCP connection while at least three quarters of the allowed
+/// connections are open. It is shorter than usual, to free connections for new clients.
 pub const DNS_TCP_BUSY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handshake timeout for HTTPS and encrypted DNS clients.
@@ -172,16 +175,16 @@ pub const DNS_TCP_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// [`DNS_TCP_QUEUED_BYTES_MAX`] plus one response.
 pub const DNS_TCP_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limit on unwritten responses per connection. Above it, no more queries are answered until the
-/// responses are written.
+/// Maximum size of the responses queued on one DNS over TCP connection. Above it, the connection's
+/// next queries are not answered until the queue has been written to the socket.
 pub const DNS_TCP_QUEUED_BYTES_MAX: usize = 16 * 1024;
 
-/// Limit on partial messages and unwritten responses across all DNS over TCP connections. Above it,
-/// connections with large buffers are closed.
+/// Maximum total size of the partly received queries and unsent responses of all DNS over TCP
+/// connections. Above it, connections with large buffers are closed.
 pub const DNS_TCP_BUFFERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Per-connection allowance that does not count toward `DNS_TCP_BUFFERED_BYTES_MAX`. Typical
-/// queries and responses are smaller.
+/// The first this many buffered bytes of each DNS over TCP connection do not count toward
+/// `DNS_TCP_BUFFERED_BYTES_MAX`. Typical queries and responses are smaller.
 pub const DNS_TCP_BUFFER_EXEMPT_BYTES: usize = 2 * 1024;
 
 /// Maximum size of the request head for DNS over HTTP/2. Longer queries must use POST.
@@ -196,11 +199,12 @@ pub const PROPOSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum encoded size of a replicated command.
 pub const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How long nodes restored from a snapshot keep their registrations while their agents are absent.
+/// After a snapshot is restored, how long each restored node stays registered while its agent has
+/// not joined the cluster.
 pub const RESTORED_NODE_GRACE: Duration = Duration::from_secs(3_600);
 
-/// Chunk size for restoring a snapshot. One chunk fits in a replicated command, and several fit in
-/// one replication request.
+/// A snapshot to be restored is replicated through Raft in chunks of this size. One chunk fits in a
+/// Raft log entry, and several fit in one AppendEntries request.
 pub const RESTORE_CHUNK_BYTES: usize = 512 * 1024;
 
 /// Maximum uncompressed size of the state in a snapshot being restored.
@@ -228,8 +232,8 @@ pub const SNAPSHOT_BODY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Chunk size for streaming a snapshot to or from a client. A few chunks are buffered.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 64 * 1024;
 
-/// How long the chunks of a partly uploaded snapshot are retained without a new chunk before the
-/// leader aborts the restore.
+/// A snapshot to be restored is uploaded in chunks. If no chunk arrives for this long, the leader
+/// aborts the restore and discards the chunks received so far.
 pub const STAGED_RESTORE_IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// Maximum size of a batch of log entries to read, replicate or apply. A larger entry forms its own
@@ -240,20 +244,21 @@ pub const RAFT_APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// scheduler slot and a catalog row. More than this indicates a runaway client.
 pub const AGENT_DEFINITIONS_MAX: usize = 65_536;
 
-/// Minimum required file descriptor limit (`ulimit -n`). With less, components could starve each
-/// other of descriptors.
+/// The lowest file descriptor limit (`ulimit -n`) that an agent requires. With a lower limit, one
+/// component could use up the descriptors that the others need.
 pub const OPEN_FILES_MIN: u64 = 256;
 
-/// Number of table files that each of the two databases keeps open. They are rarely read, because
-/// the state is in memory.
+/// Maximum number of table files that each of a server's two on-disk databases (Raft log and
+/// catalog state) keeps open. The files are rarely read, because the catalog is held in memory.
 pub const STORE_TABLES_OPEN_MAX: usize = 24;
 
 /// Maximum number of check scripts that an agent runs concurrently, which also bounds hung
 /// processes. Further scripts wait until one exits or times out.
 pub const SCRIPTS_RUNNING_MAX: usize = 128;
 
-/// Maximum number of concurrent non-script probes, if the file descriptor limit allows. A further
-/// probe waits until a running one finishes or times out.
+/// Maximum number of network health checks (all checks that run no script) in progress at once, if
+/// the file descriptor limit allows. A further check waits until a running one finishes or times
+/// out.
 pub const NETWORK_PROBES_RUNNING_MAX: usize = 1_024;
 
 /// Maximum number of concurrent probes of all kinds.
@@ -279,18 +284,21 @@ pub const UNIT_NAME_BYTES_MAX: usize = 255;
 /// Maximum number of redirects that an HTTP check follows, as in Go's HTTP client.
 pub const CHECK_REDIRECTS_MAX: usize = 10;
 
-/// Maximum size of a file that the agent persists: one definition, or the states of all checks.
+/// Maximum size of a file in which an agent persists either one service or check definition, or the
+/// latest results of all its checks.
 pub const PERSISTED_FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// Maximum number of registrations and deregistrations in flight while an agent syncs with the
 /// catalog.
 pub const SYNC_COMMANDS_MAX: usize = 64;
 
-/// Maximum total size of the checks in one command that syncs an agent's registrations to the
-/// catalog. Even with the largest service, the command stays below `COMMAND_BYTES_MAX`.
+/// Maximum total size of the checks in one Raft command with which an agent registers its services
+/// and checks in the catalog. Together with a service of the maximum size, they still fit in
+/// `COMMAND_BYTES_MAX`.
 pub const SYNC_CHECKS_BYTES_MAX: usize = 1024 * 1024;
 
-/// Capacity of the agent task's request queue. Callers wait if it is full.
+/// Maximum number of requests queued for the task that manages the agent's local services and
+/// checks. Callers wait while the queue is full.
 pub const AGENT_CALLS_MAX: usize = 64;
 
 /// Maximum size of a response, input file or stdin that the CLI reads. Large enough to export a big
@@ -306,7 +314,7 @@ pub const ERRORS_COLLECTED_MAX: usize = 1_000;
 /// Maximum number of entries per map in a configuration or request document.
 pub const MAP_ENTRIES_MAX: usize = 4_096;
 
-/// Maximum number of HCL blocks merged into one object.
+/// Maximum number of repeated HCL blocks with the same name that are merged into one object.
 pub const HCL_BLOCKS_MAX: usize = 1_024;
 
 /// Maximum number of characters of an unknown configuration key that are compared with the valid
@@ -365,8 +373,8 @@ pub const FORWARD_NEGATIVE_TTL_MAX_SECS: u32 = 3 * 3_600;
 /// suggests one to three days).
 pub const FORWARD_STALE_MAX: Duration = Duration::from_secs(86_400);
 
-/// Number of replies that do not match the query after which the forwarder assumes spoofing and
-/// retries the recursor over TCP.
+/// After this many UDP replies that do not match the query sent to a recursor, the forwarder
+/// assumes a spoofing attempt and repeats the query over TCP.
 pub const MISMATCHED_REPLIES_MAX: usize = 16;
 
 /// Maximum size of a UDP reply from a recursor. Queries advertise [`EDNS_UDP_SIZE`], but larger
@@ -379,8 +387,8 @@ pub const LOG_LINES_QUEUED_MAX: usize = 8_192;
 /// Number of user events that an agent retains, as in Consul.
 pub const EVENTS_RETAINED_MAX: usize = 256;
 
-/// Maximum size of a user event including its metadata, as Serf counts it. Events share a datagram
-/// with other gossip.
+/// Maximum size of a user event, including its name, filters and encoding overhead as in Consul. An
+/// event must fit in one datagram together with other gossip messages.
 pub const EVENT_BYTES_MAX: usize = 512;
 
 /// Memory limit for one compiled filter pattern of a user event.
@@ -393,14 +401,15 @@ pub const MONITORS_MAX: usize = 16;
 /// and counted.
 pub const MONITOR_LINES_MAX: usize = 512;
 
-/// Maximum length of a string with address templates, both before and after rendering.
+/// Maximum length of a setting that contains go-sockaddr templates such as `{{ GetPrivateIP }}`,
+/// both before and after rendering.
 pub const TEMPLATE_BYTES_MAX: usize = 16 * 1024;
 
 /// Maximum nesting of parentheses and blocks in an address template.
 pub const TEMPLATE_DEPTH_MAX: usize = 32;
 
-/// Maximum number of steps to evaluate an address template, which takes under a second. Each step
-/// examines one interface address.
+/// Maximum number of steps to evaluate a go-sockaddr address template, where one step examines one
+/// interface address. This many steps take less than a second.
 pub const TEMPLATE_STEPS_MAX: usize = 4_000_000;
 
 /// Memory limit for one compiled regular expression in an address template.
@@ -412,5 +421,6 @@ pub const INTERFACE_ADDRESSES_MAX: usize = 2_048;
 /// Maximum number of interface addresses listed in an error message.
 pub const INTERFACE_ADDRESSES_LISTED_MAX: usize = 24;
 
-/// Maximum value of `dns_config.answers`. Selecting each address takes one pass over all weights.
+/// Maximum value of `dns_config.answers`, the number of addresses that are chosen by weight for a
+/// DNS answer. It is low because each choice iterates over all instances.
 pub const WEIGHTED_ANSWERS_MAX: u16 = 64;

@@ -2,11 +2,12 @@
 
 pub const SERVICE_TAGS_MAX: usize = 512;
 
-/// Maximum length of a tag. It is large because proxies read rules, headers and password lists from
-/// tags.
+/// Maximum length of a service tag. It is large because reverse proxies such as Traefik are
+/// configured through tags, which then hold routing rules, headers and password lists.
 pub const TAG_BYTES_MAX: usize = 64 * 1024;
 
-/// Maximum total size of a service's tags. They are repeated in each of the service's checks.
+/// Maximum total size of a service instance's tags. Each of the instance's checks also contains all
+/// of these tags.
 pub const SERVICE_TAGS_BYTES_MAX: usize = 128 * 1024;
 
 /// Maximum length of any string registered as an address. Valid host names have at most 253 bytes.

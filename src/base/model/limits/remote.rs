@@ -2,49 +2,51 @@
 
 use std::time::Duration;
 
-/// Maximum number of services and nodes that a client agent subscribes to. The least recently used
-/// are evicted.
+/// Maximum number of services and nodes that a client agent caches and receives updates for from a
+/// server. Beyond it, the least recently used are evicted.
 pub const EXCERPTS_MAX: usize = 1_024;
 
 /// Maximum number of ACL tokens that an agent in a secondary datacenter subscribes to in the
 /// primary datacenter.
 pub const PRIMARY_TOKENS_MAX: usize = 16_384;
 
-/// Maximum number of nodes in a client agent's catalog cache, counting a node once per subscribed
-/// service on it. A full cache uses a few tens of megabytes.
+/// Maximum number of nodes in a client agent's catalog cache. A node is counted once for each
+/// cached service that runs on it. A full cache uses a few tens of megabytes.
 pub const EXCERPT_NODES_MAX: usize = 16_384;
 
-/// Maximum number of instances in a cached service. Every query for a larger service is sent to a
-/// server.
+/// Maximum number of instances that a service may have for a client agent to cache it. Every query
+/// for a larger service is sent to a server.
 pub const EXCERPT_INSTANCES_MAX: usize = 4_096;
 
-/// Maximum encoded size of the service and node data in one subscription response; the rest follows
-/// in the next response. A service or node that alone exceeds this limit cannot be subscribed to.
+/// Maximum encoded size of the services and nodes in one cache update from a server to a client
+/// agent; the rest follows in the next update. A single service or node that exceeds this size
+/// cannot be cached.
 pub const EXCERPTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// How long a client agent stays subscribed to a service or node that is not queried.
 pub const EXCERPT_IDLE_MAX: Duration = Duration::from_secs(4 * 3_600);
 
-/// How long a server holds a client agent's subscription request before it responds that nothing
-/// has changed.
+/// A client agent long-polls a server for changes to its cached services and nodes. After this long
+/// without a change, the server sends an empty response.
 pub const SUBSCRIPTION_WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// How long a server waits for its catalog to reach the revision that a subscribing client agent
-/// has already seen.
+/// If a client agent has already seen a newer catalog revision than its server has, the server
+/// waits at most this long to catch up.
 pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout for the first fetch of a service or node. DNS clients retry after about five seconds.
+/// How long a client agent waits for a server to return a service or node that is not cached yet.
+/// DNS clients retry after about five seconds.
 pub const FIRST_EXCERPT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum number of services and nodes being fetched for the first time. Further requests fail
-/// immediately.
+/// Maximum number of uncached services and nodes that a client agent is fetching from a server at
+/// once. Lookups of further ones fail immediately.
 pub const EXCERPTS_PENDING_MAX: usize = 1_024;
 
 /// Maximum size of the file in which a client agent persists its catalog cache.
 pub const EXCERPT_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// A client agent compacts the change log of its persisted catalog cache once the log is larger
-/// than both this size and the cache's snapshot file.
+/// A client agent persists its catalog cache as a snapshot file plus a log of later changes. It
+/// writes a new snapshot once the log is larger than both this size and the current snapshot.
 pub const EXCERPT_LOG_COMPACT_BYTES_MIN: u64 = 256 * 1024;
 
 /// Capacity of a client agent's cache of DNS answers from servers, used while no server is
@@ -55,21 +57,24 @@ pub const SERVER_ANSWER_CACHE_BYTES_MAX: usize = 1024 * 1024;
 /// catalog has at most this many instances.
 pub const PREFETCH_INSTANCES_DEFAULT: u32 = 10_000;
 
-/// Maximum encoded size of the services that a client agent prefetches. Leaves space for the
-/// subscribed services and nodes within `EXCERPT_FILE_BYTES_MAX`.
+/// Maximum encoded size of the services that a client agent caches in advance, before any query for
+/// them. They share a file of at most `EXCERPT_FILE_BYTES_MAX` with the services and nodes that are
+/// cached on demand.
 pub const PREFETCH_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Amount of prefetched data per response. It is small so that it does not delay updates of
-/// subscribed services.
+/// Amount of data per server response while a client agent downloads all services in advance. It is
+/// small so that the download does not delay updates of the services that are being queried.
 pub const PREFETCH_PAGE_BYTES: usize = 256 * 1024;
 
-/// Maximum interval between updates of the prefetched services.
+/// Maximum interval at which a client agent refreshes the services that it has cached in advance
+/// but that have not been queried.
 pub const PREFETCH_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// How long the first query for a prefetched service waits for current data from a server before it
-/// is answered from the prefetched data.
+/// On the first query for a service that a client agent has cached in advance, how long it waits
+/// for current data from a server. After that it answers from the possibly older cached data.
 pub const PREFETCH_FALLBACK_AFTER: Duration = Duration::from_millis(300);
 
-/// How long DNS queries wait for the catalog to become available after a server restarts. It
-/// exceeds the 3 s after which a server without a leader serves the catalog from its disk.
+/// How long after a server's start DNS queries wait for its catalog to become available. A server
+/// that finds no leader within 3 s serves the catalog stored on its disk, so this wait is slightly
+/// longer.
 pub const STORED_CATALOG_WAIT_MAX: Duration = Duration::from_secs(4);

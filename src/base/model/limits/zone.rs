@@ -23,8 +23,8 @@ pub const WARNING_RECORDS_LISTED_MAX: usize = 3;
 /// zones above this limit.
 pub const NSEC3_ITERATIONS_MAX: u16 = 150;
 
-/// Maximum number of tokens in a zone file record or directive. Allows one token per byte of the
-/// longest RDATA.
+/// Maximum number of whitespace-separated tokens in one zone file record or directive. Enough for
+/// RDATA of the maximum length written in hex with a space after every byte.
 pub const ZONE_ENTRY_TOKENS_MAX: usize = 65_536;
 
 /// Maximum number of CNAMEs that a zone lookup follows, as in BIND.
@@ -52,8 +52,9 @@ pub const DYNAMIC_NAME_RECORDS_MAX: usize = 1_000;
 /// one response.
 pub const DYNAMIC_NAME_BYTES_MAX: usize = 48 * 1024;
 
-/// Maximum encoded size of the initial records imported into a dynamic zone. They are sent in one
-/// replicated command, so this leaves a margin for the command's other fields.
+/// Maximum encoded size of the records with which a dynamic zone is initially loaded. They are
+/// replicated in one Raft command, so 64 KiB of `COMMAND_BYTES_MAX` is left for the command's other
+/// fields.
 pub const IMPORT_BYTES_MAX: usize = super::COMMAND_BYTES_MAX - 64 * 1024;
 
 /// Upper bound on the encoded size of an imported record, excluding its owner name and data.
@@ -62,18 +63,18 @@ pub const IMPORT_RECORD_OVERHEAD_BYTES: usize = 48;
 /// Rate limit on the dynamic updates that a server accepts per key.
 pub const UPDATES_PER_SECOND_MAX: u32 = 200;
 
-/// Maximum number of signed messages, updates and transfer requests that an agent processes
-/// concurrently.
+/// Maximum number of TSIG-signed DNS messages, dynamic updates and zone transfer requests that an
+/// agent processes concurrently.
 pub const PRIMARY_REQUESTS_MAX: usize = 1_024;
 
-/// Maximum number of zone transfers that a server buffers at a time.
+/// Maximum number of concurrent outgoing zone transfers per server.
 pub const TRANSFERS_MAX: usize = 8;
 
 /// Maximum number of concurrent zone transfers to one address.
 pub const TRANSFERS_PER_CLIENT_MAX: usize = 2;
 
-/// Maximum size of a record set in a transfer of the catalog's zone. BIND rejects the whole zone if
-/// one set exceeds 64 KiB.
+/// Maximum size of one RRset in a zone transfer of the service discovery domain, such as `consul.`.
+/// BIND rejects the whole zone if an RRset exceeds 64 KiB.
 pub const TRANSFER_RRSET_BYTES_MAX: usize = 60 * 1024;
 
 /// Time that a secondary has to read a complete zone transfer.
@@ -82,5 +83,6 @@ pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Allowed clock skew between the signer of a message and the server (RFC 8945 §10).
 pub const TSIG_FUDGE_SECONDS: u16 = 300;
 
-/// Minimum interval between rounds of NOTIFY messages.
+/// Minimum interval between two DNS NOTIFY announcements of zone changes to the secondaries (RFC
+/// 1996).
 pub const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);

@@ -69,7 +69,7 @@ impl FoldedName {
 enum AllowedChars {
     /// Any character except control characters.
     Printable,
-    /// Any character. Used for strings that only API clients interpret.
+    /// Allows any character. Used for IDs that lictor only stores and compares.
     Any,
     /// Any character, and the empty string is allowed.
     AnyOrEmpty,
@@ -149,7 +149,7 @@ macro_rules! names {
 macro_rules! compared_folded {
     ($($name:ident)*) => {$(
         impl $name {
-            /// Returns whether two names are equal in a case-sensitive comparison.
+            /// Returns whether two names are equal including their case. `==` ignores case.
             #[must_use]
             pub fn is_spelled_like(&self, other: &Self) -> bool {
                 self.as_str() == other.as_str()

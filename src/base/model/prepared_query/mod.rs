@@ -111,8 +111,9 @@ pub struct ServiceQuery {
     /// IDs of checks to ignore when evaluating health.
     #[serde(default)]
     pub ignore_check_ids: Vec<String>,
-    /// Sorts instances by distance from a node: a node name, `_agent` for the queried agent, or
-    /// `_ip` for the client. If empty, the order is random.
+    /// The node from which to sort instances by estimated round-trip time: a node name, `_agent`
+    /// for the agent that receives the query, or `_ip` for the node with the client's IP address.
+    /// If empty, the order is random.
     #[serde(default)]
     pub near: String,
     /// Tags that instances must have. A tag prefixed with `!` must be absent.
@@ -124,7 +125,8 @@ pub struct ServiceQuery {
     /// Metadata that an instance must have.
     #[serde(default)]
     pub service_meta: BTreeMap<String, String>,
-    /// Whether to return only service mesh proxies, which lictor does not have.
+    /// Whether to return only service mesh (Connect) instances. lictor does not implement a service
+    /// mesh.
     #[serde(default)]
     pub connect: bool,
 }
@@ -163,7 +165,8 @@ impl QueryFailover {
 pub struct FailoverTarget {
     #[serde(default)]
     pub datacenter: String,
-    /// The name of a peered cluster. lictor has no peers.
+    /// The name of a peered cluster to fail over to. lictor does not support Consul's cluster
+    /// peering.
     #[serde(default)]
     pub peer: String,
 }
@@ -174,8 +177,8 @@ impl PreparedQuery {
         self.template.kind == TemplateKind::NamePrefixMatch
     }
 
-    /// Returns the name that ACL rules are matched against, or `None` for an unnamed query. A
-    /// template's name may be empty.
+    /// Returns the name that `query` ACL rules are matched against, or `None` if the query has no
+    /// name and is not a template. For a template without a name, returns the empty string.
     #[must_use]
     pub fn acl_name(&self) -> Option<&str> {
         let has_acl_name = self.is_template() || !self.name.is_empty();

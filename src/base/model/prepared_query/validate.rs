@@ -14,8 +14,8 @@ pub enum PreparedQueryError {
     /// The query has no name or session and is not a template, so it cannot be looked up by name
     /// and would never be deleted.
     Unbound,
-    /// The token is the literal `<hidden>`, which a client gets when it reads a query with a
-    /// redacted token and writes it back.
+    /// The query's token is the placeholder `<hidden>`. This happens if a client reads a query
+    /// whose token is redacted and writes it back unchanged.
     RedactedToken,
     NoService,
     NegativeNearestN(i64),

@@ -30,9 +30,9 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     Cow::Owned(redacted + text.get(copied_to..).unwrap_or_default())
 }
 
-/// Returns the byte ranges of secrets, which may overlap, percent-decoding the text up to
-/// `decodings` times. Each boundary is next to an ASCII character or at the end of the text, so it
-/// never splits a UTF-8 sequence.
+/// Returns the byte ranges of the secrets in `text`. Also searches the text after percent-decoding
+/// it, up to `decodings` times, so ranges may overlap. A range never splits a UTF-8 character,
+/// since each boundary is next to an ASCII character or at the end.
 fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     let (mut secrets, mut at) = (Vec::new(), 0);
     while let Some(rest @ [_, ..]) = text.get(at..) {
@@ -64,7 +64,9 @@ fn find_userinfo(text: &[u8]) -> Option<Range<usize>> {
     let authority = take_while(url, |byte| byte != b'/' && !is_word_terminator(byte));
     let last_at_sign = |text: &[u8]| text.iter().rposition(|byte| *byte == b'@');
     let end = last_at_sign(authority).or_else(|| {
-        // If the colon is not followed by a port, it starts a password that contains a slash.
+        // There is no `@` before the first `/`. Either the URL has no credentials
+        // (`host:8080/path`), or its password contains a slash (`user:pa/ss@host`). Assume the
+        // latter if the text after the colon is not a port number.
         let port = authority.split(|byte| *byte == b':').skip(1).last()?;
         let is_host = authority.starts_with(b"[") || port.iter().all(u8::is_ascii_digit);
         let near = url.get(..PASSWORD_BYTES_MAX).unwrap_or(url);
@@ -92,8 +94,10 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
     let value = after.get(start..)?;
     let is_delimited = parse_leading_quote(value).is_some() || value.starts_with(b"[");
     let has_colon = separator.contains(&b':');
-    // `key: not found` and `auth:8080` are not assignments.
-    let is_header = separator.starts_with(b": ") && closing_quote == 0 && looks_like_http_header_name(name);
+    // A bare colon does not introduce a secret in `key: not found` or `auth:8080`. Accept it only
+    // after a header-like name, as in `X-Api-Key: value`.
+    let is_header =
+        separator.starts_with(b": ") && closing_quote == 0 && looks_like_http_header_name(name);
     let is_flag = name.starts_with(b"-") && separator == b" " && before == Some(b' ');
     if !(separator.contains(&b'=') || (has_colon && is_delimited) || is_header || is_flag) {
         return None;
@@ -103,7 +107,9 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
         return Some(start..start + quoted_content_length(after.get(start..)?, backslashes, mark));
     }
     if let Some(list) = value.strip_prefix(b"[") {
-        return Some(start + 1..start + 1 + count_leading_matching_bytes(list, |byte| byte != b']'));
+        return Some(
+            start + 1..start + 1 + count_leading_matching_bytes(list, |byte| byte != b']'),
+        );
     }
     let is_parameter = matches!(before, Some(b'?' | b'&' | b';'));
     let is_whole_line = is_header
@@ -113,12 +119,13 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
         b' ' => is_whole_line,
         _ => !is_word_terminator(byte),
     });
-    // Exclude trailing backslashes, which escape the quote that follows.
+    // Exclude trailing backslashes from the secret: in `\"token=abc\"`, the backslash belongs to
+    // the closing quote.
     Some(start..start + value.iter().rposition(|byte| *byte != b'\\')? + 1)
 }
 
-/// Finds the credentials after an authentication scheme (RFC 9110 §11.4). Ignores plain words, as
-/// in "bearer token".
+/// Finds the credentials that follow `Bearer` or `Basic` (RFC 9110 §11.4). To skip prose such as
+/// "bearer token", they must have a digit or an uppercase letter after the first character.
 fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
     let value =
         take_while(after.strip_prefix(b" ")?, |byte| byte != b'\\' && !is_word_terminator(byte));
@@ -143,8 +150,8 @@ fn parse_leading_quote(text: &[u8]) -> Option<(usize, u8)> {
 }
 
 /// Returns the length of a quoted string's contents, given the text after its opening quote. `mark`
-/// is the quote character, and `backslashes` is the number of backslashes that escape the opening
-/// quote, as in nested JSON.
+/// is the quote character. `backslashes` is the number of backslashes before the opening quote: 0
+/// for `"a"`, and 1 for `\"a\"` in JSON nested in a JSON string.
 fn quoted_content_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
     let mut run = 0;
     for (at, byte) in text.iter().enumerate() {
@@ -198,7 +205,8 @@ fn take_while(text: &[u8], predicate: impl Fn(u8) -> bool) -> &[u8] {
 /// encoded.
 const DECODINGS_MAX: usize = 2;
 
-/// Number of bytes after `://` that are searched for the `@` if a URL's password contains a slash.
+/// In a URL whose password contains a slash, such as `://user:pa/ss@host`, the `@` is searched for
+/// within this many bytes after `://`.
 const PASSWORD_BYTES_MAX: usize = 256;
 
 #[cfg(test)]

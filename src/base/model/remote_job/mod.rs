@@ -39,7 +39,8 @@ pub struct RemoteJob {
     /// The contents of a script, in base64.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub script: String,
-    /// How long the caller waits for an update. The agent writes a key at least this often.
+    /// How long `lictor exec` waits for further output before it gives up. The agent writes output
+    /// or a heartbeat to the KV store at least this often.
     #[serde(rename = "Wait")]
     pub wait_ns: i64,
 }

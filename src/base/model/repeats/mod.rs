@@ -13,18 +13,20 @@ use crate::model::limits::{
 };
 use crate::model::time::Now;
 
-/// Decides which repeated events to log. `K` identifies an event's subject.
+/// Decides which occurrences of a repeating event to log. `K` identifies the item that an event is
+/// about (its subject), such as a check.
 #[derive(Debug)]
 pub struct RepeatSuppressor<K> {
-    /// The subjects with recent events. All subjects beyond `REPEATS_SUBJECTS_MAX` share the key
-    /// `None`.
+    /// The ongoing series of events for each subject, such as a check. Once `REPEATS_SUBJECTS_MAX`
+    /// subjects are tracked, further ones share the key `None`.
     bursts: BTreeMap<Option<K>, Burst>,
-    /// The time at which each subject must next be checked for a summary or the end of its burst,
-    /// earliest first.
+    /// For each subject, such as a check, the next time at which a summary may be due or its series
+    /// of events may have ended. Sorted by time.
     due: BTreeSet<(Now, Option<K>)>,
 }
 
-/// A run of events for one subject, without a quiet period between them.
+/// A series of events about one subject, such as a check, in which each follows the previous one
+/// within `REPEATS_QUIET_PERIOD`.
 #[derive(Debug)]
 struct Burst {
     logged: u32,
@@ -39,7 +41,8 @@ struct Burst {
 /// A summary of suppressed events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepeatSummary<K> {
-    /// `None` for the combined summary of all subjects beyond `REPEATS_SUBJECTS_MAX`.
+    /// The item that the suppressed events were about, such as a check. `None` for the combined
+    /// summary of all items beyond `REPEATS_SUBJECTS_MAX`.
     pub subject: Option<K>,
     pub count: u32,
     /// Time since the first suppressed event.
@@ -76,13 +79,15 @@ impl<K: Ord + Clone> RepeatSuppressor<K> {
         false
     }
 
-    /// Returns when [`RepeatSuppressor::take_due_summaries`] should be called next, if at all.
+    /// Returns when `take_due_summaries` should be called next, or `None` if no events are being
+    /// tracked.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Now> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// Returns the summaries that are due.
+    /// Returns a summary for each subject, such as a check, whose suppressed events must be
+    /// reported by `now`.
     #[must_use = "each summary is returned only once"]
     pub fn take_due_summaries(&mut self, now: Now) -> Vec<RepeatSummary<K>> {
         let mut summaries = Vec::new();

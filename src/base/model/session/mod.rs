@@ -24,7 +24,8 @@ pub struct Session {
     /// Service checks on the session's node. They end the session just as `node_checks` do.
     #[serde(default)]
     pub service_checks: Vec<SessionServiceCheck>,
-    /// Checks set by older clients, which do not distinguish node checks from service checks.
+    /// The session's checks as given in the legacy `Checks` field, which does not distinguish node
+    /// checks from service checks.
     #[serde(default)]
     pub checks: Vec<CheckId>,
     /// How long the session's locks cannot be acquired after it ends. The effective delay is capped
@@ -111,8 +112,8 @@ pub enum SessionIdError {
     /// The string has an odd number of digits.
     OddLength,
     InvalidDigit(char),
-    /// The string has too few hyphens and too many digits. Consul accepts it as an ID that matches
-    /// no session.
+    /// The string has the 36 characters of a UUID, but digits in place of some hyphens. Consul does
+    /// not reject such an ID; it just finds no session with it.
     TooFewHyphens,
 }
 

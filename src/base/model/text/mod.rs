@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use crate::model::config_error::SourceLocation;
 
-/// The error for input that is not valid text. Its line and column are computed from `before`.
+/// The error for input that cannot be decoded as UTF-8 or UTF-16 text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct TextDecodeError {
-    /// The text before the error, with invalid bytes decoded as replacement characters.
+    /// The part of the input that precedes the error, decoded lossily. It determines the error's
+    /// line and column.
     pub before: String,
     pub kind: TextErrorKind,
 }
@@ -48,7 +49,8 @@ impl TextErrorKind {
     #[must_use]
     pub fn hint(self) -> &'static str {
         match self {
-            // PowerShell's `>>` appends UTF-16 to a UTF-8 file.
+            // A common cause of NUL bytes is PowerShell's `>>`, which appends UTF-16 to a UTF-8
+            // file.
             Self::NulByte => {
                 "if this is a text file, part of it is UTF-16: save the whole file as UTF-8"
             }
@@ -95,15 +97,15 @@ pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
 #[derive(Clone, Copy)]
 enum TextEncoding {
     Utf8,
-    /// Holds the function that reads a code unit in the detected byte order.
+    /// UTF-16, with the function that converts two bytes to a code unit in the detected byte order.
     Utf16(fn([u8; 2]) -> u16),
     Utf32,
 }
 
 impl TextEncoding {
     fn detect(bytes: &[u8]) -> Self {
-        // Without a byte order mark, assume that the text starts with two ASCII characters and has
-        // no NUL (RFC 4627 §3).
+        // Without a byte order mark, detect UTF-16 from the zero bytes that ASCII characters have
+        // in that encoding: `a\0b\0` is little-endian and `\0a\0b` is big-endian (RFC 4627 §3).
         match bytes {
             [0xff, 0xfe, 0, 0, ..]
             | [0, 0, 0xfe, 0xff, ..]

@@ -2,8 +2,8 @@
 //! be suspended.
 //!
 //! The simulator runs many agents in one program, and suspends or kills each together with all of
-//! its tasks. Outside the simulator there is no [`SimProcess`], and [`in_current_sim_process`] and
-//! [`spawn_blocking`] pass their work to Tokio unchanged.
+//! its tasks. Outside the simulator there is no `SimProcess`, and `in_current_sim_process` and
+//! `spawn_blocking` pass their work to Tokio unchanged.
 
 mod schedule;
 
@@ -36,7 +36,8 @@ struct SimProcessState {
     is_killed: bool,
     /// Wakers of the futures that were polled while the process was suspended.
     waiting: Vec<Waker>,
-    /// The instant at which the wall clock was last set, and the time it was set to.
+    /// The Tokio instant at which the simulated wall clock was last set, and the time it was set
+    /// to. The current time is that time plus the virtual time elapsed since.
     clock: (Instant, Now),
     schedule: WakeScheduler,
 }
@@ -107,7 +108,8 @@ impl SimProcess {
     }
 }
 
-/// Attaches `task` to the current simulated process, if there is one.
+/// In the simulator, makes `task` part of the calling simulated process, so that it is suspended
+/// and killed with that process. Outside the simulator, returns `task` unchanged.
 pub fn in_current_sim_process<F>(task: F) -> Either<ProcessFuture<'static, F::Output>, F>
 where
     F: Future + Send + 'static,
@@ -159,8 +161,8 @@ impl<T> Future for ProcessFuture<'_, T> {
     }
 }
 
-/// Restores the previous current process on drop. Polls can nest when one process calls into
-/// another.
+/// On drop, resets the thread's current simulated process to the previous one. There can be a
+/// previous one because a future of one process may poll a future of another.
 struct CurrentProcessGuard(Option<SimProcess>);
 
 impl Drop for CurrentProcessGuard {

@@ -49,7 +49,8 @@ pub(super) struct ClientTlsOptions {
     pub(super) ca_path: Option<String>,
     pub(super) client_cert: Option<String>,
     pub(super) client_key: Option<String>,
-    /// The TLS server name, which replaces the host in the URL, and the `host:port` to connect to.
+    /// Set by `-tls-server-name`: the name to expect in the agent's certificate, and the agent's
+    /// real `host:port`. Request URLs use the name as their host, but connect to the real address.
     pub(super) server_name_override: Option<(String, String)>,
 }
 

@@ -124,7 +124,8 @@ fn compute_column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
     let word = |cell: &str| cell.split(' ').map(char_count).max().unwrap_or_default();
     let min_widths: Vec<usize> = (0..count).map(|column| longest(column, &word)).collect();
     let mut rest = columns.saturating_sub(COLUMN_GAP.saturating_mul(count.saturating_sub(1)));
-    // The minimum total width of the columns that have no width assigned yet.
+    // Width to set aside for the columns that the loop below has not sized yet: the sum of their
+    // longest words.
     let mut reserved: usize = min_widths.iter().sum();
     let mut order: Vec<(usize, usize, usize)> = full_widths
         .into_iter()

@@ -135,8 +135,10 @@ pub(super) fn collect_prepared_queries(
             part("Service"),
             "Service Tags OnlyPassing IgnoreCheckIDs Near NodeMeta ServiceMeta",
         );
-        answer
-            .add(format!("{criteria} {}", select_non_empty_fields(part("Template"), "Regexp RemoveEmptyTags")));
+        answer.add(format!(
+            "{criteria} {}",
+            select_non_empty_fields(part("Template"), "Regexp RemoveEmptyTags")
+        ));
         if is_template {
             continue;
         }
@@ -162,7 +164,8 @@ pub(super) fn collect_acls_for_comparison(
 ) -> Result<(), CliError> {
     let list = |path| match cluster.get_json(path) {
         Ok(Value::Array(items)) => Ok(items),
-        // Old versions of Consul lack some of these paths.
+        // Treat 401 (ACLs are disabled) and 404 (an old Consul version lacks the endpoint) as an
+        // empty list.
         Ok(_) | Err(CliError::HttpStatus { code: 401 | 404, .. }) => Ok(Vec::new()),
         Err(CliError::HttpStatus { code: 403, .. }) => {
             Err(incomplete_read_access_error(cluster.context, "token"))
@@ -171,7 +174,8 @@ pub(super) fn collect_acls_for_comparison(
     };
     for token in list("/v1/acl/tokens")? {
         let expires_at = OffsetDateTime::parse(str_field(&token, "ExpirationTime"), &Rfc3339);
-        let answer = answers.get_or_insert_answer(format!("token {}", str_field(&token, "AccessorID")));
+        let answer =
+            answers.get_or_insert_answer(format!("token {}", str_field(&token, "AccessorID")));
         answer.exemption = expires_at
             .is_ok_and(|expires_at| expires_at <= OffsetDateTime::now_utc())
             .then_some("it has expired");
@@ -182,7 +186,9 @@ pub(super) fn collect_acls_for_comparison(
         ));
     }
     for role in list("/v1/acl/roles")? {
-        answers.get_or_insert_answer(format!("role {}", str_field(&role, "Name"))).add(describe_grants(&role));
+        answers
+            .get_or_insert_answer(format!("role {}", str_field(&role, "Name")))
+            .add(describe_grants(&role));
     }
     // Skip the built-in policy, whose rules depend on the version.
     for listed in

@@ -1,9 +1,9 @@
 //! Implements `lictor compare`, which sends the same queries to two clusters and reports the
 //! differing answers.
 //!
-//! Each answer is reduced to a set of strings, called facts, so that order, indexes and TTLs are
-//! ignored. If Consul and lictor may differ on a fact by design, its `exemption` field gives the
-//! reason.
+//! Each answer is reduced to a set of strings, called facts, such as one per DNS record, so that
+//! order, Raft indexes and TTLs are ignored. If Consul and lictor may differ on a fact by design,
+//! its `exemption` field gives the reason.
 
 mod api;
 
@@ -22,8 +22,8 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::migration::dump::CatalogDump;
 use crate::cli::migration::{
-    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_can_read_all, is_same_cluster,
-    old_cluster_flags, incomplete_read_access_error,
+    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_can_read_all,
+    incomplete_read_access_error, is_same_cluster, old_cluster_flags,
 };
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
@@ -65,7 +65,8 @@ struct ComparedCluster {
     context: &'static str,
 }
 
-/// A cluster's answers, keyed by question. A missing question counts as an empty answer.
+/// One cluster's answers to the DNS and HTTP queries of `lictor compare`, keyed by query. A missing
+/// query counts as an empty answer.
 #[derive(Default)]
 struct ClusterAnswers {
     dump: CatalogDump,
@@ -76,15 +77,16 @@ struct ClusterAnswers {
 #[derive(Default)]
 struct AnswerFacts {
     by_text: BTreeMap<String, AnswerFact>,
-    /// The reason why the whole answer may differ by design, if any.
+    /// If Consul and lictor may legitimately differ on this whole answer, the reason, such as that
+    /// it is a random subset of the instances.
     exemption: Option<&'static str>,
 }
 
 #[derive(Clone, Default)]
 struct AnswerFact {
-    /// Lowercase name of the node that the fact refers to.
+    /// Lowercase name of the node that this part of the answer, such as an SRV record, belongs to.
     node: Option<String>,
-    /// The reason why the other cluster may lack this fact by design, if any.
+    /// If the other cluster's answer may legitimately lack this entry, the reason.
     exemption: Option<&'static str>,
 }
 
@@ -104,8 +106,11 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     let mut compare = |question_filter: Option<&BTreeSet<String>>| {
         let (mut before, mut after) =
             (old.collect_answers(service.as_deref())?, new.collect_answers(service.as_deref())?);
-        let mut questions =
-            dns::build_dns_questions([&before.dump, &after.dump], service.as_deref(), &old.dns.domain);
+        let mut questions = dns::build_dns_questions(
+            [&before.dump, &after.dump],
+            service.as_deref(),
+            &old.dns.domain,
+        );
         questions.retain(|question| {
             question_filter
                 .is_none_or(|question_filter| question_filter.contains(&question.to_string()))
@@ -129,8 +134,8 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     if report.differing_questions().is_empty() { Ok(()) } else { Err(CliError::Silent(2)) }
 }
 
-/// Rejects comparing a cluster with itself, which would report no differences regardless of what
-/// the other cluster contains.
+/// Returns an error if the old and the new HTTP or DNS addresses lead to the same cluster, because
+/// comparing a cluster with itself would wrongly report no differences.
 fn ensure_distinct_clusters(
     old: &mut ComparedCluster,
     new: &mut ComparedCluster,
@@ -144,9 +149,10 @@ fn ensure_distinct_clusters(
                     .to_owned(),
         });
     }
-    // Equal DNS records for the service `consul` indicate a shared DNS server only if the HTTP APIs
-    // list different servers: a Consul cluster that restored lictor's snapshot lists lictor's
-    // servers for a while.
+    // Two different DNS addresses may still lead to one cluster. Assume so if both return the same
+    // servers for the service `consul` while the two HTTP APIs list different ones. Equal DNS
+    // answers alone prove nothing: a Consul cluster that has restored lictor's snapshot lists
+    // lictor's servers for a while.
     let has_same_dns = old.dns.address == new.dns.address
         || (old.fetch_healthy_servers()? != new.fetch_healthy_servers()?
             && old

@@ -14,8 +14,9 @@ pub(super) struct ComparisonReport {
     questions: usize,
     /// Keyed by question.
     differences: BTreeMap<String, AnswerDifference>,
-    /// Names the cluster (or both) whose DNS returns no records at all. The report shows this as
-    /// the common cause of the DNS differences.
+    /// Set if a cluster answered every DNS query without records: "the old cluster", "the new
+    /// cluster" or "both clusters". The report then prints this one cause instead of each DNS
+    /// difference.
     empty_dns_cluster: Option<&'static str>,
 }
 
@@ -91,7 +92,8 @@ impl ComparisonReport {
         let has_empty_dns = |survey: &ClusterAnswers| {
             let mut answers =
                 dns_questions.iter().filter_map(|question| survey.by_question.get(question));
-            // A node is in DNS regardless of its health, so node queries should never all be empty.
+            // Treat all-empty DNS answers as a fault only if nodes were queried: services may all
+            // be unhealthy, but a node is in DNS regardless of its health.
             dns_questions.iter().any(|it| it.contains(".node."))
                 && answers.all(|answer| answer.count_entries_required_to_match() == 0)
         };
@@ -113,8 +115,8 @@ impl ComparisonReport {
         self.differences_to_print(false).map(|difference| difference.question.clone()).collect()
     }
 
-    /// Replaces each unexpected difference with its result from the `second` comparison, dropping
-    /// those that have disappeared.
+    /// Keeps only those unexpected differences that the repeated comparison `second` found too,
+    /// with the details from `second`. Differences that exist by design are unchanged.
     pub(super) fn retain_confirmed_differences(&mut self, mut second: Self) {
         for question in self.differing_questions() {
             self.differences.remove(&question);

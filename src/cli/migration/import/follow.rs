@@ -3,10 +3,11 @@
 //!
 //! Invariants:
 //! - Each sync round compares the full catalogs, so data that either cluster lost is copied again.
-//! - Only a complete node list from a cluster with a leader is trusted, and nothing is removed
-//!   while its index is below the highest one seen.
-//! - Only one import process writes at a time: each round begins by acquiring the lock on
-//!   [`IMPORT_LOCK_KEY`].
+//! - The old cluster's node list is used only if it is not empty and that cluster has a leader.
+//! - No imported node or service is removed while the old cluster's Raft index is below the highest
+//!   one seen, because its data may then be outdated.
+//! - Only one import process writes at a time: each round acquires the lock on `IMPORT_LOCK_KEY`
+//!   before it writes.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -59,7 +60,8 @@ pub(super) async fn copy_catalog_continuously(
         _ = signals.wait_for_terminating_signal() => {}
         never = copier.run(&mut session) => match never {},
     }
-    // If the release fails, the session expires by itself.
+    // Ignore a failure to release the import lock: it is also released when the session's TTL
+    // expires.
     let _ = tokio::time::timeout(RELEASE_TIMEOUT, release_import_lock(new, &session)).await;
     output.print_text("Stopped. The copies stay until `lictor import -remove`")
 }
@@ -100,8 +102,8 @@ impl<'a> CatalogCopier<'a> {
             }
             *session = loop {
                 if let Ok(next) = create_import_session(self.new).await {
-                    // The old session may have survived an outage, and would then still hold the
-                    // lock.
+                    // Release the lock of the previous session. If that session only seemed expired
+                    // because the servers were unreachable, it would block the new session.
                     let _ = release_import_lock(self.new, session).await;
                     break next;
                 }
@@ -158,7 +160,8 @@ impl<'a> CatalogCopier<'a> {
             for body in bodies {
                 match put_json(self.new, path, &body).await {
                     Ok(()) => *count += 1,
-                    // One rejected entry must not block the others.
+                    // If the new cluster rejects one registration or removal, only warn, and
+                    // continue with the others.
                     Err(CliError::HttpStatus { body: reason, .. })
                         if !reason.contains("No cluster leader") =>
                     {
@@ -173,7 +176,7 @@ impl<'a> CatalogCopier<'a> {
         }
         if std::mem::replace(&mut self.index, index) == 0 || counts != [0, 0] {
             let ([written, removed], nodes) = (counts, source.0.len());
-            // A closed pipe is no reason to stop copying.
+            // Ignore write errors, so that the import continues if stdout is closed.
             let _ = self.output.print_text(&format!(
                 "index {index}, nodes {nodes}: {written} written, {removed} removed"
             ));
@@ -182,7 +185,8 @@ impl<'a> CatalogCopier<'a> {
     }
 
     async fn fetch_old_catalog(&self) -> Result<(CatalogDump, u64), CliError> {
-        // `consistent` makes a quorum confirm the leader, and overrides `discovery_max_stale`.
+        // Use a consistent read, so that an outdated node list cannot cause removals. It also
+        // overrides the old agent's `discovery_max_stale`, which would allow stale reads.
         let request =
             ApiRequest::get(OLD_CLUSTER_CONTEXT, CatalogDump::PATH).with_param("consistent", None);
         let request = request
@@ -210,11 +214,11 @@ async fn create_import_session(new: &AgentClient) -> Result<CliSession<'_>, CliE
     CliSession::create(new, NEW_CLUSTER_CONTEXT, "lictor import", SessionBehavior::Release).await
 }
 
-/// Acquires or keeps the lock on `IMPORT_LOCK_KEY`, and records the current time in the key's
-/// flags.
+/// Acquires the KV lock on `IMPORT_LOCK_KEY`, which the session may already hold, and stores the
+/// current time in the key's flags.
 ///
-/// Returns the old cluster's highest index that any import process has seen, which is stored as the
-/// key's value.
+/// The key's value is the highest Raft index of the old cluster that any import process has seen.
+/// It is raised to `index` if that is higher, and returned.
 async fn acquire_import_lock(
     new: &AgentClient,
     session: &CliSession<'_>,
@@ -271,7 +275,8 @@ async fn plan_writes_to_new_cluster(
     source: &CatalogDump,
 ) -> Result<CopyPlan, CliError> {
     let target = CatalogDump::new(&get_json(new, CatalogDump::PATH).await?);
-    // Fetch the members after the nodes, so that an agent that joined in between is included.
+    // Fetch the gossip members after the catalog, so that a node whose agent has just joined the
+    // new cluster is recognized as a member and not overwritten.
     Ok(plan_import_writes(source, &target, &get_json(new, "/v1/agent/members").await?))
 }
 

@@ -45,8 +45,8 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     };
     let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
     ensure_distinct_clusters(&open(&old, output)?, &new)?;
-    // Create a second client for the old cluster, without pooled connections, because `-follow`
-    // runs the requests of both clients on the Tokio runtime of `new`.
+    // Create a fresh client for the old cluster. The previous client's pooled connections belong to
+    // its own Tokio runtime, whereas `-follow` runs all requests on the runtime of `new`.
     let old = open(&old, output)?;
     if flags.follow {
         return new.block_on(follow::copy_catalog_continuously(&old, &new, output));
@@ -66,11 +66,11 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     upload_snapshot(&new, snapshot, &flags.restore, output)
 }
 
-/// Verifies that the target agent is lictor. `CONSUL_HTTP_ADDR` or the default port may lead to
-/// Consul, whose state an import would replace.
+/// Returns an error unless the import's target agent is lictor. `CONSUL_HTTP_ADDR` or the default
+/// port may lead to a Consul agent, and the import would then overwrite Consul's data.
 fn ensure_target_is_lictor(new: &AgentClient) -> Result<(), CliError> {
-    // Consul returns 404 for this path, while lictor rejects the missing `name` parameter with
-    // another status.
+    // Probe an endpoint that only lictor has. Consul returns 404, while lictor rejects the missing
+    // `name` parameter with another status.
     if new.block_on(new.send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, "/v1/dns/explain")))?.status
         != 404
     {

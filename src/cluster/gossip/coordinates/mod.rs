@@ -65,8 +65,9 @@ impl CoordinateTracker {
         PoolCoordinates { local: self.coordinate(), peers: self.peers.clone().unwrap_or_default() }
     }
 
-    /// Inspects an outgoing datagram. Only every second probe measures the round-trip time: for its
-    /// ping, this records the send time, and for its ack, appends this agent's coordinate.
+    /// Inspects an outgoing datagram to measure round-trip times, which uses every second SWIM
+    /// probe. For the ping of such a probe, records the send time. For its ack, appends this
+    /// agent's network coordinate.
     pub(in crate::gossip) fn inspect_outgoing_datagram(
         &mut self,
         to: SocketAddr,
@@ -89,7 +90,11 @@ impl CoordinateTracker {
 
     /// Inspects an incoming datagram for a round-trip sample. Returns `true` if a coordinate was
     /// updated.
-    pub(in crate::gossip) fn inspect_incoming_datagram(&mut self, datagram: &[u8], now: Duration) -> bool {
+    pub(in crate::gossip) fn inspect_incoming_datagram(
+        &mut self,
+        datagram: &[u8],
+        now: Duration,
+    ) -> bool {
         let Some(ProbeMessage::Ack(number)) = ProbeMessage::from_datagram(datagram) else {
             return false;
         };
@@ -129,7 +134,8 @@ fn ack_carries_coordinate(number: ProbeNumber) -> bool {
     number.is_multiple_of(2)
 }
 
-/// Maximum number of unacknowledged probes to track, which covers a few seconds.
+/// Maximum number of pings whose send time is retained while their ack is outstanding. This is
+/// enough for a few seconds of probes.
 const PINGS_MAX: usize = 8;
 
 #[cfg(test)]

@@ -49,7 +49,8 @@ impl Vivaldi {
         if ROUND_TRIP_MAX < round_trip || !is_plausible_coordinate(&other.values()) {
             return false;
         }
-        let secs = self.record_and_get_median_rtt(agent, round_trip.as_secs_f64()).max(ZERO_THRESHOLD);
+        let secs =
+            self.record_and_get_median_rtt(agent, round_trip.as_secs_f64()).max(ZERO_THRESHOLD);
         let mut local = self.local.values();
         self.update_position(&mut local, other, secs);
         local.adjustment = self.update_adjustment(&local, &other.values(), secs);
@@ -90,9 +91,10 @@ impl Vivaldi {
         self.apply_force(local, &other, VIVALDI_CC * weight * (secs - estimate));
     }
 
-    /// Records a sample and returns the new adjustment term: half of the mean difference between
-    /// measured round-trip times and coordinate distances. It is half because a distance estimate
-    /// adds the terms of both agents.
+    /// Records a round-trip sample and returns the new adjustment term, a per-agent offset that is
+    /// added to distance estimates. The term is half of the mean difference between measured
+    /// round-trip times and coordinate distances, because an estimate adds the terms of both
+    /// agents.
     fn update_adjustment(
         &mut self,
         local: &CoordinateValues,
@@ -182,8 +184,8 @@ const ERROR_MAX: f64 = 1.5;
 /// Minimum height (latency to the network core), in seconds.
 const HEIGHT_MIN: f64 = 1e-5;
 
-/// The distance from the origin, in seconds, at which gravity would pull a coordinate back in a
-/// single step.
+/// Scale of the pull that keeps coordinates near the origin, in seconds. The pull grows with the
+/// ratio of a coordinate's distance from the origin to this value.
 const GRAVITY_DISTANCE: f64 = 150.0;
 
 /// Number of samples per agent in the median filter.

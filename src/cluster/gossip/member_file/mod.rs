@@ -62,8 +62,8 @@ impl MemberFileWriter {
         (Self { file, datacenter, written, writing: JoinSet::new() }, members)
     }
 
-    /// Rewrites the file in the background. Does nothing if a write is in progress; the next call
-    /// catches up.
+    /// Rewrites the member file in the background. Does nothing if a write is still in progress;
+    /// the next call then saves the changes.
     pub(in crate::gossip) fn write_in_background(&mut self, members: Vec<SavedMember>) {
         while self.writing.try_join_next().is_some() {}
         if !self.writing.is_empty() || self.written == members {

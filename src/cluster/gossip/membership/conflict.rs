@@ -58,7 +58,8 @@ pub(in crate::gossip) struct Claimant {
 pub(super) struct NameConflict {
     kind: ConflictKind,
     rival: MemberIdentity,
-    /// Members that can report whether the conflicting agent is alive.
+    /// Addresses of other members that this agent asks whether the agent with the same name or node
+    /// ID is still alive.
     witnesses: Vec<SocketAddr>,
     started_at: Now,
     next_poll: Now,
@@ -66,7 +67,8 @@ pub(super) struct NameConflict {
     answered_at: Option<Now>,
     /// When any agent last reported the conflicting agent as alive.
     reported_alive_at: Now,
-    /// Whether the most recently received state lists the conflicting agent as alive.
+    /// Whether the most recently received member records list the agent with the same name or node
+    /// ID as alive.
     is_reported_alive: bool,
     /// Whether the conflict is confirmed, i.e. both agents are alive, and has been logged.
     is_confirmed: bool,
@@ -117,7 +119,8 @@ impl Membership {
     }
 
     /// Checks whether the live member `identity` has this agent's node ID. If so, this agent
-    /// withdraws from the pool, unless it has already joined and is the newer of the two.
+    /// withdraws from the pool. The exception is when this agent has already joined and has the
+    /// higher generation (started later), in which case it stays.
     pub(super) fn detect_node_id_conflict(
         &mut self,
         identity: &MemberIdentity,
@@ -149,9 +152,10 @@ impl Membership {
             return;
         }
         if 0 < self.swim.num_members() {
-            // On a name conflict, leave silently: the other members keep only the newer identity
-            // for each name. On a node ID conflict the names differ, so the members must be
-            // notified that this agent is leaving.
+            // On a name conflict, leave without sending a message: the other members store one
+            // identity per name, and have already replaced this agent's with the newer one. On a
+            // node ID conflict they list both agents, so they must be notified that this one is
+            // leaving.
             let _ = match &kind {
                 ConflictKind::Name | ConflictKind::Both(_) => {
                     self.swim.leave_cluster(&mut IncarnationCapture(0))
@@ -175,8 +179,8 @@ impl Membership {
         self.outbox.schedule(TimerEvent::PollRival, Duration::ZERO);
     }
 
-    /// Records whether the received member records list the conflicting agent as alive. If there
-    /// are no members to ask about that agent yet, picks some from the records.
+    /// Records whether `records` list the agent that has this agent's name or node ID as alive. If
+    /// no other members are known that could be asked about that agent, picks some from `records`.
     pub(super) fn record_conflicting_agent_status(&mut self, records: &[MemberRecord]) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         let alive = records.iter().filter(|record| record.is_alive());
@@ -198,8 +202,9 @@ impl Membership {
             return;
         }
         let waited = now.since(conflict.started_at);
-        // Same name and node ID but no response: this host has changed its address. If it were a
-        // clone, the original would respond.
+        // If the other agent has both this agent's name and its node ID but has never responded,
+        // assume that it is this same host at its previous address. If this host were a clone, the
+        // original would respond.
         let has_moved = matches!(conflict.kind, ConflictKind::Both(_))
             && conflict.answered_at.is_none()
             && MOVED_AFTER <= waited;
@@ -225,9 +230,10 @@ impl Membership {
         start_exchange(rival.address, ExchangePurpose::Rival(rival));
     }
 
-    /// Handles the outcome of polling for the conflicting agent. The response must already have
-    /// been passed to `record_conflicting_agent_status`. `is_direct` is set if that agent itself
-    /// was queried, rather than another member.
+    /// Handles the outcome of a query about the agent that has this agent's name or node ID, and
+    /// takes over the name or ID if that agent is gone. `is_direct` is set if that agent itself was
+    /// queried, rather than another member. The response must already have been passed to
+    /// `record_conflicting_agent_status`.
     pub(super) fn handle_conflict_poll_outcome(
         &mut self,
         is_direct: bool,
@@ -278,8 +284,8 @@ impl Membership {
         }));
     }
 
-    /// Takes over the name or node ID of the conflicting agent and joins the pool. `is_certain` is
-    /// set if that agent is known to be gone rather than just unresponsive.
+    /// Ends a conflict by joining the pool with the name or node ID that the other agent used.
+    /// `is_certain` is set if that agent is known to be gone rather than just unresponsive.
     fn take_over_name_or_id(&mut self, is_certain: bool) {
         let state = std::mem::replace(&mut self.local.state, LocalMemberState::Active);
         let LocalMemberState::Yielding(NameConflict {
@@ -299,9 +305,9 @@ impl Membership {
         }
     }
 
-    /// Checks the sender of a state exchange for conflicts. If this agent took over the sender's
-    /// name or node ID earlier, it withdraws from the pool again. If the sender is a new agent with
-    /// this agent's name, logs a warning.
+    /// Checks whether the agent that started a member list exchange has this agent's name or node
+    /// ID. If this agent took them over while that agent was gone, it withdraws from the pool
+    /// again. If the sender is a newcomer with this agent's name, only logs a warning.
     pub(super) fn detect_conflict_with_sender(&mut self, other: &MemberIdentity) {
         let (local, claimant) = (self.swim.identity(), Claimant::from_identity(other));
         let has_same_name = other.name == local.name && other.address != local.address;
@@ -327,8 +333,9 @@ impl Membership {
         matches!(&self.local.state, LocalMemberState::Yielding(conflict) if !conflict.is_confirmed)
     }
 
-    /// Returns whether to hide the other members from this client agent during a node ID conflict.
-    /// If it found the servers, it would deregister the other agent's services from the catalog.
+    /// Returns whether this agent must omit all other members from its member list, which applies
+    /// to a client agent whose node ID another agent has. If it discovered the servers, its
+    /// anti-entropy would deregister the other agent's services from the catalog.
     pub(super) fn should_hide_members_during_conflict(&self) -> bool {
         let is_server = self.local.tags.values.get("role").is_some_and(|role| role == "consul");
         let LocalMemberState::Yielding(conflict) = &self.local.state else { return false };
@@ -343,7 +350,8 @@ impl Membership {
         }
     }
 
-    /// Rejoins the pool with a new identity that supersedes all generations up to `generation`.
+    /// Rejoins the pool under a new SWIM identity whose generation number exceeds both `generation`
+    /// and the current one, so that the other members prefer it.
     pub(super) fn rejoin_with_higher_generation(&mut self, generation: u64) {
         if !matches!(self.local.state, LocalMemberState::Active | LocalMemberState::DeclaredDead) {
             return;
@@ -376,9 +384,9 @@ impl Membership {
         );
     }
 
-    /// Rejoins with a new identity if this agent is still declared dead after asking a member why.
-    /// If the response had listed a newer agent with its name, this agent would already have
-    /// withdrawn from the pool.
+    /// Rejoins with a new SWIM identity after this agent has asked a member why it was declared
+    /// dead. Does nothing if the response listed a newer agent with the same name, because this
+    /// agent has then withdrawn from the pool.
     pub(super) fn rejoin_if_declared_dead(&mut self) {
         if matches!(self.local.state, LocalMemberState::DeclaredDead) {
             self.rejoin_with_higher_generation(0);
@@ -399,14 +407,14 @@ fn node_id_tag(tags: Option<&VersionedTags>) -> Option<&String> {
 /// The tag that holds the node ID, as in Consul.
 const NODE_ID_TAG: &str = "id";
 
-/// Interval between polls of a conflicting agent until the conflict is confirmed. `POLL_PERIOD`
-/// applies afterwards.
+/// Interval between checks whether an agent with the same name or node ID is alive, until the
+/// conflict is confirmed. `POLL_PERIOD` applies afterwards.
 const INITIAL_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 
-/// Grace period before taking over the identity of a conflicting agent whose ports are closed,
-/// since it may be restarting.
+/// How long to wait before taking over the name or node ID of a conflicting agent that appears to
+/// be gone and has never responded, since it may be restarting.
 const GONE_AFTER: Duration = Duration::from_millis(900);
 
 /// Grace period before taking over the identity of a conflicting agent that has responded before.

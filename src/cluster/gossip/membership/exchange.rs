@@ -1,4 +1,5 @@
-//! Starts, answers and merges state exchanges over streams: periodic syncs, liveness checks,
+//! Starts, answers and merges state exchanges, in which two agents send each other member records
+//! over TCP (like memberlist's push/pull). They are used for periodic syncs, liveness checks,
 //! rejoins and reconnects.
 
 use std::net::SocketAddr;
@@ -24,7 +25,8 @@ pub(in crate::gossip) enum ExchangePurpose {
     Sync,
     /// Checks whether an unresponsive member is alive.
     LivenessCheck(MemberIdentity),
-    /// Asks why this agent was declared dead.
+    /// Asks another member why this agent was declared dead: by mistake, or because a newer agent
+    /// has taken its name.
     DeathInquiry,
     /// Checks whether an agent with this agent's name or node ID is alive.
     Rival(MemberIdentity),
@@ -42,12 +44,12 @@ impl ExchangePurpose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gossip) enum ExchangeOutcome {
     Answered,
-    /// A different agent responded at the target's address.
+    /// Another agent than the expected one responded at the address, so the expected agent is gone.
     Replaced,
     /// Both the TCP and the UDP port are closed, so no agent is running there.
     Refused,
-    /// The TCP port is closed, but the state of the UDP port is unknown, since kernels rate-limit
-    /// ICMP errors.
+    /// The TCP port is closed, but no ICMP error confirmed that the UDP port is closed too. Kernels
+    /// rate-limit those errors, so the agent may or may not be running.
     HalfClosed,
     /// Neither a response nor a refusal arrived in time.
     Silent,
@@ -55,13 +57,18 @@ pub(in crate::gossip) enum ExchangeOutcome {
 
 impl Membership {
     /// Returns the member records to send to another agent.
-    pub(in crate::gossip) fn member_records_for_filter(&mut self, filter: &MemberFilter) -> Vec<MemberRecord> {
+    pub(in crate::gossip) fn member_records_for_filter(
+        &mut self,
+        filter: &MemberFilter,
+    ) -> Vec<MemberRecord> {
         let now = self.outbox.now;
         let local = self.local_record().into_iter();
         match filter {
             MemberFilter::One(name) if *name == self.swim.identity().name => local.collect(),
             MemberFilter::One(name) => local.chain(self.roster.record_by_name(name, now)).collect(),
-            MemberFilter::Changes(checksum) if *checksum == self.member_list_checksum() => local.collect(),
+            MemberFilter::Changes(checksum) if *checksum == self.member_list_checksum() => {
+                local.collect()
+            }
             MemberFilter::All | MemberFilter::Changes(_) => {
                 local.chain(self.roster.records(now)).collect()
             }
@@ -76,13 +83,20 @@ impl Membership {
             status: self.local_status(),
             tags_version: self.local.tags.version,
         };
-        self.roster.member_checksum_inputs().chain([local]).fold(0, |sum, one| sum.wrapping_add(one.hash()))
+        self.roster
+            .member_checksum_inputs()
+            .chain([local])
+            .fold(0, |sum, one| sum.wrapping_add(one.hash()))
     }
 
     /// Returns the records to send in a join request. A new agent sends none until it has checked
     /// for identity conflicts.
     pub(in crate::gossip) fn records_for_join_request(&mut self) -> Vec<MemberRecord> {
-        if self.local.is_new { Vec::new() } else { self.member_records_for_filter(&MemberFilter::All) }
+        if self.local.is_new {
+            Vec::new()
+        } else {
+            self.member_records_for_filter(&MemberFilter::All)
+        }
     }
 
     /// Merges another agent's records, and returns the records for the response.
@@ -99,15 +113,21 @@ impl Membership {
         Ok(self.member_records_for_filter(filter))
     }
 
-    /// Raises this agent's incarnation if it receives a liveness check that lists it as alive.
+    /// Raises this agent's SWIM incarnation number when another agent checks over TCP whether it is
+    /// alive, even though the request lists it as alive.
     ///
-    /// Older agents, which cannot gossip over TCP, suspect this agent without including the
-    /// suspicion in the check, and would declare it dead although it responded. The higher
-    /// incarnation in the response refutes that suspicion.
-    fn raise_incarnation_on_liveness_check(&mut self, filter: &MemberFilter, records: &[MemberRecord]) {
+    /// An older agent that cannot gossip over TCP sends such a request when it suspects this agent,
+    /// but omits the suspicion. It would declare this agent dead despite the response, unless the
+    /// response has a higher incarnation, which refutes the suspicion.
+    fn raise_incarnation_on_liveness_check(
+        &mut self,
+        filter: &MemberFilter,
+        records: &[MemberRecord],
+    ) {
         let local = self.swim.identity().clone();
         let is_check = matches!(filter, MemberFilter::One(name) if *name == local.name);
-        // A record without tags is a tag request, not a liveness check.
+        // A request for this agent's tags looks like a liveness check, except that its record of
+        // this agent has no tags. Ignore such a request.
         let is_listed_alive = |record: &MemberRecord| {
             record.identity == local && record.state == State::Alive && record.tags.is_some()
         };
@@ -127,8 +147,8 @@ impl Membership {
         records: Vec<MemberRecord>,
         now: Now,
     ) -> Result<(), DatagramError> {
-        // If the join addresses include this agent's own, its response to itself does not count as
-        // the pool's state.
+        // This agent may have contacted itself, if its own address is among the join addresses. It
+        // counts as having joined only once it receives a record of another agent.
         let local = &self.swim.identity().name;
         let is_from_peer = records.iter().any(|record| record.identity.name != *local);
         self.merge_record_chunk(records, now)?;
@@ -161,8 +181,8 @@ impl Membership {
             // A new agent with an identity conflict stays out of the pool.
             return Ok(());
         }
-        // A joining agent only receives records that the other members already have, so it does not
-        // rebroadcast them.
+        // While this agent joins, every record that it receives is already known to the other
+        // members, so it does not rebroadcast any.
         let is_joining = self.swim.num_members() == 0;
         let event_time = records.iter().filter_map(|record| record.event_time).max();
         self.user_events.observe_lamport_time(event_time.unwrap_or_default(), now);
@@ -204,7 +224,8 @@ impl Membership {
         Ok(applied?)
     }
 
-    /// Returns whether `record` should be passed to foca as an update.
+    /// Returns whether the SWIM library (foca) must process a received member record: the record
+    /// differs from the known state of another member, or it suspects this agent.
     fn should_apply_record_to_swim(&self, record: &MemberRecord) -> bool {
         let Some(swim) =
             self.roster.get(&record.identity.name).and_then(|entry| entry.swim.as_ref())
@@ -250,7 +271,8 @@ impl Membership {
         filter: MemberFilter,
         purpose: ExchangePurpose,
     ) {
-        let records = if self.local.is_new { Vec::new() } else { self.member_records_for_filter(&filter) };
+        let records =
+            if self.local.is_new { Vec::new() } else { self.member_records_for_filter(&filter) };
         self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
     }
 
@@ -268,7 +290,8 @@ impl Membership {
     /// differ.
     pub(super) fn sync_with_random_member(&mut self) {
         if let Some(to) = self.rng.choice(self.addresses_with_status(MemberStatus::Alive)) {
-            let (filter, purpose) = (MemberFilter::Changes(self.member_list_checksum()), ExchangePurpose::Sync);
+            let (filter, purpose) =
+                (MemberFilter::Changes(self.member_list_checksum()), ExchangePurpose::Sync);
             let records = self.local_record().into_iter().collect();
             self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
         }
@@ -282,14 +305,17 @@ impl Membership {
         self.outbox.schedule(TimerEvent::Rejoin, Duration::ZERO);
     }
 
-    /// Contacts a few of the members saved before the restart, as long as this agent knows no live
-    /// member. Afterwards `reconnect_to_failed_member` contacts the rest periodically, because the
-    /// pool may have split if all of its agents restarted at once.
+    /// Contacts a few of the members that were saved before this agent restarted, and retries with
+    /// backoff until a live member is known. `reconnect_to_failed_member` later contacts the
+    /// remaining saved members, because agents that all restarted at once may have formed separate
+    /// pools.
     pub(super) fn contact_saved_members(&mut self) {
         if 0 < self.swim.num_members() || self.timing.reconnect_period < self.previous.backoff() {
             return;
         }
-        for address in self.previous.choose_rejoin_addresses(&self.roster, self.outbox.now, &mut self.rng) {
+        for address in
+            self.previous.choose_rejoin_addresses(&self.roster, self.outbox.now, &mut self.rng)
+        {
             self.start_state_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
         }
         self.previous.schedule_retry(&mut self.outbox);
@@ -300,7 +326,8 @@ impl Membership {
     pub(super) fn reconnect_to_failed_member(&mut self) {
         self.outbox.schedule(TimerEvent::Reconnect, self.timing.reconnect_period);
         let mut failed = self.addresses_with_status(MemberStatus::Failed);
-        failed.extend(self.previous.addresses_not_seen_since_restart(&self.roster, self.outbox.now));
+        failed
+            .extend(self.previous.addresses_not_seen_since_restart(&self.roster, self.outbox.now));
         let agents = self.swim.num_members() + 1;
         if let Some(address) = choose_reconnect_target(failed, agents, &mut self.rng) {
             self.start_state_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
@@ -330,15 +357,19 @@ impl Membership {
     }
 
     fn send_liveness_check(&mut self, identity: &MemberIdentity) {
-        // Copy foca's state of this member into the member list first, because foca emits no
-        // notification for suspicions. The liveness check must include the suspicion, or the member
-        // cannot refute it.
+        // The liveness check sends this agent's record of the member, which must show any suspicion
+        // so that the member can refute it. foca emits no notification for suspicions, so copy its
+        // current state into the member list first.
         self.roster.update_from_swim_state(
             self.swim.iter_membership_state().filter(|it| it.id() == identity),
             self.outbox.now,
         );
         let purpose = ExchangePurpose::LivenessCheck(identity.clone());
-        self.start_state_exchange(identity.address, MemberFilter::One(identity.name.clone()), purpose);
+        self.start_state_exchange(
+            identity.address,
+            MemberFilter::One(identity.name.clone()),
+            purpose,
+        );
     }
 
     pub(super) fn handle_suspicion_timeout(&mut self, suspected: &foca::Member<MemberIdentity>) {
@@ -348,8 +379,8 @@ impl Membership {
         }
     }
 
-    /// Notifies members that they were declared dead, so that those that are alive can refute it.
-    /// SWIM's regular probes detect the others.
+    /// Sends each of `members` a message that it was declared dead. A member that is in fact alive
+    /// then rejoins with a new identity.
     fn notify_members_declared_dead(&mut self, members: &[MemberIdentity]) {
         if matches!(self.local.state, LocalMemberState::Active) {
             self.send_member_down_updates(
@@ -386,5 +417,6 @@ impl Membership {
     }
 }
 
-/// Maximum number of members to query individually for their tags. Above this, a full sync is used.
+/// Maximum number of members with unknown tags that are each asked for their tags directly. If
+/// there are more, this agent fetches a random member's whole member list instead.
 const TAG_FETCHES_MAX: usize = 8;

@@ -32,8 +32,8 @@ struct LivenessCheck {
 
 /// Tracks whether this agent is receiving datagrams from any member.
 struct InboundActivity {
-    /// When datagrams started to arrive again after the last long silence, or the start time of the
-    /// pool if there was none.
+    /// The start of the current period in which datagrams have arrived without a long gap.
+    /// Initially the start time of the pool.
     since: Now,
     last: Now,
 }
@@ -51,8 +51,9 @@ impl InboundActivity {
         self.last = now;
     }
 
-    /// Returns whether no datagram has arrived for longer than is normal in a healthy pool. The
-    /// threshold is below the suspicion timeout.
+    /// Returns whether this agent has received no datagram for longer than is normal in a healthy
+    /// pool, which suggests that it is itself cut off. The threshold is shorter than the suspicion
+    /// timeout.
     fn has_no_recent_datagrams(&self, now: Now, suspicion_timeout: Duration) -> bool {
         suspicion_timeout.mul_f32(0.6) <= now.since(self.last)
     }
@@ -164,9 +165,11 @@ impl FailureDetector {
         }
         let (now, suspicion_timeout) = (outbox.now, self.suspicion_timeout);
         let connected_for = now.since(self.inbound.since);
-        if !self.inbound.has_no_recent_datagrams(now, suspicion_timeout) && connected_for < suspicion_timeout {
-            // This agent has only recently regained connectivity, so count the suspicion timeout
-            // from that point.
+        if !self.inbound.has_no_recent_datagrams(now, suspicion_timeout)
+            && connected_for < suspicion_timeout
+        {
+            // This agent was itself cut off until recently, so it could not have received a
+            // refutation. Count the suspicion timeout from when datagrams started to arrive again.
             let remaining = suspicion_timeout.saturating_sub(connected_for);
             outbox.schedule(TimerEvent::SuspicionTimeout(suspected.clone()), remaining);
             return false;
@@ -175,9 +178,9 @@ impl FailureDetector {
         true
     }
 
-    /// Sets a member's state in SWIM and broadcasts it. An agent that receives no datagrams skips
-    /// the broadcast: it may be partitioned itself, and must not spread false failures when it
-    /// reconnects.
+    /// Sets a member's SWIM state and broadcasts the change. The broadcast is skipped if this agent
+    /// has not received datagrams recently: it may be cut off itself, and would then report healthy
+    /// members as failed when it reconnects.
     fn set_member_state(
         &self,
         identity: &MemberIdentity,
@@ -187,7 +190,8 @@ impl FailureDetector {
     ) {
         let Some(member) = find_member(swim, identity) else { return };
         let member = foca::Member::new(identity.clone(), member.incarnation(), state);
-        let should_broadcast = !self.inbound.has_no_recent_datagrams(outbox.now, self.suspicion_timeout);
+        let should_broadcast =
+            !self.inbound.has_no_recent_datagrams(outbox.now, self.suspicion_timeout);
         // Fails only if the member cannot be encoded, and it has been encoded before.
         let _ = swim.apply_many([member].into_iter(), should_broadcast, outbox);
     }

@@ -29,23 +29,26 @@ use crate::gossip::wire::ProbeMessage;
 
 #[derive(Default)]
 pub(super) struct TcpFallback {
-    /// Members whose latest probe has no UDP reply yet.
+    /// The UDP reachability of each member that has not yet answered its latest probe over UDP, by
+    /// gossip address.
     paths: BTreeMap<SocketAddr, PathState>,
-    /// SWIM's current probe, kept for a retry over TCP.
+    /// The target and datagram of the latest SWIM ping. It is sent again over TCP if no UDP reply
+    /// arrives in time.
     probe: Option<(SocketAddr, Vec<u8>)>,
     /// Number of open connections per member.
     streams: BTreeMap<SocketAddr, usize>,
     last_udp_ack: Option<Now>,
-    /// Whether any member needs TCP. [`TimerEvent::TestUdp`] is scheduled while this is set.
+    /// Whether any member currently replies only over TCP. While this is set, a
+    /// `TimerEvent::TestUdp` timer periodically tests whether UDP works again.
     is_active: bool,
     /// The members most recently reported as reachable only over TCP (`GossipAction::UdpBlocked`).
     reported: Vec<SocketAddr>,
-    /// Additional sends that this struct has generated: datagrams for TCP, and probes that test
-    /// UDP. They are returned as is, without being duplicated over TCP.
+    /// Pending sends that originate here: TCP copies of datagrams, and the pings that test whether
+    /// UDP is blocked. They are never duplicated over TCP themselves.
     actions: Vec<GossipAction>,
 }
 
-/// The state of the network path to one member.
+/// Tracks whether UDP datagrams reach one member, or gossip to it must use TCP.
 #[derive(Default)]
 struct PathState {
     /// Consecutive probes that were answered only over TCP.
@@ -73,7 +76,8 @@ pub(in crate::gossip) enum FallbackReply {
 }
 
 impl TcpFallback {
-    /// Returns the pending actions, with a TCP copy of each datagram that needs one.
+    /// Takes the pending actions from `outbox`. For each UDP datagram to a member that UDP may not
+    /// reach, adds an action that also sends it over TCP.
     pub(super) fn take_actions_with_tcp_copies(
         &mut self,
         outbox: &mut SwimOutbox,
@@ -107,7 +111,8 @@ impl TcpFallback {
                 self.paths.remove(&member);
             }
             GossipTransport::Tcp => {
-                // No entry means that the UDP reply arrived first.
+                // The member's entry in `paths` is removed when it replies over UDP. If it is
+                // missing, UDP works, and this TCP reply is only a duplicate.
                 let Some(path) = self.paths.get_mut(&member) else { return };
                 path.tcp_acks = path.tcp_acks.saturating_add(1);
                 if !std::mem::replace(&mut self.is_active, true) {
@@ -126,8 +131,8 @@ impl TcpFallback {
         }
     }
 
-    /// Returns the `members` to probe now for a blocked UDP port, least recently tested first.
-    /// Schedules the next round of these probes unless `members` is empty.
+    /// Selects which of `members` to ping now to test whether UDP to them is blocked, least
+    /// recently tested first. Schedules the next round of tests unless `members` is empty.
     pub(super) fn select_members_for_udp_test(
         &mut self,
         mut members: Vec<MemberIdentity>,
@@ -249,11 +254,12 @@ impl PathState {
     }
 }
 
-/// Consecutive TCP-only replies after which UDP is reported as blocked. At 5 % packet loss, one
-/// probe in 10^8 starts such a sequence by chance.
+/// Number of consecutive probes answered only over TCP after which UDP to a member is reported as
+/// blocked. At 5 % packet loss, such a sequence occurs by chance about once in 10^8 probes.
 const BLOCKED_ACKS_MIN: u8 = 8;
 
-/// Probe periods without any UDP reply after which TCP is used for all members.
+/// If some member replies only over TCP, and no member has replied over UDP for this many probe
+/// periods, gossip to all members is also sent over TCP.
 const SILENT_PROBES_MIN: u32 = 2;
 
 /// Interval between two rounds of the probes that test whether UDP is blocked.
@@ -262,6 +268,6 @@ const TEST_PERIOD: Duration = Duration::from_millis(500);
 /// Maximum number of members that are probed for a blocked UDP port in one round.
 const TESTS_PER_PERIOD_MAX: usize = 16;
 
-/// The sequence number of the probes that test whether UDP is blocked. It is odd, because replies
-/// to even probes are used for network coordinates.
+/// The sequence number of the pings that test whether UDP is blocked. It is odd, because pings with
+/// even numbers measure round-trip times for network coordinates.
 pub(super) const TEST_PROBE: ProbeNumber = 1;

@@ -25,10 +25,11 @@ use crate::gossip::wire::{
 pub(super) struct LocalMember {
     pub(super) tags: VersionedTags,
     pub(super) state: LocalMemberState,
-    /// Set until this agent has received the pool's state. A new agent does not announce itself.
+    /// Set until this agent has first received another agent's member list. Until then it does not
+    /// announce itself, because its name or node ID may be in use.
     pub(super) is_new: bool,
-    /// Set if this agent was declared dead and needs a new identity with a generation above this
-    /// value.
+    /// Set if this agent must rejoin under a new SWIM identity, for example because it was declared
+    /// dead. The new generation number must exceed this value.
     pub(super) renew_above: Option<u64>,
     /// An agent with this agent's name or node ID that is known to be gone, even if other members
     /// still list it as alive.
@@ -92,7 +93,8 @@ impl Membership {
     pub(super) fn local_status(&self) -> MemberStatus {
         match self.local.state {
             LocalMemberState::Active | LocalMemberState::DeclaredDead => MemberStatus::Alive,
-            // A new agent that is kept out of the pool still lists itself as alive.
+            // An agent that could never join, because another agent has its name or node ID, still
+            // shows itself as alive in its own member list.
             LocalMemberState::Yielding(_) if self.local.is_new => MemberStatus::Alive,
             LocalMemberState::Yielding(_) | LocalMemberState::Left => MemberStatus::Left,
             LocalMemberState::Leaving(_) => MemberStatus::Leaving,
@@ -123,8 +125,8 @@ impl Membership {
         }
     }
 
-    /// Returns this agent's incarnation. foca has no accessor for it, so it is captured from an
-    /// outgoing message.
+    /// Returns this agent's SWIM incarnation number. The SWIM library (foca) has no accessor for
+    /// it, so it is read from a message that foca generates and that is never sent.
     pub(super) fn local_incarnation(&mut self) -> foca::Incarnation {
         let mut capture = IncarnationCapture(0);
         let _ = self.swim.announce(self.swim.identity().clone(), &mut capture);
@@ -169,8 +171,9 @@ impl Membership {
             && (self.local.tags.version < tags.version
                 || self.local.tags.version == tags.version && self.local.tags != tags)
         {
-            // These tags are from an earlier run of this agent whose clock was ahead. Give the
-            // current tags a higher version, so that they win.
+            // The broadcast carries tags from an earlier run of this agent, with a version that is
+            // not lower than the current one because the clock was ahead then. Raise the version of
+            // the current tags, so that the other members prefer them.
             self.local.tags.version = tags.version + 1;
             self.broadcast_tags();
         }
@@ -202,11 +205,14 @@ impl Membership {
     pub(in crate::gossip) fn start_leave(&mut self, now: Now) {
         self.outbox.now = now;
         if self.conflicting_agent().is_some() {
-            // Leave silently: for the other members, this identity belongs to the conflicting
-            // agent.
+            // Do not announce the leave: another agent has this agent's name or node ID, and the
+            // other members would apply the announcement to that agent.
             return self.finish_leave(now);
         }
-        let alive = self.roster.identities_with_status(MemberStatus::Alive).map(|member| member.name.clone());
+        let alive = self
+            .roster
+            .identities_with_status(MemberStatus::Alive)
+            .map(|member| member.name.clone());
         self.local.state = LocalMemberState::Leaving(LeaveState(alive.collect()));
         self.local.leaving_since = Some(now);
         self.is_list_dirty = true;
@@ -230,7 +236,8 @@ impl Membership {
         self.outbox.schedule(TimerEvent::AnnounceLeave, LEAVE_RETRY_PERIOD);
     }
 
-    /// Records a leave acknowledgement: a reply in which the sender considers this agent down.
+    /// Checks whether a received datagram acknowledges this agent's leave, and records it if so. A
+    /// member acknowledges by replying that it considers this agent down.
     pub(super) fn record_leave_ack(&mut self, datagram: &GossipDatagram<'_>) {
         if let LocalMemberState::Leaving(LeaveState(unconfirmed)) = &mut self.local.state
             && datagram.is_turn_undead
@@ -239,8 +246,9 @@ impl Membership {
         }
     }
 
-    /// Returns whether the leave has been unacknowledged for longer than the probe timeout. A
-    /// leaving agent sends no probes, so this is its only sign of a blocked UDP port.
+    /// Returns whether some member has not acknowledged this agent's leave within the probe
+    /// timeout. A leaving agent sends no probes, so this is its only sign that UDP is blocked and
+    /// that it should use TCP.
     pub(super) fn is_leave_ack_overdue(&self) -> bool {
         let is_overdue = |since| self.timing.probe_timeout <= self.outbox.now.since(since);
         self.local.leaving_since.is_some_and(is_overdue)
@@ -295,7 +303,8 @@ impl Membership {
         }
     }
 
-    /// Encodes a datagram without updates, bypassing foca.
+    /// Encodes a SWIM message as a datagram without any piggybacked membership updates. The message
+    /// does not pass through foca's state machine.
     pub(super) fn encode_datagram_without_updates(
         &mut self,
         dst: MemberIdentity,
@@ -307,9 +316,9 @@ impl Membership {
         Some(self.outbox.datacenter_hash().build_datagram(&bytes))
     }
 
-    /// Sends each of `members` a SWIM update that marks an identity as down, bypassing foca.
-    /// `down_identity` maps a recipient to that identity: the recipient itself if it was declared
-    /// dead, or this agent if it is leaving.
+    /// Sends each of `members` a datagram that reports one agent as down, without using foca's
+    /// broadcast queue. `down_identity` returns that agent for each recipient: the recipient itself
+    /// if it was declared dead, or this agent if it is leaving.
     pub(super) fn send_member_down_updates(
         &mut self,
         members: &[MemberIdentity],
@@ -341,7 +350,8 @@ impl Membership {
     }
 }
 
-/// A foca runtime that discards all output and records the sender's incarnation.
+/// A foca `Runtime` that sends nothing, and only records the SWIM incarnation number in the
+/// messages that foca generates.
 pub(super) struct IncarnationCapture(pub(super) foca::Incarnation);
 
 impl Runtime<MemberIdentity> for IncarnationCapture {
@@ -358,8 +368,9 @@ impl Runtime<MemberIdentity> for IncarnationCapture {
 /// Maximum encoded size of a broadcast: a name, tags and framing.
 const BROADCAST_BYTES_MAX: usize = 1_024;
 
-/// Interval between repeated leave announcements to a member that has not acknowledged. A member
-/// acknowledges only once it already considers this agent down, so at least two are needed.
+/// Interval at which a leave announcement is repeated to a member that has not acknowledged it. At
+/// least two are needed: the first makes the member mark this agent as down, and only the second
+/// triggers the acknowledging reply.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_millis(50);
 
 /// Maximum number of members to which this agent announces its leave in one round.

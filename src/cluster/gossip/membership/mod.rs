@@ -90,7 +90,7 @@ pub(in crate::gossip) struct Membership {
     is_list_dirty: bool,
     /// Whether this agent knows no other live member.
     is_alone: bool,
-    /// Whether a `FetchTags` timer is pending.
+    /// Whether a timer is pending that requests the tags of members whose tags are still unknown.
     is_tag_fetch_scheduled: bool,
 }
 
@@ -199,7 +199,9 @@ impl Membership {
         Ok(replies)
     }
 
-    /// Must be called exactly once for each [`GossipAction::SendOverTcp`].
+    /// Handles the reply to, or the failure of, a datagram that was sent over TCP. Must be called
+    /// exactly once for each `GossipAction::SendOverTcp`, because it also counts that connection as
+    /// closed.
     pub(in crate::gossip) fn finish_tcp_send(
         &mut self,
         to: SocketAddr,
@@ -245,7 +247,8 @@ impl Membership {
             self.fallback.record_probe_ack(transport, datagram.source.address, &mut self.outbox);
         }
         if self.conflicting_agent().is_some() || self.local.is_leaving() {
-            // Bypass foca, which would refute reports that this agent is suspect or down.
+            // This agent is leaving or has withdrawn from the pool. Do not pass the datagram to
+            // foca, which would refute the reports that this agent is suspect or down.
             return Ok(());
         }
         self.detector.record_datagram(now);
@@ -254,7 +257,11 @@ impl Membership {
             self.handle_broadcast(broadcast);
         }
         for event in datagram.events {
-            self.user_events.deliver_and_rebroadcast_if_new(event, &mut self.swim, &mut self.outbox);
+            self.user_events.deliver_and_rebroadcast_if_new(
+                event,
+                &mut self.swim,
+                &mut self.outbox,
+            );
         }
         self.handle_swim_notifications(Some(datagram.source.address));
         Ok(handled?)
@@ -285,10 +292,15 @@ impl Membership {
         Some([self.local_member()].into_iter().chain(others).collect())
     }
 
-    /// Returns the pending actions, with a TCP copy of each datagram that needs one.
+    /// Takes the pending I/O actions. A UDP datagram to a member that UDP may not reach is
+    /// accompanied by an action that also sends it over TCP.
     pub(in crate::gossip) fn take_actions(&mut self) -> Vec<GossipAction> {
         let is_leave_overdue = self.is_leave_ack_overdue();
-        self.fallback.take_actions_with_tcp_copies(&mut self.outbox, self.timing.probe_period, is_leave_overdue)
+        self.fallback.take_actions_with_tcp_copies(
+            &mut self.outbox,
+            self.timing.probe_period,
+            is_leave_overdue,
+        )
     }
 
     /// Returns the members to contact after a restart.
@@ -388,16 +400,16 @@ impl Membership {
         if is_full { Err(DatagramError::TooManyMembers) } else { Ok(()) }
     }
 
-    /// Probes the members that reply only over TCP, in rotation, to test whether UDP is blocked.
-    /// SWIM alone probes each member too rarely in a large pool to distinguish a blocked port from
-    /// packet loss, or to notice that the port is open again.
+    /// Pings the members that reply only over TCP, a few at a time, to test whether UDP to them is
+    /// blocked. In a large pool, SWIM's regular probes reach each member too rarely to distinguish
+    /// a blocked port from packet loss, or to notice that the port is open again.
     fn probe_tcp_only_members(&mut self) {
         let members = self.fallback.prune_and_list_tcp_only_members(&self.roster);
         let was_blocked = self.fallback.has_reported_blocked_udp();
         if let Some(blocked) = self.fallback.blocked_members_if_changed() {
             if !was_blocked {
-                // Membership updates may have been lost between UDP being blocked and gossip
-                // switching to TCP.
+                // UDP has just been found to be blocked. Membership updates may have been lost
+                // before gossip switched to TCP, so fetch a full member list.
                 self.sync_with_random_member();
             }
             self.outbox.actions.push(GossipAction::UdpBlocked(blocked));
@@ -408,7 +420,9 @@ impl Membership {
         }
         for member in members {
             let to = member.address;
-            if let Some(datagram) = self.encode_datagram_without_updates(member, Message::Ping(TEST_PROBE)) {
+            if let Some(datagram) =
+                self.encode_datagram_without_updates(member, Message::Ping(TEST_PROBE))
+            {
                 self.fallback.send_udp_test_probe(to, datagram, self.outbox.now);
             }
         }
@@ -437,9 +451,9 @@ impl Membership {
 
 /// Returns the foca configuration for a pool of the given size.
 fn swim_config(timing: &GossipTiming, members: usize) -> foca::Config {
-    // If every agent transmits an update n times, an agent misses it with probability about e^-n.
-    // After a partition there is one update per member and each member can miss each, so e^n must
-    // grow with the square of the pool size.
+    // If every agent transmits an update n times, a given agent misses it with a probability of
+    // about e^-n. After a partition, each of N members needs an update about each of the N members,
+    // which makes N² chances of a miss. n therefore grows with log(N²) = 2 log(N).
     let transmissions = u8::try_from(8 + 2 * members.ilog2()).unwrap_or(u8::MAX);
     let transmissions = NonZeroU8::new(transmissions).unwrap_or(NonZeroU8::MIN);
     foca::Config {
@@ -452,7 +466,8 @@ fn swim_config(timing: &GossipTiming, members: usize) -> foca::Config {
         remove_down_after: None,
         max_packet_size: NonZeroUsize::new(MESSAGE_BYTES_MAX).unwrap_or(NonZeroUsize::MIN),
         notify_down_members: true,
-        // State exchanges over TCP replace foca's announcements.
+        // Disable foca's periodic `Announce` messages, which discover members. lictor exchanges
+        // member lists over TCP instead.
         periodic_announce: None,
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams {
@@ -468,8 +483,8 @@ const FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 /// Interval between scans for expired members.
 const REAP_PERIOD: Duration = Duration::from_secs(60);
 
-/// Delay between joining and an extra state sync. When many agents join at once, some of them miss
-/// broadcasts.
+/// Delay after joining before this agent fetches the member list once more. When many agents join
+/// at once, some of them miss the broadcasts about the others.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
 
 /// Time to wait for a new member's tags to arrive by broadcast before fetching them.

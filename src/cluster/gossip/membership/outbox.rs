@@ -23,7 +23,8 @@ pub(super) struct SwimOutbox {
     pub(super) suspects: Vec<MemberIdentity>,
     /// Members that have joined, gone down or changed since this list was last drained.
     pub(super) changed: Vec<MemberIdentity>,
-    /// Set if any member may have changed, so that the whole roster must be refreshed.
+    /// Set if any member may have changed, so that the whole member list must be rebuilt from
+    /// foca's SWIM state.
     pub(super) needs_full_refresh: bool,
     /// Set when foca learns that this agent was declared dead.
     pub(super) is_defunct: bool,
@@ -33,15 +34,17 @@ pub(super) enum TimerEvent {
     Swim(Timer<MemberIdentity>),
     /// Exchange state with a random member.
     Sync,
-    /// Exchange state with a random member once, shortly after joining.
+    /// Exchange member lists with a random member once, shortly after joining, to recover any
+    /// missed broadcasts.
     CatchUp,
     /// Try to reach a failed member.
     Reconnect,
     /// Repeat the liveness check of an unresponsive member.
     Recheck(NodeName),
-    /// Declare a member dead, if it is still suspected in this incarnation.
+    /// Declare a suspected member dead, unless it has since refuted the suspicion with a higher
+    /// incarnation number.
     SuspicionTimeout(foca::Member<MemberIdentity>),
-    /// Probe the members that reply only over TCP.
+    /// Ping the members that reply only over TCP, to test whether UDP to them is blocked.
     TestUdp,
     /// Request the tags of new members, if no broadcast has delivered them.
     FetchTags,

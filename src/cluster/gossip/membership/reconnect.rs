@@ -11,7 +11,8 @@ use foca::State;
 use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::wire::MemberRecord;
 
-/// Chooses the failed member to contact in this period, if any. Together, the `agents` live agents
+/// Chooses at random the failed member that this agent tries to reach in this reconnect period, if
+/// any. `agents` is the number of live agents. The probability is scaled so that together they
 /// contact each failed member about once per period.
 pub(super) fn choose_reconnect_target(
     failed: Vec<SocketAddr>,

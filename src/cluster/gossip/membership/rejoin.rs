@@ -59,9 +59,14 @@ impl PreviousMembers {
         self.backoff *= 2;
     }
 
-    /// Drops the saved members that are in the current member list, or all of them after
-    /// `expires_at`. Returns the addresses of the rest.
-    pub(super) fn addresses_not_seen_since_restart(&mut self, roster: &MemberRoster, now: Now) -> Vec<SocketAddr> {
+    /// Returns the addresses of the members saved before the restart that this agent has not seen
+    /// since. Forgets those that are in the current member list, and forgets all of them after
+    /// `expires_at`.
+    pub(super) fn addresses_not_seen_since_restart(
+        &mut self,
+        roster: &MemberRoster,
+        now: Now,
+    ) -> Vec<SocketAddr> {
         let is_expired = self.expires_at <= now;
         self.members.retain(|name, _| !is_expired && roster.get(name).is_none());
         self.members.values().copied().collect()
@@ -91,7 +96,8 @@ pub(super) struct SaveThrottle {
 }
 
 impl SaveThrottle {
-    /// Schedules a save for a pool with `members` other members, unless one is scheduled.
+    /// Schedules a write of the member file, unless one is already scheduled. The minimum interval
+    /// between writes grows with `members`, the number of other members.
     pub(super) fn schedule_member_file_write(&mut self, members: usize, outbox: &mut SwimOutbox) {
         if !self.is_scheduled {
             self.is_scheduled = true;

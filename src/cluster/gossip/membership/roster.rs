@@ -1,4 +1,5 @@
-//! Builds the member list by combining SWIM's state with broadcast tags and leave notices.
+//! Builds the member list by combining each member's SWIM state with the tags and leave
+//! announcements that it has broadcast.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub(super) struct RosterEntry {
     /// The member's SWIM state. `None` if only broadcasts about it have arrived so far.
     pub(super) swim: Option<foca::Member<MemberIdentity>>,
     pub(super) tags: Option<VersionedTags>,
-    /// The latest generation of this member that announced a leave.
+    /// The highest generation number of this member's identity for which a leave was announced. A
+    /// later generation means that the member has rejoined.
     left: Option<u64>,
     /// Whether the member was removed with `force-leave -prune`. Its entry is hidden but retained
     /// for a while, so that a state exchange cannot add it again.
@@ -146,7 +148,8 @@ impl MemberRoster {
         entry.reap_at.get_or_insert(now.after(retention));
     }
 
-    /// Applies a tag update or leave notice. Returns `true` if it contained new information.
+    /// Applies a member's tag update or leave announcement. Returns `true` if it contained new
+    /// information.
     pub(super) fn apply_broadcast(&mut self, broadcast: &MemberBroadcast, now: Now) -> bool {
         let entry = self.entries.entry(broadcast.name.clone()).or_default();
         let mut is_new = false;
@@ -170,8 +173,9 @@ impl MemberRoster {
         is_new
     }
 
-    /// Shortens the removal deadline to the one in another agent's `record`. Used for a member that
-    /// was already down when this agent learned of it.
+    /// Brings the time at which a failed or left member is removed from the list forward to the
+    /// time in another agent's `record`. Otherwise an agent that learns of the member late would
+    /// retain it for a full retention period.
     pub(super) fn merge_removal_deadline(&mut self, record: &MemberRecord, now: Now) {
         let Some(secs) = record.reap_in_secs else { return };
         if let Some(entry) = self.entries.get_mut(&record.identity.name) {
@@ -227,7 +231,8 @@ impl MemberRoster {
     }
 }
 
-/// Retention period for broadcasts about a member that SWIM does not know.
+/// How long to retain the tags or leave announcement of a member for which no SWIM state has
+/// arrived.
 const BROADCAST_RETENTION: Duration = Duration::from_secs(60);
 
 /// Retention period for the hidden entry of a pruned member, long enough for all agents to learn of

@@ -22,8 +22,8 @@ pub(super) struct EventHistory {
     /// Events up to this Lamport time are treated as seen: they were evicted from the history, or
     /// fired before this agent joined.
     seen_until: u64,
-    /// When another agent first reported its Lamport time. Until then, old events cannot be
-    /// distinguished from new ones.
+    /// When this agent first received another agent's Lamport time. Until then it accepts no user
+    /// events, because it cannot recognize those that were fired before it joined.
     joined_at: Option<Now>,
 }
 
@@ -45,16 +45,20 @@ impl EventHistory {
             return;
         }
         self.clock = self.clock.max(time);
-        // Treat events before this Lamport time as old if it is reported within `JOIN_WINDOW` of
-        // the first report. The first report alone is not enough: it may come from an agent that
-        // has also just started.
+        // Just after joining, treat events older than the reported Lamport time as fired before the
+        // join. Do so for every report within `JOIN_WINDOW` of the first one, because the first may
+        // come from an agent that has also just started and whose clock is behind.
         if now.since(*self.joined_at.get_or_insert(now)) <= JOIN_WINDOW {
             self.seen_until = self.seen_until.max(time.saturating_sub(1));
         }
     }
 
     /// Broadcasts an event of this agent, and returns the Lamport time assigned to it.
-    pub(super) fn broadcast_local_event(&mut self, mut event: WireUserEvent, swim: &mut Swim) -> u64 {
+    pub(super) fn broadcast_local_event(
+        &mut self,
+        mut event: WireUserEvent,
+        swim: &mut Swim,
+    ) -> u64 {
         event.lamport_time = self.lamport_time();
         self.mark_seen(event.lamport_time, event.id);
         broadcast_event(&event, swim);
@@ -109,10 +113,10 @@ fn broadcast_event(event: &WireUserEvent, swim: &mut Swim) {
     }
 }
 
-/// For this long after joining, events older than a peer's reported Lamport time count as fired
-/// before the join, and are not delivered. It must be shorter than `TAGS_WAIT`: the responses to
-/// tag requests also report Lamport times, and would suppress new events that are still
-/// propagating.
+/// For this long after joining, a Lamport time reported by another agent marks all earlier user
+/// events as fired before the join, so they are not delivered. It must be shorter than `TAGS_WAIT`,
+/// after which this agent requests missing tags: those responses also report Lamport times, and
+/// would suppress new events that are still propagating.
 const JOIN_WINDOW: Duration = Duration::from_millis(200);
 
 /// Maximum amount by which another agent's Lamport time may exceed the local clock.

@@ -21,13 +21,13 @@ use crate::gossip::{GossipTiming, Keyring};
 #[derive(Clone, Copy, Debug)]
 enum UdpBlock {
     All,
-    /// To and from agent 1.
+    /// UDP is dropped to and from agent 1.
     One,
     Inbound,
     Outbound,
-    /// From agent 1 to agent 0.
+    /// UDP is dropped only from agent 1 to agent 0.
     Link,
-    /// Between even and odd agents.
+    /// UDP is dropped between agents with an even index and agents with an odd index.
     Halves,
 }
 

@@ -18,7 +18,9 @@ fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) 
         network.agents[1].state = condition;
         if is_probed {
             let name = network.agents[1].name.clone();
-            network.with_membership(0, |membership, now| membership.check_member_liveness_now(&name, now));
+            network.with_membership(0, |membership, now| {
+                membership.check_member_liveness_now(&name, now)
+            });
         }
         let failed =
             |network: &GossipNetwork| network.all_see_status(1, Some(MemberStatus::Failed));
@@ -56,7 +58,9 @@ fn member_stopped_for_three_seconds_stays_alive() {
         network.agents[1].state = ProcessState::Stopped;
         if seed % 2 == 0 {
             let name = network.agents[1].name.clone();
-            network.with_membership(0, |membership, now| membership.check_member_liveness_now(&name, now));
+            network.with_membership(0, |membership, now| {
+                membership.check_member_liveness_now(&name, now)
+            });
         }
         network.run_for(Duration::from_secs(3));
         network.resume(1);

@@ -13,8 +13,9 @@ use crate::gossip::wire::{MemberFilter, MemberRecord};
 fn large_pool(count: usize) -> GossipNetwork {
     let mut network = GossipNetwork::large(1, count);
     let local_records = |agent| {
-        network
-            .with_membership(agent, |membership, _| membership.member_records_for_filter(&MemberFilter::All))
+        network.with_membership(agent, |membership, _| {
+            membership.member_records_for_filter(&MemberFilter::All)
+        })
     };
     let records: Vec<MemberRecord> = (0..count).flat_map(local_records).collect();
     for agent in 0..count {
@@ -45,8 +46,9 @@ fn time_to_propagate(
         );
         network.run_for(step);
         pending.retain(|agent| {
-            let records =
-                network.with_membership(*agent, |membership, _| membership.member_records_for_filter(&filter));
+            let records = network.with_membership(*agent, |membership, _| {
+                membership.member_records_for_filter(&filter)
+            });
             !records.iter().any(|record| {
                 record.identity.name == network.agents[member].name && is_updated(record)
             })

@@ -48,10 +48,11 @@ pub(super) struct VirtualAgent {
     pub(super) address: SocketAddr,
     membership: Membership,
     pub(super) coordinate_tracker: CoordinateTracker,
-    /// Position on a line. The one-way latency between two agents is the difference of their
-    /// positions.
+    /// The host's position on an imaginary line, in milliseconds. The one-way latency between two
+    /// agents is the distance between their positions.
     pub(super) position_ms: u64,
-    /// The time of the earliest pending [`NetworkEvent::Wake`].
+    /// When this agent's timers are next scheduled to run, that is, the time of its earliest
+    /// pending `NetworkEvent::Wake`.
     wake: Option<Now>,
     pub(super) state: ProcessState,
     /// Events that arrived while the process was stopped.
@@ -347,7 +348,9 @@ impl GossipNetwork {
                 // Ignore errors: a restarted agent may reject datagrams addressed to its previous
                 // identity.
                 let _ = membership.receive_over_udp(&bytes, now);
-                self.agents[agent].coordinate_tracker.inspect_incoming_datagram(&bytes, now.since(Now::default()));
+                self.agents[agent]
+                    .coordinate_tracker
+                    .inspect_incoming_datagram(&bytes, now.since(Now::default()));
             }
             NetworkEvent::TcpDatagram { by, bytes, is_awaited, .. } => {
                 let reply = self.receive_over_tcp(by, agent, &bytes);
@@ -365,8 +368,9 @@ impl GossipNetwork {
                 *open = open.saturating_sub(1);
             }
             NetworkEvent::ExchangeRequest { by, filter, records, purpose, .. } => {
-                let records =
-                    membership.respond_to_state_exchange(&requester.unwrap(), records, &filter, now).unwrap();
+                let records = membership
+                    .respond_to_state_exchange(&requester.unwrap(), records, &filter, now)
+                    .unwrap();
                 self.sent_bytes += encoded_size(&records);
                 self.schedule(
                     self.jitter(),
@@ -445,7 +449,11 @@ impl GossipNetwork {
     }
 
     fn send_datagram(&mut self, by: usize, to: SocketAddr, mut bytes: Vec<u8>) {
-        self.agents[by].coordinate_tracker.inspect_outgoing_datagram(to, &mut bytes, self.now.since(Now::default()));
+        self.agents[by].coordinate_tracker.inspect_outgoing_datagram(
+            to,
+            &mut bytes,
+            self.now.since(Now::default()),
+        );
         assert!(bytes.len() <= 1_400, "a datagram of {} bytes", bytes.len());
         self.sent_bytes += HEADER_BYTES + bytes.len();
         let Some(to) = self.reachable_agent(by, to) else { return };
@@ -477,7 +485,8 @@ impl GossipNetwork {
         else {
             return self.schedule(GOSSIP_FALLBACK_TIMEOUT, failure);
         };
-        // The handshake takes one round trip.
+        // Data arrives after three one-way latencies: two for the TCP handshake and one for the
+        // data.
         let arrival = self.latency(by, to) * 3;
         let is_awaited = match self.agents[to].state {
             ProcessState::Running => true,

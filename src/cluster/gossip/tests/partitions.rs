@@ -8,7 +8,7 @@ use crate::gossip::tests::{converged_pool, observed_failures};
 
 #[derive(Clone, Copy, Debug)]
 enum Partition {
-    /// Every agent is isolated, as if the switch were off.
+    /// Every agent is isolated from all others, as if the network switch were powered off.
     All,
     One,
     Halves,

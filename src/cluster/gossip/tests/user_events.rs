@@ -117,7 +117,9 @@ fn inject_event(network: &mut GossipNetwork, by: usize, to: usize, event: &WireU
     message.extend(u16::try_from(item.len()).unwrap().to_be_bytes());
     message.extend(item);
     let datagram = DatacenterHash::new(&Datacenter::new("dc1").unwrap()).build_datagram(&message);
-    network.with_membership(to, |membership, now| membership.receive_over_udp(&datagram, now)).unwrap();
+    network
+        .with_membership(to, |membership, now| membership.receive_over_udp(&datagram, now))
+        .unwrap();
 }
 
 #[test]

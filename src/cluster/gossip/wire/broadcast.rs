@@ -1,4 +1,5 @@
-//! Defines the broadcasts that accompany SWIM's liveness updates: tag updates and leave notices.
+//! Defines the broadcasts that are piggybacked on SWIM datagrams: tag updates and leave
+//! announcements.
 
 use std::convert::Infallible;
 
@@ -10,15 +11,16 @@ use serde::{Deserialize, Serialize};
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::wire::VersionedTags;
 
-/// A tag update or leave announcement for one member. Agents rebroadcast it a few times, and drop
-/// any fields that their version does not know when they do.
+/// A tag update or leave announcement for one member. Each agent rebroadcasts it a few times. It
+/// does so by encoding it again, so fields added by a newer version are lost there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct MemberBroadcast {
     #[serde(rename = "n")]
     pub(in crate::gossip) name: NodeName,
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) tags: Option<VersionedTags>,
-    /// Marks the member as leaving or left, if its generation is at most this value.
+    /// Announces that the member is leaving or has left. Applies only to identities with a
+    /// generation number up to this value, so not to a member that has since rejoined.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) left: Option<u64>,
     /// Whether to remove the member from all member lists.
@@ -49,9 +51,9 @@ impl MemberBroadcast {
     }
 }
 
-/// Assigns a key to each broadcast, so that foca can replace a queued broadcast with a newer one of
-/// the same key. It sees only broadcasts that this agent queues, because `GossipDatagram` removes
-/// them from incoming datagrams before foca gets those.
+/// Assigns a key to each broadcast, so that foca can replace a queued broadcast with a newer one
+/// that has the same key. Only broadcasts that this agent queues arrive here: received ones are
+/// decoded by `GossipDatagram` and never passed to foca.
 #[derive(Default)]
 pub(in crate::gossip) struct BroadcastClassifier {
     /// Sequence number of the last user event queued, modulo `EVENT_BROADCASTS_MAX`.

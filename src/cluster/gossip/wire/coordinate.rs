@@ -7,8 +7,8 @@ use crate::gossip::wire::datagram::DATAGRAM_BYTES_MAX;
 
 /// The wire format of a `Coordinate`. `f32` gives nanosecond precision.
 ///
-/// It must not have a field named `n` or `e`. Older agents recognize member broadcasts and user
-/// events by those fields, and ignore a datagram item that has neither.
+/// It must not have a field named `n` or `e`. An agent that does not support coordinates would
+/// mistake it for a `MemberBroadcast` (`n`) or a user event (`e`) instead of ignoring it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct WireCoordinate {
     #[serde(rename = "v")]

@@ -20,7 +20,8 @@ pub(in crate::gossip) struct GossipDatagram<'a> {
     pub(in crate::gossip) updates: Vec<MemberRecord>,
     pub(in crate::gossip) broadcasts: Vec<MemberBroadcast>,
     pub(in crate::gossip) events: Vec<WireUserEvent>,
-    /// Whether the sender considers this agent dead.
+    /// Whether this is foca's `TurnUndead` message, by which the sender reports that it considers
+    /// this agent dead.
     pub(in crate::gossip) is_turn_undead: bool,
     /// Whether this is the reply to a direct probe.
     pub(in crate::gossip) is_ack: bool,

@@ -1,4 +1,4 @@
-//! Encodes user events as datagram items.
+//! Encodes user events so that they can be piggybacked on gossip datagrams.
 
 use bytes::Bytes;
 use lictor_base::model::event::{EventError, EventFilter, UserEvent};

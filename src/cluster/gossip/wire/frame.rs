@@ -39,9 +39,9 @@ pub(in crate::gossip) struct StreamFrame {
     /// The response to a keyring request.
     #[serde(rename = "y", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) key_report: Option<KeyringReport>,
-    /// A gossip datagram that is sent over TCP because UDP is blocked, or the replies to it. If
-    /// this field is set in a request, the receiver ignores the other fields and sets this one in
-    /// its response. Older versions ignore it.
+    /// In a request, a gossip datagram that is sent over TCP because UDP is blocked; the receiver
+    /// then exchanges no member records. In the response, the replies to that datagram. Older
+    /// versions ignore this field.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) datagrams: Option<Vec<Bytes>>,
 }
@@ -70,7 +70,8 @@ pub(in crate::gossip) enum MemberFilter {
     #[default]
     All,
     One(NodeName),
-    /// All members, unless the responder's member list has this checksum.
+    /// Selects all members if the responder's member list has a different checksum than this one,
+    /// and no other members if the checksums match.
     Changes(u32),
 }
 

@@ -61,7 +61,8 @@ pub(in crate::gossip) struct MemberRecord {
     pub(in crate::gossip) state: State,
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) tags: Option<VersionedTags>,
-    /// The latest generation of this member that announced a leave.
+    /// The highest generation number of this member's identity for which a leave was announced. A
+    /// later generation means that the member has rejoined.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) left: Option<u64>,
     /// Seconds until a member that is down is removed from the list.

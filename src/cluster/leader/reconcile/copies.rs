@@ -1,4 +1,5 @@
-//! Marks nodes imported from another cluster as stale when the importer stops updating them.
+//! Marks the nodes that were imported from a Consul cluster as stale when the import process stops
+//! updating them.
 
 use std::time::Duration;
 
@@ -9,13 +10,13 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::reconcile::{register_health_check, build_serf_health_check};
+use crate::leader::reconcile::{build_serf_health_check, register_health_check};
 
-/// Returns the time of the last import from another cluster, and commands that write "not updated
-/// since" that time into the check output of each imported node. The nodes keep their health
-/// status.
+/// Returns the time of the last import from Consul, and commands that write "not updated since
+/// TIME" into the health check output of each imported node. The nodes keep their health status.
 ///
-/// Returns `None` while the importer is active, or if all imported nodes already have that output.
+/// Returns `None` while the import process holds its KV lock and has imported within `SILENCE_MAX`,
+/// or if all imported nodes already have that output.
 #[must_use]
 pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
@@ -35,6 +36,6 @@ pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Comm
     Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())
 }
 
-/// How long a running importer may get no response from the cluster that it imports from, before
-/// the imported nodes are marked as stale.
+/// How long a running import from Consul may make no update before the imported nodes are marked as
+/// stale.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -43,7 +43,8 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
 }
 
 fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    let Ok(alive) = build_serf_health_check(HealthStatus::Passing, "Agent alive and reachable") else {
+    let Ok(alive) = build_serf_health_check(HealthStatus::Passing, "Agent alive and reachable")
+    else {
         return;
     };
     let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
@@ -53,9 +54,9 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         && !entry.node.id.is_empty()
         && entry.node.id != id
     {
-        // The member has a different node ID than the catalog node of the same name. Gossip allows
-        // one node per name, so the catalog node is gone. Mark it as failed first, because the
-        // catalog only reassigns the name of a node that is not alive.
+        // The gossip member has the name of a catalog node but a different node ID, so it has
+        // replaced that node. Mark the old node as failed first, because the catalog refuses to
+        // give a live node's name to another node ID.
         mark_node_failed(member, Some(entry), commands);
         node_info = Some(node_attributes_from_member(member, id));
     }
@@ -87,9 +88,9 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
             service: service.clone().filter(|_| !is_service_current),
             checks: if is_node_current { Vec::new() } else { vec![alive] },
         });
-        // A node that is not in the catalog yet may register itself before this command is applied.
-        // Use `Command::Welcome` for it, which unlike `Register` does not overwrite the node's
-        // attributes.
+        // The agent of a new node may register the node before this command is applied.
+        // `Command::Welcome` is a registration that, unlike `Register`, then leaves the node's ID,
+        // addresses and metadata unchanged.
         let is_new = entry.is_none();
         let command = if is_new { Command::Welcome } else { Command::Register };
         commands.push(command(registration));
@@ -104,7 +105,8 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
 fn mark_node_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
     // A node that is not in the catalog needs no failing check.
     let Some(entry) = entry else { return };
-    let Ok(failed) = build_serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
+    let Ok(failed) =
+        build_serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
     else {
         return;
     };
@@ -128,7 +130,8 @@ fn deregister_node(node: &NodeName) -> Command {
     Command::Deregister(Deregistration { node: node.clone(), target })
 }
 
-/// Returns the node attributes that gossip provides. The node's agent registers the rest.
+/// Returns the node attributes, such as the address, that can be derived from a gossip member. The
+/// node's own agent registers the remaining attributes.
 fn node_attributes_from_member(member: &Member, id: &str) -> NodeAttributes {
     NodeAttributes {
         id: id.to_owned(),
@@ -179,7 +182,10 @@ fn build_consul_service(member: &Member) -> Option<Service> {
     })
 }
 
-fn build_serf_health_check(status: HealthStatus, output: &str) -> Result<CheckRegistration, NameError> {
+fn build_serf_health_check(
+    status: HealthStatus,
+    output: &str,
+) -> Result<CheckRegistration, NameError> {
     Ok(CheckRegistration {
         id: CheckId::new(SERF_HEALTH)?,
         name: "Serf Health Status".to_owned(),

@@ -1,5 +1,5 @@
-//! Deregisters nodes whose agent is not in the gossip pool, after a grace period if they were
-//! restored from a snapshot.
+//! Deregisters catalog nodes whose agent is not in the gossip pool. Nodes restored from a snapshot
+//! first get time for their agents to join.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use lictor_state::catalog::state::{NodeEntry, TableRevisions};
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{
-    CONSUL_SERVICE, deregister_node, has_matching_check, register_health_check, build_serf_health_check,
+    CONSUL_SERVICE, build_serf_health_check, deregister_node, has_matching_check,
+    register_health_check,
 };
 
 /// Returns commands that deregister nodes whose agent is no longer a gossip member, because it was
@@ -43,7 +44,9 @@ pub fn reap_orphaned_nodes(
         if !had_agent || member_names.contains(&entry.node.name) {
             continue;
         }
-        match restored_node_removal_time(&view.table_revisions(), entry).filter(|until| now < *until) {
+        match restored_node_removal_time(&view.table_revisions(), entry)
+            .filter(|until| now < *until)
+        {
             Some(until) => mark_node_awaiting_agent(entry, until, &mut commands),
             None if POOL_CONVERGED_AFTER <= time_in_pool => {
                 commands.push(deregister_node(&entry.node.name));
@@ -62,8 +65,9 @@ fn restored_node_removal_time(tables: &TableRevisions, entry: &NodeEntry) -> Opt
         .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))
 }
 
-/// Marks a restored node as waiting for its agent. Also removes its `consul` service, since it is
-/// not a server of this cluster.
+/// Writes into the `serfHealth` output of a node restored from a snapshot that its agent has until
+/// `until` to join. Also removes the node's `consul` service, since the node is not a server of
+/// this cluster.
 fn mark_node_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command>) {
     let name = &entry.node.name;
     if let Some(service) =
@@ -84,9 +88,10 @@ fn mark_node_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Co
     }
 }
 
-/// Time after startup by which a server is assumed to have rejoined the pool.
+/// Time in the gossip pool after which a restarted server is assumed to have reconnected to it.
+/// Until then, the server leaves nodes without a gossip member alone.
 const POOL_REJOINED_AFTER: Duration = Duration::from_secs(10);
 
-/// Time after startup by which a server is assumed to know all members. Disconnected agents
-/// reconnect within a few minutes.
+/// Time in the gossip pool after which a restarted server is assumed to know all members, and may
+/// deregister the nodes that are not members. Disconnected agents reconnect within a few minutes.
 pub(super) const POOL_CONVERGED_AFTER: Duration = Duration::from_secs(300);

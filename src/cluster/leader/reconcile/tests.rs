@@ -228,7 +228,8 @@ fn restored_nodes_await_agents_for_grace_period() {
     register_node(&mut saved, "external", "", &["ping"]);
     let restored = Now(1_797_971_206_000);
     let mut catalog = restore_catalog(&saved, restored, None);
-    // The grace period is stored in the catalog, so it survives a leader change.
+    // The time until which restored nodes wait for their agents is stored in the catalog, so it
+    // survives a leader change.
     let applied = reap_and_apply(&mut catalog, restored);
     let awaited = "serfHealth passing";
     assert_eq!(
@@ -245,7 +246,7 @@ fn restored_nodes_await_agents_for_grace_period() {
         .assert_eq(&output(&catalog));
     register_node(&mut catalog, "came-and-went", "c", &["serfHealth"]);
     assert_eq!(reap_and_apply(&mut catalog, restored), ["deregister came-and-went"]);
-    // One of the agents joins.
+    // The agent of the restored node `web1` joins the gossip pool.
     let joined = [client_member("web1", MemberStatus::Alive)];
     let mut with_agent = catalog.clone();
     check_reconcile(&mut with_agent, &joined, &expect!["register web1 serfHealth passing"]);

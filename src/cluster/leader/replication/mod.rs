@@ -1,8 +1,8 @@
 //! Computes the commands that align the ACLs of a secondary datacenter with those of the primary.
 //!
-//! A secondary stores local tokens, replicas of the primary's policies and roles, and the policies
-//! and roles that it created itself under an earlier version. Global tokens are looked up at the
-//! primary, and are not stored.
+//! A secondary datacenter stores its local tokens, replicas of the primary's policies and roles,
+//! and any policies and roles that were created in it under an earlier lictor version. It does not
+//! store global tokens, but looks them up in the primary datacenter.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::{Command, View};
 
-/// Returns commands that leave a secondary datacenter without stored global tokens. Tokens restored
-/// from a snapshot are deleted. Tokens created in this datacenter become local, since they were
-/// never valid elsewhere. The anonymous token and the configured `initial_management` token are
-/// unchanged.
+/// Returns commands that remove the global ACL tokens from a secondary datacenter, which must store
+/// only local ones. Global tokens restored from a snapshot are deleted. Those created in this
+/// datacenter become local tokens, since they were never valid elsewhere. The anonymous token and
+/// the configured `initial_management` token are unchanged.
 #[must_use]
 pub fn delete_or_localize_global_tokens(
     view: &View,
@@ -54,11 +54,13 @@ pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
             }
         }
     }
-    // Delete only if the primary's revision is newer than the replica's. A lower revision means
-    // that the primary lost its data, and a deletion would permanently unlink the replica from
-    // local tokens.
+    // Delete a replica that the primary datacenter no longer lists only if the primary's revision
+    // is higher than the one recorded in the replica's description. Otherwise the primary has lost
+    // data, and deleting the policy or role would permanently remove it from the local tokens that
+    // use it.
     let may_delete = |description: &str| {
-        revision_from_replication_suffix(description).is_some_and(|revision| revision < primary.revision)
+        revision_from_replication_suffix(description)
+            .is_some_and(|revision| revision < primary.revision)
     };
     for role in view.acl_roles() {
         if !roles.contains(&role.id) && may_delete(&role.description) {
@@ -103,9 +105,9 @@ fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
     (!is_current).then(|| Command::AclRoleSet(Box::new(replica)))
 }
 
-/// Returns the name for a replicated policy or role. `holder` is the ID of the local policy or role
-/// that already has `name`, if any. If that is not `id`, then `id` is appended to make the name
-/// unique.
+/// Returns the name under which a policy or role from the primary datacenter is stored: `name`, or
+/// `NAME-ID` if a different local policy or role already has that name. `holder` is the ID of the
+/// local one called `name`, if any.
 fn unique_replica_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
     if holder.is_none_or(|holder| holder == id) { name.to_owned() } else { format!("{name}-{id}") }
 }

@@ -44,7 +44,8 @@ pub fn check_bootstrap_readiness(
             return BootstrapReadiness::ClusterExists(member.name.clone());
         }
         match member.tags.get("expect") {
-            // A non-voter can be added after the bootstrap.
+            // A non-voter without `bootstrap_expect` is left out of the initial cluster. The leader
+            // adds it later.
             None if !server.peer.is_voter => {}
             None => others.push(server.peer),
             Some(expects) if *expects == expect.to_string() => peers.push(server.peer),

@@ -1,9 +1,10 @@
-//! Determines from gossip tags which cluster an agent belongs to, so that empty servers do not
-//! replace a cluster that is only down.
+//! Determines from gossip tags which Raft cluster an agent belongs to, so that servers with empty
+//! data dirs do not replace a cluster that is only temporarily down.
 //!
-//! A cluster *may return* while one of its servers is alive or failed. It is gone once every server
-//! has left, or has come back under the same name with a different data directory. While it may
-//! return, its client agents call no other servers, and empty servers do not bootstrap.
+//! A cluster can still come back while gossip lists one of its servers as alive or failed. Until
+//! then, its client agents send no RPCs to other servers, and servers with empty data dirs do not
+//! bootstrap. The cluster is gone for good once every server has left, or has rejoined under the
+//! same name with a different data dir.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,9 +20,10 @@ use crate::leader::servers::{TaggedServer, parse_server_tags};
 /// belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterTag {
-    /// No tag: a server of version 0.1.0, or a client agent that is not bound to a cluster.
+    /// The member has no `cluster` tag: it is a server of lictor 0.1.0, or a client agent that
+    /// currently belongs to no Raft cluster.
     Absent,
-    /// A server without data.
+    /// The member is a server with an empty data dir, which belongs to no Raft cluster yet.
     Empty,
     Id(u64),
 }
@@ -51,13 +53,15 @@ impl ClusterTag {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingCluster {
     pub failed_servers: Vec<NodeName>,
-    /// Number of live client agents that are bound to a cluster with no running server.
+    /// The number of live client agents whose `cluster` tag names a Raft cluster that has no
+    /// running server.
     pub client_count: usize,
 }
 
 impl MissingCluster {
-    /// Looks for clusters that are down but may return, which a server must wait for. `local` is
-    /// the ID of this server's cluster, if it has one.
+    /// Finds the gossip members of other Raft clusters whose servers are all down but may come
+    /// back, so that this server does not replace such a cluster. `local` is the ID of this
+    /// server's cluster, if it has one.
     #[must_use]
     pub fn find_among_members(local: Option<u64>, members: &[Member]) -> Option<Self> {
         let running = members.iter().filter(|it| it.is_server() && is_alive(it));
@@ -71,9 +75,9 @@ impl MissingCluster {
             {
                 continue;
             }
-            // A failed server without a cluster tag runs version 0.1.0, and may have data. It
-            // counts as part of another cluster only if this server has no cluster, because
-            // otherwise it may belong to the same one.
+            // A failed server without a `cluster` tag runs lictor 0.1.0, so its cluster is unknown.
+            // If this server has a cluster, assume that the failed server belongs to it. If not,
+            // assume that the failed server holds the data of another cluster.
             let is_other = tag != ClusterTag::Absent || local.is_none();
             if member.is_server() && member.status == MemberStatus::Failed && is_other {
                 missing.failed_servers.push(member.name.clone());
@@ -95,13 +99,14 @@ pub struct ClusterBinding {
     identity: Option<ClusterIdentity>,
     /// Servers known before this agent's restart that have not appeared in the gossip pool yet.
     unseen: BTreeSet<NodeName>,
-    /// The time since which another cluster has been running in the gossip pool while no server of
-    /// this agent's cluster has appeared there. Starts the `POOL_MERGE_MAX` timeout.
+    /// When this restarted agent first saw only servers of another cluster in the gossip pool.
+    /// After `POOL_MERGE_MAX` without one of its own servers, it switches to that cluster.
     contested_since: Option<Now>,
 }
 
 impl ClusterBinding {
-    /// Creates a binding from the cluster identity persisted before a restart, if any.
+    /// Restores the client agent's cluster ID and known servers from the values persisted before a
+    /// restart, if any.
     #[must_use]
     pub fn new(stored: Option<ClusterIdentity>) -> Self {
         let unseen = stored.iter().flat_map(|it| it.servers.keys().cloned()).collect();
@@ -115,11 +120,13 @@ impl ClusterBinding {
 
     #[must_use]
     pub fn cluster_gossip_tag(&self) -> ClusterTag {
-        self.current_cluster_identity().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
+        self.current_cluster_identity()
+            .map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
     }
 
-    /// Returns the time at which [`ClusterBinding::update_from_members`] must be called even if the members have
-    /// not changed.
+    /// Returns the time at which this agent stops waiting for its own servers and switches to
+    /// another cluster. The caller must call `update_from_members` then, even if the gossip members
+    /// have not changed.
     #[must_use]
     pub fn cluster_switch_deadline(&self) -> Option<Now> {
         self.contested_since.map(|since| since.after(POOL_MERGE_MAX))
@@ -132,9 +139,11 @@ impl ClusterBinding {
         let mut next = most_advertised_cluster(members);
         if let Some(cluster) = &mut self.identity {
             let alive = || servers.iter().filter(|it| it.status == MemberStatus::Alive);
-            // `operator recover` gives a surviving server a new cluster ID.
-            let recovered =
-                alive().filter(|it| contains_server_raft_id(cluster, it)).find_map(TaggedServer::cluster_id);
+            // A known server that advertises a different cluster ID got it from
+            // `lictor operator recover`, so this agent switches to the new ID too.
+            let recovered = alive()
+                .filter(|it| contains_server_raft_id(cluster, it))
+                .find_map(TaggedServer::cluster_id);
             if alive().any(|it| is_cluster_member(cluster, it)) {
                 next = Some(cluster.id);
             } else if recovered.is_some() {
@@ -168,9 +177,10 @@ impl ClusterBinding {
         self.unseen.clear();
     }
 
-    /// Returns the servers to send RPCs to: the live ones, or else the failed ones, which may
-    /// recover before gossip reports it. Returns `None` if the pool has no servers, so that the
-    /// agent keeps its known addresses.
+    /// Returns the servers of this agent's cluster to send RPCs to: the live ones, or else the
+    /// failed ones, which may recover before gossip reports it. Returns `None` if the gossip pool
+    /// has no live or failed server and none of another cluster, so that the agent keeps the
+    /// addresses that it knows.
     #[must_use]
     pub fn servers_to_call(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
         let (local, others): (Vec<_>, Vec<_>) =
@@ -220,7 +230,8 @@ impl TaggedServer {
     }
 }
 
-/// Returns the ID of the running cluster that the most agents advertise.
+/// Returns the cluster ID that the most live members have in their `cluster` gossip tag, among the
+/// clusters that have a live server.
 fn most_advertised_cluster(members: &[Member]) -> Option<u64> {
     let mut counts: BTreeMap<u64, (bool, usize)> = BTreeMap::new();
     for member in members.iter().filter(|it| is_alive(it)) {

@@ -2,9 +2,9 @@
 //!
 //! A new server first replicates the log as a non-voter, and is promoted once it has been healthy
 //! for `server_stabilization_time`. A server is removed if it has left, or has lost its data and
-//! returned with a new Raft ID. A failed server is removed only while fewer than half of all
-//! servers have failed. Otherwise the remaining servers could form a quorum without a majority of
-//! the original cluster.
+//! returned with a new Raft ID. A failed server is removed only while the working servers outnumber
+//! the failed ones by at least two. This keeps the remaining servers from forming a quorum without
+//! a majority of the original cluster.
 
 mod bootstrap;
 
@@ -45,7 +45,8 @@ impl AutopilotPlanner {
         settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
         let (local, datacenter) = local;
-        // A removed leader remains leader briefly, and must not add itself again.
+        // A leader that was removed from the Raft membership remains leader briefly. Plan nothing
+        // then, or it would add itself again.
         if !cluster.peers.iter().any(|peer| Some(peer.id) == cluster.leader) {
             return None;
         }
@@ -105,7 +106,9 @@ impl AutopilotPlanner {
         })
     }
 
-    /// Removes a server that has been failed for `DEAD_AFTER`, provided that enough servers remain.
+    /// Plans the removal of a server that gossip has listed as failed for `DEAD_AFTER`. Requires
+    /// `cleanup_dead_servers`, at least `min_quorum` working servers, and at least two more working
+    /// servers than failed ones.
     fn plan_dead_server_removal(
         &self,
         now: Now,
@@ -194,8 +197,8 @@ fn plan_server_addition<'a>(
     Some(PeerChange::Add(server.peer.clone()))
 }
 
-/// Records `now` for each ID that is not yet in `since`, and removes the entries that are not in
-/// `ids`.
+/// Tracks since when each server has been in `ids`: inserts new IDs into `since` with the time
+/// `now`, and removes the IDs that are no longer in `ids`.
 fn update_first_seen_times(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
     since.retain(|id, _| ids.contains(id));
     for id in ids {
@@ -209,7 +212,8 @@ pub const RAFT_ID_TAG: &str = "raft_id";
 /// Delay before retrying a server that refused to join this cluster.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Time for which a server must be failed before it is removed. A restart takes less than this.
+/// How long gossip must list a server as failed before autopilot removes it. It is long enough for
+/// a server to restart.
 const DEAD_AFTER: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -139,7 +139,7 @@ fn refusing_server_is_retried_without_blocking_others() {
     assert!(planner.record_join_refusal(Now(0), 2));
     assert_eq!(sample(4, &mut planner), None);
     assert_eq!(sample(5, &mut planner), added);
-    // A repeated refusal returns `false`.
+    // Only a server's first refusal to join returns `true`.
     assert!(!planner.record_join_refusal(Now(6_000), 2));
     assert_eq!(sample(10, &mut planner), Some(PeerChange::Promote(3)));
 }
@@ -195,8 +195,15 @@ fn dead_server_cleanup_respects_min_quorum() {
         let settings = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
         let (mut planner, cluster) =
             (AutopilotPlanner::default(), cluster_status(&[1, 2, 3, 4, 5], &[]));
-        let mut poll =
-            |now| planner.plan_next_membership_change(Now(now), &cluster, (&local, &dc), &members, &settings);
+        let mut poll = |now| {
+            planner.plan_next_membership_change(
+                Now(now),
+                &cluster,
+                (&local, &dc),
+                &members,
+                &settings,
+            )
+        };
         assert_eq!((poll(0), poll(100_000)), (None, expected), "{min_quorum}");
     }
 }
@@ -266,8 +273,8 @@ fn client_member(cluster: u64) -> Member {
     named_server("c1", 0, ALIVE, &["role=node", &format!("cluster={cluster}")])
 }
 
-/// Updates the binding with `members` at `second`, and returns the Raft IDs of the servers that the
-/// client agent would call.
+/// Passes the gossip `members` to a client agent's `ClusterBinding` at time `second`, and returns
+/// the Raft IDs of the servers to which the agent would send RPCs.
 fn called_server_ids(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
     binding.update_from_members(members, Now(second * 1_000));
     binding.servers_to_call(members).unwrap().iter().map(|peer| peer.id).collect()
@@ -300,8 +307,8 @@ fn client_agent_rebinds_only_if_cluster_cannot_return() {
         (vec![left, foreign_server()], vec![9]),
         // The server's data directory was wiped.
         (vec![named_server("n1", 5, ALIVE, &["cluster=5"])], vec![5]),
-        // The cluster was recovered with a new ID, while a failed server still advertises the old
-        // one.
+        // `operator recover` gave the cluster a new ID, while a failed server still advertises the
+        // old ID.
         (
             vec![server_member(1, ALIVE, &["cluster=7"]), server_member(2, FAILED, &["cluster=1"])],
             vec![1],
@@ -337,6 +344,10 @@ fn cluster_is_missing_only_if_it_may_return() {
         (Some(9), vec![foreign_server(), failed.clone(), client_member(1)], true),
         (Some(9), vec![foreign_server(), failed, old, client_member(9)], false),
     ] {
-        assert_eq!(MissingCluster::find_among_members(local, &members).is_some(), is_missing, "{members:?}");
+        assert_eq!(
+            MissingCluster::find_among_members(local, &members).is_some(),
+            is_missing,
+            "{members:?}"
+        );
     }
 }

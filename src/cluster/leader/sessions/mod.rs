@@ -21,7 +21,8 @@ pub struct SessionTimers {
     timers: BTreeMap<SessionId, SessionTimer>,
     /// The session timers, ordered by deadline.
     deadlines: BTreeSet<(Now, SessionId)>,
-    /// The revision of the session table that the timers reflect. `None` before the first poll.
+    /// The revision of the catalog's session table when the timers were last synchronized with it,
+    /// or `None` if they never were.
     synced_revision: Option<Revision>,
 }
 
@@ -33,8 +34,8 @@ struct SessionTimer {
 }
 
 impl SessionTimers {
-    /// Updates the timers from `view` and `renewed`, and returns commands that destroy the expired
-    /// sessions.
+    /// Starts and removes timers to match the sessions in `view`, restarts the timers of the
+    /// `renewed` sessions, and returns commands that destroy the expired sessions.
     ///
     /// Call this when sessions are created, destroyed or renewed, and at `next_deadline`. `now`
     /// must be monotonic, but may have any epoch. If an expired session still exists after ten

@@ -11,19 +11,21 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::ReapTombstones;
 use lictor_state::catalog::{Command, View};
 
-/// Samples the KV revision over time to determine the age of tombstones. A new leader starts
-/// without samples, so tombstones then live slightly longer, which is harmless.
+/// Periodically records the current KV revision with the time, because a tombstone stores only its
+/// revision and not its age. A new leader starts without these records, so tombstones then live
+/// slightly longer, which is harmless.
 #[derive(Debug, Default)]
 pub struct TombstoneReaper {
-    /// Oldest first, at least [`SAMPLE_INTERVAL`] apart, and at most [`SAMPLES_MAX`] entries.
+    /// Pairs of a time and the KV revision at that time, oldest first. They are at least
+    /// `SAMPLE_INTERVAL` apart, and there are at most `SAMPLES_MAX`.
     samples: VecDeque<(Now, Revision)>,
-    /// The newest sampled revision that is at least `TOMBSTONE_TTL` old.
+    /// Tombstones up to this KV revision are at least `TOMBSTONE_TTL` old, and may be removed.
     reapable_revision: Revision,
 }
 
 impl TombstoneReaper {
-    /// Samples the KV revision, and returns a command that removes expired tombstones, if there are
-    /// any. Call this at least every [`SAMPLE_INTERVAL`].
+    /// Records the current KV revision and time, and returns a command that removes the expired
+    /// tombstones, if there are any. Call this at least every `SAMPLE_INTERVAL`.
     #[must_use = "nothing is deleted until the command is proposed"]
     pub fn plan_tombstone_removal(&mut self, now: Now, view: &View) -> Option<Command> {
         let latest = self.samples.back().map(|(at, _)| *at);
@@ -49,10 +51,12 @@ impl TombstoneReaper {
 /// How long a tombstone is retained, as in Consul.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// Interval between samples of the KV revision. A tombstone can outlive its TTL by this much.
+/// How often the leader records the current KV revision in order to date tombstones. A tombstone
+/// can outlive its TTL by this much.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Enough samples to cover `TOMBSTONE_TTL`, with one to spare.
+/// The number of recorded `(time, KV revision)` pairs to keep: enough to span `TOMBSTONE_TTL`, plus
+/// one.
 const SAMPLES_MAX: usize = 32;
 
 #[cfg(test)]

@@ -112,7 +112,8 @@ impl DataDir {
         let db = LogDatabase::open(path).map_err(open_error)?;
         let mut meta = db.read_meta().map_err(corruption_error)?;
         let marks = watermark.marks().clone();
-        let extent = db.scan_and_verify_entries(meta.purged, marks.last).map_err(corruption_error)?;
+        let extent =
+            db.scan_and_verify_entries(meta.purged, marks.last).map_err(corruption_error)?;
         let is_new = meta == LogMeta::default() && extent == LogExtent::default();
         if is_new && marks.last.is_none() && marks.vote.is_none() {
             db.write_node_id(marks.node_id).map_err(open_error)?;
@@ -122,8 +123,9 @@ impl DataDir {
         let node_id = marks.node_id;
         let committed = marks.committed;
         meta.committed = meta.committed.max(committed);
-        // A crash may have occurred between a log write and the watermark update. That write now
-        // counts as acknowledged, so advance the watermark to let a later startup detect its loss.
+        // After a crash between a log write and the update of the watermark file, the log is ahead
+        // of that file. openraft treats the whole log as acknowledged, so record its end in the
+        // watermark file, which lets a later startup detect lost entries.
         let (last, vote, purged) = (extent.last, meta.vote, meta.purged);
         let found = DurableMarks { node_id, last, vote, purged, committed };
         if found != marks {
@@ -179,7 +181,8 @@ pub(in crate::raft) fn random_node_id() -> u64 {
     ((high ^ low.rotate_left(32)) >> 11).max(1)
 }
 
-/// Returns an error if the log lacks entries or a vote that the watermark records as durable.
+/// Returns an error if the log lacks entries or a vote that were synced to it, according to the
+/// separate watermark file.
 pub(in crate::raft) fn verify_log_against_watermark(
     marks: &DurableMarks,
     meta: &LogMeta,
@@ -210,7 +213,8 @@ pub(in crate::raft) fn verify_log_against_watermark(
         return truncated_error(extent.at_watermark, marks.last);
     }
     let is_vote_current = marks.vote.as_ref().is_none_or(|expected| {
-        // Votes are only partially ordered, so an incomparable vote also counts as lost.
+        // Raft votes are only partially ordered. The log has lost a vote unless its vote is equal
+        // to or greater than the one in the watermark file.
         meta.vote.as_ref().is_some_and(|vote| expected <= vote)
     });
     if !is_vote_current {

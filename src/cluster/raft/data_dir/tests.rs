@@ -151,8 +151,8 @@ fn interrupted_first_start_is_recoverable() {
     assert!(!dir.path().join("watermark.new").exists());
 }
 
-/// After a restart, openraft treats the whole log as acknowledged. The watermark must cover it so
-/// that a later loss is detected.
+/// After a restart, openraft treats the whole log as acknowledged. Startup must therefore record
+/// the log's last entry in the watermark file, so that a later loss of entries is detected.
 #[test]
 fn open_advances_watermark_to_log() {
     let dir = tempfile::tempdir().unwrap();
@@ -165,7 +165,8 @@ fn open_advances_watermark_to_log() {
     assert_eq!(open().journal.watermark().vote, vote);
 }
 
-/// Verifies a log against a watermark. Each is given as the `(term, index)` of its last entry.
+/// Verifies a log that ends at `log` against a watermark file that records `marks` as the last
+/// durable entry. Both are `(term, index)` pairs.
 fn check_watermark(marks: (u64, u64), log: (u64, u64), expected: &Expect) {
     let id = |(term, index)| LogId { leader_id: LeaderId { term, node_id: 1 }, index };
     let last = Some(id(marks)).filter(|id| 0 < id.index);

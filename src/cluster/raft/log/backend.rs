@@ -20,8 +20,8 @@ pub(in crate::raft) struct CommitGroup {
     pub(in crate::raft) committed: Option<LogId>,
     /// The last entry to purge.
     pub(in crate::raft) purged: Option<LogId>,
-    /// Whether a caller has requested a flush, which also syncs the watermark file (the record of
-    /// the log's durable end).
+    /// Whether a caller has requested a flush. A flush also syncs the watermark file, which records
+    /// the log's last durable entry.
     pub(in crate::raft) is_flush: bool,
 }
 
@@ -36,8 +36,8 @@ pub(in crate::raft) trait LogBackend: Send + 'static {
     /// Deletes the rows of purged entries. The deletion need not be durable.
     fn delete_purged(&mut self, range: Range<u64>) -> io::Result<()>;
 
-    /// Reclaims the disk space of deleted entries, if the gain is large and there is enough free
-    /// space. Blocks the log while it runs.
+    /// Reclaims the disk space of deleted entries, if they take up much more space than the live
+    /// ones and the disk has room for a copy of the log. Blocks the log while it runs.
     fn compact(&mut self, _health: &DiskHealth) -> io::Result<()> {
         Ok(())
     }
@@ -49,6 +49,7 @@ pub(in crate::raft) trait LogBackend: Send + 'static {
     /// record survives a process crash but not a power loss.
     fn write_watermark(&mut self, marks: DurableMarks) -> io::Result<()>;
 
-    /// Syncs the watermark so that it survives a power loss.
+    /// Syncs the watermark file, which records the log's last durable entry, so that it survives a
+    /// power loss.
     fn sync_watermark(&mut self) -> io::Result<()>;
 }

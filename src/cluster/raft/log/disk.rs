@@ -43,13 +43,15 @@ pub(in crate::raft) struct LogMeta {
 /// The range and size of the log entries found at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::raft) struct LogExtent {
-    /// The index of the first stored row, which may be purged but not yet deleted.
+    /// The index of the first entry in the database. Raft may already have purged that entry,
+    /// because rows are deleted some time after a purge.
     pub(in crate::raft) first: Option<u64>,
     /// The last entry, or the last purged entry if the log is empty.
     pub(in crate::raft) last: Option<LogId>,
-    /// The entry at the index that the watermark records as durable, if the log contains it.
+    /// The ID of the entry at the index that the watermark file records as the last durable one, if
+    /// the log contains that index.
     pub(in crate::raft) at_watermark: Option<LogId>,
-    /// The total size of all rows, including purged ones.
+    /// The total size of all stored entries, including those that are purged but not yet deleted.
     pub(in crate::raft) bytes: u64,
 }
 
@@ -77,7 +79,8 @@ impl LogDatabase {
         batch.commit()
     }
 
-    /// Scans the log, verifying that the entries after `purged` are intact and contiguous.
+    /// Returns the range and size of the stored log entries, and verifies that those after `purged`
+    /// are intact and contiguous.
     pub(in crate::raft) fn scan_and_verify_entries(
         &self,
         purged: Option<LogId>,
@@ -120,7 +123,10 @@ impl LogDatabase {
     }
 
     /// Durably overwrites every membership entry in the log with `membership`.
-    pub(in crate::raft) fn overwrite_membership_entries(&self, membership: &Membership) -> io::Result<()> {
+    pub(in crate::raft) fn overwrite_membership_entries(
+        &self,
+        membership: &Membership,
+    ) -> io::Result<()> {
         let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));
         for row in self.0.rows.iter() {
             let (index, bytes) = parse_log_row(row).map_err(io::Error::other)?;
@@ -231,8 +237,8 @@ impl LogBackend for DiskLogBackend {
     }
 
     fn delete_purged(&mut self, range: Range<u64>) -> io::Result<()> {
-        // No sync is needed: the purge position is already durable, so losing this deletion is
-        // harmless.
+        // No sync is needed: the last purged index is already durable, so if this deletion is lost,
+        // the next startup repeats it.
         self.remove_entries(range, PersistMode::Buffer)
     }
 

@@ -82,13 +82,14 @@ impl LogStore {
         backend: impl LogBackend,
         health: Arc<DiskHealth>,
     ) -> io::Result<Self> {
-        let (log, writer) = Self::on_disk_with_unstarted_writer(db, (meta, extent), backend, health);
+        let (log, writer) =
+            Self::on_disk_with_unstarted_writer(db, (meta, extent), backend, health);
         let (ended, end) = oneshot::channel();
         *lock(&log.writer_exit) = Some(end);
         let run = move || {
             writer.run();
-            // Signals that the thread has exited. Even after a panic, the sender is dropped after
-            // the writer.
+            // Dropping `ended` signals that the thread has exited. Even after a panic, this happens
+            // only after `writer` has been dropped and has closed its files.
             drop(ended);
         };
         std::thread::Builder::new().name("log".to_owned()).spawn(run)?;
@@ -133,8 +134,8 @@ impl LogStore {
                     tokio::time::sleep(STALL_CHECK_INTERVAL).await;
                 }
             };
-            // Scale the threshold with the usual latency, so that a consistently slow disk does not
-            // count as stalled.
+            // A write counts as stalled only after four times the usual write latency, so that a
+            // consistently slow disk is not reported.
             self.health
                 .stalls
                 .await_with_stall_detection(
@@ -153,7 +154,8 @@ impl LogStore {
         self.shared.wake_writer();
         let end = lock(&self.writer_exit).take();
         if let Some(end) = end {
-            // The sender is only ever dropped, so the error is expected.
+            // The log thread signals its exit by dropping the sender, so the receive error is
+            // expected.
             let _ = end.await;
         }
         if let Err(error) = flushed {
@@ -180,7 +182,10 @@ impl LogStore {
     }
 
     /// Queues a job for the log thread and waits until it is durable.
-    async fn submit_job_and_wait(&self, job: impl FnOnce(CompletionSender) -> LogJob) -> io::Result<()> {
+    async fn submit_job_and_wait(
+        &self,
+        job: impl FnOnce(CompletionSender) -> LogJob,
+    ) -> io::Result<()> {
         let (done, completion) = oneshot::channel();
         {
             let mut state = self.shared.lock();
@@ -277,8 +282,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    // The commit index is persisted lazily, with the next batch of log writes. A stale value only
-    // leaves more entries to apply after startup.
+    // The commit index is written to disk only with the next batch of log writes. If a crash loses
+    // it, a restarted server applies the remaining entries once a leader reports them as committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut state = self.shared.lock();
         state.committed = committed;

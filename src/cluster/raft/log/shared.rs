@@ -1,5 +1,5 @@
-//! Defines the state that the log thread shares with its callers: the job queue, the in-memory tail
-//! and the log positions.
+//! Defines the state that the thread that writes the Raft log shares with its callers: the job
+//! queue, the newest entries cached in memory, and the log positions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -18,7 +18,8 @@ use crate::raft::types::{Entry, LogId, Vote};
 
 #[derive(Default)]
 pub(in crate::raft) struct SharedLog {
-    /// Must only be locked briefly, because async tasks lock it too.
+    /// The job queue and the cached log entries. Hold this lock only briefly, because async tasks
+    /// take it too.
     state: Mutex<SharedLogState>,
     pub(in crate::raft) wake_writer: Condvar,
     /// Wakes the task that replaces the log thread in simulations.
@@ -41,8 +42,8 @@ impl SharedLog {
 
 #[derive(Default)]
 pub(in crate::raft) struct SharedLogState {
-    /// Jobs queued for the log thread. Appends are bounded by their total size, and other jobs are
-    /// awaited one at a time.
+    /// Jobs queued for the log thread. The queue is bounded: appends are limited by their total
+    /// size, and the caller of any other job waits for it before queueing the next.
     pub(in crate::raft) jobs: VecDeque<LogJob>,
     /// The jobs that the log thread is currently writing.
     in_flight: Vec<LogJob>,
@@ -137,7 +138,8 @@ impl SharedLogState {
         latencies.get(median).filter(|_| 1 < latencies.len()).copied().unwrap_or_default()
     }
 
-    /// Appends an entry to the in-memory tail, which makes it readable.
+    /// Appends an entry to the in-memory cache of the newest entries, so that it can be read before
+    /// it is on disk.
     pub(in crate::raft) fn append_to_cache(&mut self, entry: Entry, bytes: usize) {
         if self.last == self.purged {
             self.first_index = entry.log_id.index;
@@ -149,8 +151,8 @@ impl SharedLogState {
         }
     }
 
-    /// Evicts the oldest entries from memory until the tail fits its size limit. Entries after
-    /// `durable` are not on disk yet, and are never evicted.
+    /// Evicts the oldest entries from the in-memory cache until it fits `tail_bytes_max`. Entries
+    /// after `durable` are not on disk yet, and are never evicted.
     pub(in crate::raft) fn evict_durable_entries(&mut self, durable: Option<LogId>) {
         let Some(durable) = durable else { return };
         while self.tail_bytes_max < self.tail_bytes {
@@ -162,14 +164,16 @@ impl SharedLogState {
         }
     }
 
-    /// Removes the entries at or after index `from` from the in-memory tail.
+    /// Removes the entries at or after index `from` from the in-memory cache, and makes `last` the
+    /// log's last entry.
     pub(in crate::raft) fn truncate(&mut self, from: u64, last: Option<LogId>) {
         let removed = self.tail.split_off(&from);
         self.tail_bytes -= removed.values().map(|(_, bytes)| bytes).sum::<usize>();
         self.last = last;
     }
 
-    /// Removes the entries up to and including `purged` from the in-memory tail.
+    /// Removes the entries up to and including `purged` from the in-memory cache, and records
+    /// `purged` as the last purged entry.
     pub(in crate::raft) fn purge(&mut self, purged: LogId) {
         let retained = self.tail.split_off(&(purged.index + 1));
         self.tail = retained;
@@ -180,7 +184,10 @@ impl SharedLogState {
 
     /// Splits `range` into the indexes that must be read from disk and the subsequent entries that
     /// are in memory.
-    pub(in crate::raft) fn read_cached_entries(&self, range: Range<u64>) -> (Range<u64>, Vec<Entry>) {
+    pub(in crate::raft) fn read_cached_entries(
+        &self,
+        range: Range<u64>,
+    ) -> (Range<u64>, Vec<Entry>) {
         let purged_end = self.purged.map_or(0, |purged| purged.index + 1);
         let start = range.start.max(self.first_index).max(purged_end);
         let end = range.end.min(self.last.map_or(0, |last| last.index + 1));

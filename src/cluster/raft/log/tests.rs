@@ -140,7 +140,8 @@ impl LogBackend for RecordingBackend {
     }
 }
 
-/// A power loss at any point must not leave the watermark ahead of the log.
+/// After a power loss at any point, the watermark file must not record an entry as durable that the
+/// log lacks.
 #[test]
 fn watermark_is_never_ahead_of_log() {
     let recorder = RecordingBackend::default();
@@ -214,7 +215,8 @@ async fn truncated_log_reopens() {
     assert_eq!(open().log.last_log_id(), last);
 }
 
-/// A power loss can discard entries that the leader had already reported as committed.
+/// The stored commit index must not exceed the log: a power loss can discard unsynced local entries
+/// that the leader had already reported as committed.
 #[tokio::test]
 async fn committed_index_is_capped_at_last_entry() {
     let mut log = LogStore::in_memory();
@@ -238,7 +240,8 @@ async fn replication_batch_is_limited_by_size() {
     assert_eq!(log.limited_get_log_entries(1, 9).await.unwrap().len(), 2);
 }
 
-/// Compaction rewrites the whole log, which is too expensive to do every time the cluster is idle.
+/// An idle log must be compacted only if that frees much disk space, because compaction rewrites
+/// the whole log.
 #[test]
 fn log_is_compacted_only_when_mostly_garbage() {
     let dir = tempfile::tempdir().unwrap();

@@ -39,7 +39,7 @@ pub(in crate::raft) enum LogJob {
     Truncate(u64, Option<LogId>, CompletionSender),
     /// Purges all entries up to and including the given one.
     Purge(LogId, CompletionSender),
-    /// Completes when all earlier jobs and the watermark are durable.
+    /// Completes when all earlier jobs are durable and the watermark file has been synced.
     Flush(CompletionSender),
 }
 
@@ -50,12 +50,13 @@ pub(in crate::raft) struct LogWriter<J: LogBackend> {
     pub(in crate::raft) shared: Arc<SharedLog>,
     backend: J,
     health: Arc<DiskHealth>,
-    /// The time of the oldest watermark write that has not been synced.
+    /// When the watermark file was first written after its last sync, or `None` if it is synced.
     unsynced_since: Option<Instant>,
     /// The indexes of durably purged entries whose rows may not have been deleted yet.
     pending_deletes: Range<u64>,
-    /// The time of the last write or of startup, which starts the idle timer for compaction. `None`
-    /// if no rows were deleted since the last compaction.
+    /// The start of the idle period after which the log is compacted: the time of the last write,
+    /// or of startup. `None` if there is nothing to compact, because no entries were deleted since
+    /// the last compaction.
     uncompacted_since: Option<Instant>,
 }
 
@@ -120,8 +121,8 @@ impl<J: LogBackend> LogWriter<J> {
         }
     }
 
-    /// Waits for the next operation, preferring jobs to maintenance. Returns `None` once the log is
-    /// closed.
+    /// Waits for the log thread's next operation. Queued jobs take priority over cleanup such as
+    /// compaction. Returns `None` once the log is closed.
     fn wait_for_next_operation(&self) -> Option<LogOperation> {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
@@ -148,7 +149,8 @@ impl<J: LogBackend> LogWriter<J> {
         }
     }
 
-    /// Returns the next maintenance operation, and how long to wait for new jobs before running it.
+    /// Returns the next operation to run while no jobs are queued (deleting purged entries, syncing
+    /// the watermark file or compacting), and how long to wait for new jobs first.
     pub(in crate::raft) fn next_operation_when_idle(&self) -> Option<(Duration, LogOperation)> {
         if self.health.has_failed() {
             return None;
@@ -229,8 +231,9 @@ impl<J: LogBackend> LogWriter<J> {
         if is_urgent || is_due { self.sync_watermark() } else { Ok(()) }
     }
 
-    /// Lowers the watermark before truncating the log. A crash in between then leaves extra
-    /// entries, which openraft truncates again, rather than a log that looks corrupt.
+    /// Removes the entries at or after `from`, after recording `last` as the last durable entry in
+    /// the watermark file. A crash between the two steps leaves extra entries, which openraft
+    /// truncates again. In the opposite order, the log would appear to have lost entries.
     fn truncate(&mut self, from: u64, last: Option<LogId>) -> io::Result<()> {
         let mut marks = self.backend.watermark();
         marks.last = last;
@@ -264,7 +267,8 @@ impl<J: LogBackend> Drop for LogWriter<J> {
 }
 
 impl LogJob {
-    /// Returns the number of bytes that this job adds to a commit group.
+    /// Returns the size of this job, which counts toward the limit for the jobs written with one
+    /// sync.
     pub(in crate::raft) fn size_bytes(&self) -> usize {
         match self {
             Self::Append { rows, .. } => rows.iter().map(|(_, bytes)| bytes.len()).sum(),
@@ -302,7 +306,8 @@ fn clone_result(result: &io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The longest time for which a watermark write may remain unsynced.
+/// The longest delay between writing the watermark file, which records the log's last durable
+/// entry, and syncing it.
 const WATERMARK_SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// The number of purged entries deleted per batch, which bounds how long a deletion can delay a

@@ -92,8 +92,8 @@ impl PeerNetwork {
         let mut addresses = self.addresses.subscribe();
         let address = current_address(&addresses.borrow_and_update());
         let envelope = RaftEnvelope { cluster: self.cluster.id(), from: self.local_id, to, body };
-        // Only leader requests get a short connect timeout, because they can be retried on the next
-        // leader.
+        // Only requests forwarded to the leader get a short connect timeout: if the leader is down,
+        // they should be retried on its successor.
         let connect_timeout = if is_for_leader { timeout.min(CONNECT_TIMEOUT) } else { timeout };
         let call = RpcCall { method, body: encode(&envelope), timeout, connect_timeout };
         // Free the potentially large message now that it is encoded.
@@ -101,8 +101,9 @@ impl PeerNetwork {
         let response = tokio::select! {
             biased;
             response = self.transport.call(address, call) => response?,
-            // Abort if the server's address changes, so that the call is retried there. A forwarded
-            // leader request instead waits until its connection closes.
+            // Abort if the server's address changes, so that the call is retried at the new
+            // address. A request forwarded to the leader is not aborted, and waits until its
+            // connection closes.
             Ok(_) = addresses.wait_for(|addresses| current_address(addresses) != address), if !is_for_leader => {
                 let reason = "the server's address has changed".to_owned();
                 return Err(RpcError::Unanswered { to: address, reason });
@@ -150,9 +151,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         // Do not send entries for a term that has ended (workaround for openraft#2245). A
-        // replication stream from an earlier term can pair its uncommitted entries with the commit
-        // index of a later term. This server stores the later term's vote before that commit index
-        // exists, so a request with an older vote comes from such a stream.
+        // replication task left over from an earlier term can send its uncommitted entries with the
+        // commit index of a later term, and the follower would commit them. Such a request is
+        // recognizable by its vote, which is older than the one in this server's log.
         let local_vote = self.network.log.as_ref().and_then(LogStore::vote);
         if local_vote.is_some_and(|vote| request.vote.leader_id < vote.leader_id) {
             return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
@@ -172,8 +173,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         self.request_vote((RpcMethod::Vote, option.hard_ttl()), request).await
     }
 
-    // The default implementation grants the pre-vote without contacting the peer, which defeats its
-    // purpose.
+    // Overrides openraft's default implementation, which grants every pre-vote without contacting
+    // the peer.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,

@@ -49,15 +49,20 @@ impl RaftNode {
         let mut tasks = lock(&self.inner.tasks);
         tasks.spawn(in_current_sim_process(supervise_consensus(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_sim_process(fail_over_on_leader_disconnect(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_sim_process(redirect_load_on_disk_problems(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(fail_over_on_leader_disconnect(Arc::downgrade(
+            &self.inner,
+        ))));
+        tasks.spawn(in_current_sim_process(redirect_load_on_disk_problems(Arc::downgrade(
+            &self.inner,
+        ))));
     }
 
     /// Stops the old openraft instance and starts a new one from disk, discarding in-memory state
     /// that a panic may have left inconsistent.
     async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
-        let path = lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
+        let path =
+            lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
         let stopped = self.consensus().stop().await;
         stopped.map_err(|source| RaftNodeError::MirrorWrite { path, source })?;
         let Some(data_dir) = lock(&inner.data_dir).clone() else { return Ok(()) };
@@ -73,9 +78,9 @@ impl RaftNode {
 
     /// Adapts the heartbeat and election timeouts to the measured latency.
     ///
-    /// Longer timeouts are applied immediately, and shorter ones only after `SPEED_UP_DELAY`.
-    /// `stable_since` holds the time since which the current timeouts have differed from the
-    /// required ones.
+    /// Longer timeouts are applied immediately, and shorter ones only after `SPEED_UP_DELAY`. This
+    /// function uses `stable_since` to remember between calls when it first found that the timeouts
+    /// should change.
     async fn adapt_timeouts_to_latency(&self, stable_since: &mut Option<Instant>) {
         let now = self.consensus().timing;
         let needed = self.inner.monitor.slowest_required_timing(&self.consensus());
@@ -85,7 +90,8 @@ impl RaftNode {
             *stable_since = None;
             return;
         }
-        // Without a leader, speed up immediately, because long timeouts only delay the election.
+        // Without a leader, shorten the timeouts immediately, because long ones only delay the
+        // election.
         let has_leader = self.inner.leader_contact_status().has_leader;
         let stable_for = stable_since.get_or_insert_with(Instant::now).elapsed();
         if needed < now && has_leader && stable_for < SPEED_UP_DELAY {
@@ -97,9 +103,11 @@ impl RaftNode {
 
     async fn restart_with_new_timeouts(&self, timing: RaftTiming) {
         let inner = &self.inner;
-        if self.consensus().is_leader_and_leader_id().0 && inner.leader_contact_status().has_leader {
-            // Changing the timing restarts openraft. Let the followers restart first, so that one
-            // of them can take over. If the transfer fails, an election follows.
+        if self.consensus().is_leader_and_leader_id().0 && inner.leader_contact_status().has_leader
+        {
+            // Changing the timeouts restarts openraft, which ends this server's leadership. Wait
+            // for the followers to restart first, then transfer the leadership to one of them. If
+            // the transfer fails, an election follows.
             sleep(LEADER_TIMING_DELAY).await;
             let _ = self.transfer_leadership(None).await;
         }
@@ -129,18 +137,21 @@ impl RaftNode {
         }
     }
 
-    /// Resumes publishing and elections after openraft was restarted. `published_index` is the last
-    /// entry in the catalog published before the restart.
+    /// Makes the catalog visible to readers and enables elections again after openraft was
+    /// restarted with new timeouts. `published_index` is the last log entry that readers could see
+    /// before the restart.
     async fn resume_publishing_and_elections(&self, published_index: u64) {
         let running = self.consensus();
-        // An error means that openraft has stopped again. Its next instance then starts publishing.
+        // If the catalog was not yet visible to readers, or openraft has stopped again, make it
+        // visible only once it has caught up with the leader.
         if published_index == 0 || running.start_publishing().await.is_err() {
             self.inner.contact.publish_catalog_when_caught_up(&self.consensus());
         }
         running.enable_elections(&self.inner.membership_lock);
         let node = self.clone();
         lock(&self.inner.tasks).spawn(in_current_sim_process(async move {
-            let (vote, last_contact) = (node.metrics().vote, node.inner.contact.uptime_at_last_contact());
+            let (vote, last_contact) =
+                (node.metrics().vote, node.inner.contact.uptime_at_last_contact());
             // Before campaigning, give the other servers time to restart and a leader time to make
             // contact.
             let delay = election_delay(&node.consensus(), node.inner.id);
@@ -161,7 +172,8 @@ async fn poll_peer_statuses(inner: Weak<RaftNodeInner>) {
         node.adapt_timeouts_to_latency(&mut stable_since).await;
         let has_leader = node.inner.leader_contact_status().has_leader;
         drop(node);
-        // Poll faster without a leader, because the election may need a timing change to succeed.
+        // Poll faster without a leader. The responses determine the election timeouts, which may
+        // have to be raised before an election can succeed.
         sleep(if has_leader { REPORT_INTERVAL } else { REPORT_INTERVAL / 4 }).await;
     }
 }
@@ -313,10 +325,12 @@ const CRASHES_MAX: usize = 5;
 /// The period over which openraft crashes are counted.
 const CRASH_WINDOW: Duration = Duration::from_secs(60);
 
-/// How long the leader delays a timing change, so that its followers apply it first.
+/// How long the leader waits before it restarts openraft with new timeouts, so that its followers
+/// restart first.
 const LEADER_TIMING_DELAY: Duration = Duration::from_secs(2);
 
-/// How long the measured latency must allow a faster Raft timing before the servers switch to it.
+/// How long the measured latency must stay low before the heartbeat and election timeouts are
+/// shortened.
 const SPEED_UP_DELAY: Duration = Duration::from_secs(30);
 
 /// How often a server polls the other servers for their status.

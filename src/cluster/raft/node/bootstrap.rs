@@ -4,9 +4,9 @@
 //! cluster after all others have promised to join. A server promises to one initiator at a time,
 //! and to none once it belongs to a cluster.
 //!
-//! If two sets of servers overlap, the initiator with the lower Raft ID wins. A server that has
-//! already promised to the other initiator asks it to yield, which it does unless it has collected
-//! all its promises.
+//! If two initiators ask the same server, the one with the lower Raft ID wins. If the server has
+//! already promised to the other one, it asks that one to abandon its attempt (to yield), which it
+//! does unless it has collected all its promises.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -85,12 +85,16 @@ impl ClusterBootstrapper {
             if let BootstrapPhase::Promised { initiator, .. } = &*phase
                 && !servers.iter().any(|server| server.id == *initiator)
             {
-                // The initiator is no longer in the server list, so the promise to it is void.
+                // The server whose new cluster this one promised to join is no longer in `servers`,
+                // so drop the promise.
                 *phase = BootstrapPhase::Idle;
             }
             let is_initiator =
                 servers.first().is_some_and(|server| server.id == self.network.local_id);
-            if !is_initiator || *phase != BootstrapPhase::Idle || self.belongs_to_a_cluster(consensus) {
+            if !is_initiator
+                || *phase != BootstrapPhase::Idle
+                || self.belongs_to_a_cluster(consensus)
+            {
                 return Ok(());
             }
             *phase = BootstrapPhase::CollectingPromises;
@@ -213,11 +217,12 @@ impl ClusterBootstrapper {
         local.get_or_persist(cluster).await.map_err(refused_error)
     }
 
-    /// Moves to phase `next`, unless this server has already joined another cluster or must keep a
-    /// promise to another initiator.
+    /// Moves to the bootstrap phase `next`, unless this server has already joined another cluster
+    /// or promised to join one.
     ///
-    /// `rank` is the Raft ID of the requesting initiator, or 0 when joining an existing cluster. If
-    /// two initiators compete, the lower value wins and the other initiator is asked to yield.
+    /// `rank` is the Raft ID of the server that is trying to bootstrap `cluster`, or 0 if `cluster`
+    /// already exists. If two servers are trying, the lower value wins, and the other server is
+    /// asked to abandon its attempt.
     async fn enter_bootstrap_phase(
         &self,
         cluster: u64,
@@ -274,11 +279,11 @@ impl ClusterBootstrapper {
     }
 }
 
-/// The timeout for a promise request. The recipient may be distant, and may first have to ask
-/// another initiator to yield.
+/// The timeout for asking a server to promise that it will join the cluster being bootstrapped.
+/// That server may be distant, and may first have to be released from an earlier promise.
 const PROMISE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The timeout for asking a competing bootstrap initiator to yield.
+/// The timeout for asking another server to abandon its competing attempt to bootstrap a cluster.
 const YIELD_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum number of other clusters whose calls are logged.

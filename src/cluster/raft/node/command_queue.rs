@@ -1,9 +1,9 @@
 //! Submits commands to openraft in batches.
 //!
-//! openraft processes all waiting commands in one iteration of its event loop, and an iteration
-//! costs as much as the rest of a write, so batching pays off. However, Tokio runs a freshly woken
-//! task next, so openraft would find only one command at a time. Commands therefore pass through a
-//! task that first yields to other proposers.
+//! Each iteration of openraft's event loop has a high fixed cost, and processes all waiting
+//! commands. If proposers submitted commands directly, Tokio would run openraft right after each
+//! one, and every batch would have a single command. Commands therefore pass through a task that
+//! first yields, so that other proposers can add theirs.
 
 use openraft::raft::ClientWriteResult;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};

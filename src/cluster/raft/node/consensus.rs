@@ -37,7 +37,7 @@ pub(super) struct Consensus {
     pub(super) log: LogStore,
     pub(super) mirror_writer: Arc<MirrorWriter>,
     pub(super) command_queue: CommandQueue,
-    /// The index of the last log entry that the published `View` contains.
+    /// The index of the last log entry in the catalog `View` that readers currently see.
     pub(super) published_index: watch::Receiver<u64>,
     /// The Raft IDs of the voters when this instance started.
     pub(super) initial_voters: Vec<u64>,
@@ -63,9 +63,9 @@ impl Consensus {
         let voters: Vec<u64> =
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
         if voters.iter().any(|voter| *voter != id) {
-            // Wait out any leader lease that this server confirmed before it restarted. openraft
-            // does not persist the lease, so an immediate vote could elect a second leader while
-            // the first still serves reads.
+            // Wait until any leader lease that this server acknowledged before its restart has
+            // expired. openraft forgets the lease on restart, so an immediate vote could elect a
+            // second leader while the first still serves reads.
             tokio::time::sleep(LEADER_LEASE).await;
         }
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
@@ -109,7 +109,8 @@ impl Consensus {
         publisher: Arc<ViewPublisher>,
         timing: RaftTiming,
     ) -> Result<Self, RaftNodeError> {
-        // Make requests that need the leader wait for the next openraft instance.
+        // Mark this openraft instance as stopped, so that requests for the leader wait for its
+        // replacement.
         self.stopped.cancel();
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;

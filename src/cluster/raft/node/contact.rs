@@ -1,4 +1,5 @@
-//! Tracks contact with the leader, and delays publishing the catalog until it is up to date.
+//! Tracks contact with the leader. After a restart, hides the catalog from readers until it has
+//! caught up with the leader.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,11 +25,11 @@ pub(super) struct ContactTracker {
     /// The time at which a quorum last acknowledged this server as leader, in milliseconds since
     /// `started`.
     acknowledged_ms: AtomicU64,
-    /// The leader's commit index at first contact. The catalog is published once it has caught up
-    /// to this index.
+    /// The leader's commit index when it first contacted this server. The catalog becomes visible
+    /// to readers once it has caught up to this index.
     committed: watch::Sender<Option<u64>>,
-    /// The time at which the stored catalog is published even without a leader. `None` on a new
-    /// server, which has no stored catalog.
+    /// The time at which the catalog loaded from disk becomes visible to readers even without a
+    /// leader. `None` on a new server, which has no stored catalog.
     publish_deadline: Mutex<Option<Instant>>,
 }
 
@@ -49,8 +50,8 @@ impl ContactTracker {
     pub(super) fn record_leader_contact(&self, at: Instant, vote: &Vote, committed: Option<LogId>) {
         let ms = at.saturating_duration_since(self.started).as_millis();
         self.last_contact_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
-        // A new leader does not know the true commit index until it has committed an entry of its
-        // own term.
+        // Ignore a commit index from an earlier term: a new leader does not know the true commit
+        // index until it has committed an entry of its own term.
         let current_term_commit = committed.filter(|id| id.leader_id.term == vote.leader_id.term);
         if let Some(current_term_commit) = current_term_commit
             && self.committed.borrow().is_none()
@@ -86,8 +87,8 @@ impl ContactTracker {
         self.started.elapsed()
     }
 
-    /// Clears the recorded commit index, so that a reloaded catalog must catch up again before it
-    /// is published.
+    /// Forgets the leader's commit index, so that a catalog reloaded from disk must catch up with
+    /// the leader again before readers see it.
     pub(super) fn reset_leader_commit_index(&self) {
         self.committed.send_replace(None);
     }
@@ -103,9 +104,9 @@ impl ContactTracker {
         self.publish_catalog_when_caught_up(consensus);
     }
 
-    /// Spawns a task on the current openraft instance that publishes the catalog once it has caught
-    /// up with the leader, or at the deadline set by `schedule_publishing`. A restart of openraft
-    /// does not extend that deadline, because DNS queries are waiting for the catalog.
+    /// Spawns a task that makes the catalog visible to readers once it has caught up with the
+    /// leader, or at `publish_deadline`. A restart of openraft does not extend that deadline,
+    /// because DNS queries are waiting for the catalog.
     pub(super) fn publish_catalog_when_caught_up(&self, consensus: &Consensus) {
         // `consensus` owns the task, so the task must not hold a reference to it.
         let (raft, metrics_rx) = (consensus.raft.clone(), consensus.metrics_rx.clone());
@@ -129,14 +130,15 @@ impl ContactTracker {
                     break;
                 }
             }
-            // An error means that openraft has stopped. Its next instance then starts publishing.
+            // An error means that openraft has stopped. The catalog then becomes visible to readers
+            // after openraft restarts.
             let _ = start_publishing(&raft).await;
         });
     }
 }
 
 impl Consensus {
-    /// Publishes the current catalog, and enables publishing for all later entries.
+    /// Makes the current catalog, and every later change to it, visible to readers.
     pub(super) async fn start_publishing(
         &self,
     ) -> Result<(), openraft::errors::Fatal<crate::raft::types::TypeConfig>> {
@@ -154,7 +156,8 @@ async fn start_publishing(
     started.await
 }
 
-/// How long a restarted server waits for a leader before it publishes its stored catalog.
+/// How long a restarted server waits for a leader before it serves reads from the catalog that it
+/// loaded from disk.
 const LEADERLESS_PUBLISH_DELAY: Duration = Duration::from_secs(3);
 
 /// How often to check whether the catalog has caught up with the leader.

@@ -62,8 +62,8 @@ pub(super) async fn campaign(
     let timing = consensus.timing;
     let deadline = Instant::now() + timing.election_timeout_max();
     while Instant::now() < deadline && contact.uptime_at_last_contact() == last_contact {
-        // A changed vote means that an election is under way, which a second one would only
-        // disrupt.
+        // If this server's stored vote has changed, an election is already under way, and starting
+        // another would disrupt it.
         if consensus.metrics_rx.borrow_watched().vote != vote
             || consensus.raft.trigger().elect(true).await.is_err()
         {
@@ -73,8 +73,8 @@ pub(super) async fn campaign(
     }
 }
 
-/// Returns how long to wait before campaigning. Voters with higher Raft IDs campaign first, because
-/// openraft prefers them in a tie.
+/// Returns how long this server waits before it starts an election, so that voters do not all start
+/// at once. Voters with higher Raft IDs start first, because openraft prefers them in a tie.
 pub(super) fn election_delay(consensus: &Consensus, local_id: u64) -> Duration {
     let members = consensus.metrics().membership_config;
     let rank = members.voter_ids().filter(|voter| local_id < *voter).count();
@@ -85,7 +85,8 @@ pub(super) fn election_delay(consensus: &Consensus, local_id: u64) -> Duration {
     stagger * u32::try_from(rank).unwrap_or(u32::MAX)
 }
 
-/// The delay between successive candidates, which should be enough for the earlier one to win.
+/// The delay between the elections that successive voters start after losing the leader. It should
+/// be long enough for the earlier candidate to win.
 const CANDIDATE_STAGGER: Duration = Duration::from_millis(15);
 
 const PRE_VOTE_RETRY_INTERVAL: Duration = Duration::from_millis(25);

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::session::SessionId;
-use lictor_state::cluster::{AttemptOutcome, ProposeError, RpcError, RpcMethod, retry_write_while_safe};
+use lictor_state::cluster::{
+    AttemptOutcome, ProposeError, RpcError, RpcMethod, retry_write_while_safe,
+};
 use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -44,7 +46,8 @@ pub(super) trait LeaderRequest: Serialize + DeserializeOwned + Send + Sync {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum LeaderResponse<T> {
     Done {
-        /// The log index that the caller's `View` must reach to reflect the request.
+        /// The log index that the requesting server must apply before its reads reflect the
+        /// request.
         index: u64,
         result: T,
     },
@@ -74,8 +77,8 @@ impl LeaderRequest for BarrierRequest {
         // A leader that is no longer a voter cannot rely on its lease, because a sole remaining
         // voter elects itself without waiting for the lease to expire.
         let has_lease = !self.is_linearizable && role != VoterRole::NonVoter;
-        // On a slow network, the lease may expire before its acknowledgement arrives. openraft then
-        // falls back to a quorum check.
+        // Accept a quorum acknowledgement up to `age_max` old as proof of leadership. If the last
+        // one is older, as is common on a slow network, openraft contacts a quorum again.
         let age_max = if has_lease { LEADER_LEASE } else { Duration::ZERO };
         let confirmed = LinearizerOption::new(Some(age_max), true);
         match consensus.raft.get_read_linearizer(confirmed).await {
@@ -140,7 +143,8 @@ impl RaftNode {
         if O::IS_IDEMPOTENT { Err(ProposeError::NoLeader) } else { Ok(result) }
     }
 
-    /// Waits until the published `View` is recent enough for a lease read or a linearizable read.
+    /// Waits until the local catalog is recent enough for a linearizable read or, if
+    /// `is_linearizable` is `false`, for a read that relies on the leader's lease.
     pub(super) async fn wait_for_read_barrier(
         &self,
         is_linearizable: bool,
@@ -243,8 +247,8 @@ impl RaftNode {
             && self.inner.contact.time_since_contact() < self.inner.leader_timeout
     }
 
-    /// Waits until the published `View` contains the entry at `index`. Returns `false` on timeout
-    /// or failure.
+    /// Waits until readers of the local catalog can see the log entry at `index`. Returns `false`
+    /// on timeout or failure.
     async fn wait_until_entry_visible(&self, index: u64) -> bool {
         if index <= *self.inner.consensus.load().published_index.borrow() {
             return true;
@@ -259,7 +263,7 @@ impl RaftNode {
                 {
                     return true;
                 }
-                // This openraft instance has stopped. Wait for the next one to publish the entry.
+                // This openraft instance has stopped. Wait for its replacement to apply the entry.
                 tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
             }
             false
@@ -278,8 +282,8 @@ impl RaftNode {
         // Mark the current value as seen, because a new receiver reports it as changed.
         drop(metrics.borrow_and_update());
         let retry = Instant::now() + LEADER_RETRY_INTERVAL;
-        // The wait needs a timeout: if a leader's lease expired while its process was suspended, no
-        // metrics change signals that it regained the lease.
+        // Wake up periodically even if the metrics do not change. A leader whose lease expired
+        // while its process was suspended regains the lease without any change to these metrics.
         let changed = timeout_at(retry.min(deadline), metrics.changed()).await;
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
@@ -292,8 +296,8 @@ impl RaftNode {
     }
 }
 
-/// Marks `error` as unconfirmed for a non-idempotent request, which the leader may already have
-/// executed.
+/// Converts `error` to `ProposeError::Unconfirmed` (outcome unknown) if the request is not
+/// idempotent, because the leader may already have executed it.
 fn to_unconfirmed_error<O: LeaderRequest>(error: ProposeError) -> ProposeError {
     if O::IS_IDEMPOTENT { error } else { ProposeError::Unconfirmed(error.to_string()) }
 }

@@ -17,11 +17,12 @@ use crate::raft::node::consensus::Consensus;
 use crate::raft::types::{LogId, TypeConfig};
 
 impl RaftNodeInner {
-    /// Returns whether this server can serve a lease read from its published `View`.
+    /// Returns whether this server can serve a read under its leader lease, without contacting a
+    /// quorum.
     ///
-    /// It must be the leader, hold a valid lease, and have published all entries from earlier
-    /// terms. Entries of its own term are always published before they are acknowledged. If in
-    /// doubt, this returns `false` and the caller must query openraft.
+    /// It must be the leader, hold a valid lease, and have made all entries from earlier terms
+    /// visible to readers. Entries of its own term are always visible before their writes are
+    /// acknowledged. If in doubt, this returns `false` and the caller must query openraft.
     pub(super) fn holds_lease(&self) -> bool {
         let consensus = self.consensus.load();
         self.holds_lease_given_metrics(&consensus, &consensus.metrics_rx.borrow_watched())
@@ -47,7 +48,8 @@ impl RaftNodeInner {
                 !self.is_transferring_leadership(metrics.current_term)
                     && time_since_quorum_ack(metrics) < LEADER_LEASE
             }
-            // A leader that was removed from the voters hands over its leadership automatically.
+            // A leader that was removed from the voters has no valid lease, because it is about to
+            // hand over its leadership.
             VoterRole::NonVoter => false,
         }
     }
@@ -76,9 +78,9 @@ impl RaftNodeInner {
 
     /// Returns the time since the catalog was last known to be current.
     ///
-    /// Unlike [`RaftNodeInner::last_contact`], this does not jump on a role change, when a new
-    /// leader has no quorum acknowledgement yet or a deposed leader has not heard from its
-    /// successor.
+    /// `time_since_last_contact` jumps when the role changes, because a new leader has no quorum
+    /// acknowledgement yet and a deposed leader has not heard from its successor. This value does
+    /// not, since it uses the most recent contact in either role.
     fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         let last_contact = self.time_since_last_contact(metrics);
         if self.health.has_failed() {
@@ -106,9 +108,9 @@ impl RaftNodeInner {
     }
 }
 
-/// Returns whether the last applied entry is from the current term and has been published, which
-/// implies that all earlier terms are published too. A newly started leader may have applied more
-/// than it has published.
+/// Returns whether the last applied entry is from the current term and visible to readers, which
+/// implies that all entries of earlier terms are visible too. Right after startup, a leader may
+/// have applied entries that readers cannot see yet.
 fn is_current_term_entry_visible(metrics: &RaftMetrics<TypeConfig>, published_index: u64) -> bool {
     let is_published =
         |id: LogId| id.leader_id.term == metrics.current_term && id.index <= published_index;

@@ -1,7 +1,7 @@
-//! Keeps commands out of the log unless every server can apply them.
+//! Keeps a command out of the Raft log unless every server's version of lictor can apply it.
 //!
-//! Both the server that receives a write and the leader perform this check, because a leader of
-//! version 0.1.0 does not.
+//! The leader performs this check. The server that receives the write performs it too, because a
+//! leader that runs lictor 0.1.0 does not.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,7 +30,12 @@ impl PeerCommandLevels {
 
     /// Records which version of the command set server `id` supports, and forgets the servers that
     /// are not in `members`. A `level` of `None` (no response) keeps the previous value.
-    pub(super) fn record_command_set_version(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
+    pub(super) fn record_command_set_version(
+        &self,
+        id: u64,
+        level: Option<CommandLevel>,
+        members: &StoredMembership,
+    ) {
         let mut levels = lock(&self.0);
         levels.retain(|id, _| members.get_node(id).is_some());
         let stored = levels.entry(id).or_default();
@@ -51,8 +56,9 @@ impl PeerCommandLevels {
     }
 }
 
-/// Infers which version of the command set a 0.1.0 server supports, since it does not report that.
-/// Only builds that support dynamic zone commands have the `Diagnostics` RPC method.
+/// Infers which commands a lictor 0.1.0 server can apply, since it does not report that. Its build
+/// supports the commands for dynamic DNS zones if and only if it knows the `Diagnostics` RPC
+/// method, so this calls that method.
 pub(super) async fn probe_command_set_version(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
@@ -83,8 +89,8 @@ fn downgrade_for_oldest_server<'a>(
     }
 }
 
-/// Builds the error for a command that `server` does not support. It reuses an existing variant so
-/// that older agents can decode it.
+/// Builds the error for a command that the lictor version of `server` is too old to apply. It uses
+/// `ProposeError::Peers` rather than a new variant, so that older agents can decode it.
 pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
     ProposeError::Peers(format!(
         "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
@@ -92,7 +98,8 @@ pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
 }
 
 /// The version of the command set assumed for a server that has not responded since this server
-/// started. A lower version would block zone updates and restores whenever a server is down.
+/// started. Assuming an older one would block DNS zone updates and snapshot restores whenever a
+/// server is down.
 const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

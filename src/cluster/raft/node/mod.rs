@@ -134,7 +134,7 @@ struct RaftNodeInner {
     publisher: Arc<ViewPublisher>,
     health: Arc<DiskHealth>,
     shedding: LoadShedding,
-    /// Keeps the data dir locked until shutdown takes it.
+    /// The data dir, which stays locked until shutdown removes it from this field.
     data_dir: Mutex<Option<DataDir>>,
     /// Whether there is a data dir from which openraft can restart.
     is_on_disk: bool,
@@ -166,7 +166,8 @@ impl RaftNode {
         self.inner.network.cluster.id()
     }
 
-    /// Returns the error that has stopped this server from applying the log, if any.
+    /// Returns the error, such as a disk failure, that has stopped this server from applying log
+    /// entries, if any.
     #[must_use]
     pub fn storage_error(&self) -> Option<ProposeError> {
         self.inner.health.write_rejection_error()
@@ -228,7 +229,8 @@ impl RaftNode {
         self.inner.shedding.subscribe()
     }
 
-    /// Returns the sessions renewed on this leader, which its session TTL timers consume.
+    /// Returns a handle to the IDs of the sessions that were renewed on this leader. The session
+    /// expiry task reads it to restart their TTL timers.
     #[must_use]
     pub fn renewals(&self) -> SessionRenewals {
         self.inner.renewals.clone()
@@ -242,17 +244,19 @@ impl RaftNode {
     pub async fn shutdown(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         inner.is_stopping.store(true, Ordering::Release);
-        let path = lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
+        let path =
+            lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
         let stop = Box::pin(async {
             let _guard = inner.restart_lock.lock().await;
             lock(&inner.tasks).abort_all();
             let closed = self.consensus().stop().await;
-            // This is not reached after a timeout: the data dir then stays locked, because a thread
-            // may still be writing to it.
+            // Unlock the data dir. If shutdown timed out, this line is not reached and the data dir
+            // stays locked, because a thread may still be writing to it.
             drop(lock(&inner.data_dir).take());
             closed
         });
-        let bytes = || self.consensus().mirror_writer.latest_applied_state().catalog.estimated_bytes();
+        let bytes =
+            || self.consensus().mirror_writer.latest_applied_state().catalog.estimated_bytes();
         let closed = with_disk_timeout(stop, bytes).await.flatten();
         closed.map_err(|source| RaftNodeError::MirrorWrite { path, source })
     }
@@ -370,7 +374,11 @@ impl Proposer for RaftNode {
         })
     }
 
-    fn change_raft_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
+    fn change_raft_peers<'a>(
+        &'a self,
+        _: &'a Principal,
+        change: PeerChange,
+    ) -> ProposeFuture<'a, ()> {
         Box::pin(async move { self.send_to_leader(&PeerChangeRequest(change)).await })
     }
 

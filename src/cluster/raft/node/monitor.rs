@@ -17,7 +17,9 @@ use tokio::time::Instant;
 use crate::raft::config::RaftTiming;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::levels::{PeerCommandLevels, outdated_server_error, probe_command_set_version};
+use crate::raft::node::levels::{
+    PeerCommandLevels, outdated_server_error, probe_command_set_version,
+};
 use crate::raft::node::timing::TimingEstimator;
 use crate::raft::types::EncodedCommand;
 
@@ -71,12 +73,13 @@ impl PeerMonitor {
         fresh.map(|(report, _)| report.clone()).collect()
     }
 
-    /// Returns the timing that this server's network and disk latency requires.
+    /// Returns the heartbeat and election timeouts that this server's network and disk latency
+    /// requires.
     pub(super) fn locally_required_timing(&self, consensus: &Consensus) -> RaftTiming {
         self.timing.estimate_required_timing(consensus)
     }
 
-    /// Returns the slowest timing that this server or any voter requires.
+    /// Returns the longest heartbeat and election timeouts that this server or any voter requires.
     pub(super) fn slowest_required_timing(&self, consensus: &Consensus) -> RaftTiming {
         let members = consensus.metrics().membership_config;
         let reports = lock(&self.reports);
@@ -104,8 +107,8 @@ impl PeerMonitor {
         }
         let members = consensus.load().metrics().membership_config;
         let others = || members.nodes().filter(|(id, _)| **id != self.network.local_id);
-        // Query any server that the periodic poll has not reached yet, such as a newly added server
-        // or the members of a new cluster.
+        // Ask each server that the periodic poll has not queried yet, such as a newly added one,
+        // which commands it supports.
         let unqueried = others().filter(|(id, _)| !self.levels.was_queried(**id));
         let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
         join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;

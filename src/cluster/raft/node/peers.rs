@@ -143,10 +143,12 @@ impl RaftNode {
     /// Transfers the leadership if this server is the leader and the other voters form a healthy
     /// quorum. Returns whether a transfer was attempted.
     pub(super) async fn transfer_leadership_to_healthy_voter(&self, time_limit: Duration) -> bool {
-        let Some(successor) = choose_next_leader(&self.collect_cluster_status()) else { return false };
+        let Some(successor) = choose_next_leader(&self.collect_cluster_status()) else {
+            return false;
+        };
         tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
-        // The transfer times out if openraft is blocked on the disk. Its heartbeats then stop too,
-        // so the other servers hold an election.
+        // If openraft is blocked on the disk, the leadership transfer times out. That is
+        // acceptable: its heartbeats have stopped too, so the other servers hold an election.
         let _ = timeout(time_limit, self.transfer_leadership(Some(successor))).await;
         true
     }
@@ -176,13 +178,15 @@ impl RaftNode {
             return Err(ProposeError::Peers(format!("failed to transfer leadership: {message}")));
         };
         let consensus = inner.consensus.load_full();
-        // Give up the read lease, because the target may become leader before it expires.
+        // Stop serving reads under the leader lease, because the target of the transfer may become
+        // leader before the lease expires.
         inner.transfer_term.store(cluster.term, Ordering::Release);
         let triggered = consensus.raft.trigger().transfer_leader(target.id).await;
         triggered.map_err(|error| restart_required_error(&error.to_string()))?;
         let mut metrics = consensus.metrics_rx.clone();
-        let transferred =
-            async { while consensus.is_leader_and_leader_id().0 && metrics.changed().await.is_ok() {} };
+        let transferred = async {
+            while consensus.is_leader_and_leader_id().0 && metrics.changed().await.is_ok() {}
+        };
         match timeout(
             LEADERSHIP_TRANSFER_TIMEOUT + consensus.timing.election_timeout_min(),
             transferred,

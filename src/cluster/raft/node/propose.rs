@@ -1,4 +1,4 @@
-//! Proposes a command, and returns its reply once it is committed, applied and published.
+//! Proposes a command, and returns its reply once it is committed, applied and visible to readers.
 
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ use crate::raft::types::{EncodedCommand, TypeConfig};
 /// A request to commit a command on behalf of a principal.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CommandRequest {
-    /// Included so that the leader can authorize the command. Currently the server that receives
-    /// the client's request does that, using the same tokens.
+    /// The identity on whose behalf the command runs, which would let the leader check its ACLs.
+    /// Currently the server that receives the client's request checks them instead.
     principal: Principal,
     #[serde(rename = "proposal")]
     command: EncodedCommand,
@@ -69,7 +69,8 @@ impl RaftNode {
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
-        // With a failed disk, this server could not apply the write and show it to later reads.
+        // Reject the write if this server's disk has failed, because the server could not apply the
+        // write and the client's later reads would miss it.
         self.inner.health.ensure_writable()?;
         let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
         let encoded =
@@ -78,7 +79,8 @@ impl RaftNode {
             .await
     }
 
-    /// Commits a command once it fits within the in-flight limit and the free disk space.
+    /// Waits until the command fits within the size limit for all uncommitted commands, reserves
+    /// disk space for it, and commits it.
     async fn reserve_capacity_and_commit(
         &self,
         encoded: &EncodedCommand,

@@ -52,12 +52,13 @@ pub(super) async fn run_log_purger(
         mirror_writer.snapshot_built.notified().await;
         let mut is_done = false;
         while !is_done {
-            // Give openraft time to register the snapshot, and followers time to catch up.
+            // Give openraft time to report the new snapshot in its metrics, and followers time to
+            // catch up.
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
             let metrics = raft.metrics().borrow_watched().clone();
             let Some(snapshot) = metrics.snapshot.map(|id| id.index) else { continue };
-            let end =
-                compute_purge_bounds(&metrics, snapshot, &mirror_writer, &transfers).last_index_to_purge();
+            let end = compute_purge_bounds(&metrics, snapshot, &mirror_writer, &transfers)
+                .last_index_to_purge();
             if metrics.purged.map(|id| id.index) < Some(end)
                 && raft.trigger().purge_log(end).await.is_err()
             {
@@ -90,8 +91,9 @@ fn compute_purge_bounds(
     PurgeBounds { snapshot, tail, followers, limit }
 }
 
-/// Returns the highest index that every other server has or is receiving in a snapshot. Removes
-/// completed snapshots from `transfers`.
+/// Returns the log index that the slowest of the other servers has reached. A server that is
+/// receiving a snapshot counts as having reached the snapshot's last index. Also removes completed
+/// snapshots from `transfers`.
 fn min_follower_index(
     others: &BTreeMap<u64, u64>,
     transfers: &mut BTreeMap<u64, u64>,

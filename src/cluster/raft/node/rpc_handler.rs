@@ -173,9 +173,10 @@ impl RaftNode {
         let Some(received) = self.inner.snapshots.receive_chunk(&message)? else {
             return Ok(SnapshotResponse::new(local_vote));
         };
-        // First try to commit the local log up to the snapshot's last entry, which has the same
-        // result as installing the snapshot. If that entry is already in the local log, openraft
-        // mishandles the snapshot: it stalls, or acknowledges entries that are not yet durable.
+        // If the local log already contains the snapshot's last entry, commit the log up to that
+        // entry instead of installing the snapshot. An empty `AppendEntries` request does that, and
+        // reports a conflict otherwise. Installing such a snapshot would make openraft stall, or
+        // acknowledge entries that are not yet durable.
         let commit = AppendEntriesRequest {
             vote,
             prev_log_id: last,
@@ -204,8 +205,8 @@ async fn handle_heartbeat(
     let vote = request.vote;
     let appended = raft.append_entries(request);
     let has_same_vote = async {
-        // Wait briefly, so that openraft's immediate response for a log with missing entries takes
-        // precedence.
+        // Give openraft time to respond first. If this server's log lacks entries, it reports a
+        // conflict immediately, and that response must reach the leader instead of a success.
         tokio::time::sleep(HEARTBEAT_DISK_TIMEOUT).await;
         raft.with_raft_state(move |state| *state.vote_ref() == vote).await
     };

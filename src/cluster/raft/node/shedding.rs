@@ -34,12 +34,12 @@ impl LoadShedding {
         self.is_active.send_if_modified(|old| std::mem::replace(old, is_active) != is_active);
     }
 
-    /// Returns an error once a request should stop waiting for openraft, which may be blocked on
-    /// the disk.
+    /// Waits until a request should be aborted because openraft may be blocked on the disk, and
+    /// returns the error for that request.
     ///
-    /// That is the case if the disk hangs, or if it is stalled and the client can use another
-    /// server. The first check happens after [`REQUEST_POLL_INTERVAL`], so a request that needs no
-    /// disk has time to finish.
+    /// That is the case if a disk operation has been pending for `HANG_THRESHOLD`, or if one is
+    /// overdue and the client can use another server. The first check happens after
+    /// `REQUEST_POLL_INTERVAL`, so a request that needs no disk has time to finish.
     pub(super) async fn wait_for_disk_stall_error(&self, health: &DiskHealth) -> ProposeError {
         loop {
             sleep(REQUEST_POLL_INTERVAL).await;
@@ -77,7 +77,8 @@ pub(super) async fn redirect_load_on_disk_problems(inner: Weak<RaftNodeInner>) {
             if !is_impaired {
                 break;
             }
-            if transfer_at <= Instant::now() && node.transfer_leadership_to_healthy_voter(TRANSFER_DELAY).await
+            if transfer_at <= Instant::now()
+                && node.transfer_leadership_to_healthy_voter(TRANSFER_DELAY).await
             {
                 transfer_at = Instant::now() + TRANSFER_DELAY;
             }
@@ -103,8 +104,8 @@ pub(super) fn choose_next_leader(cluster: &ClusterStatus) -> Option<u64> {
 }
 
 /// How long a leader with a stalled disk waits before transferring the leadership. If all servers
-/// share the stalled storage, the others report their own stall within this time, and no transfer
-/// is attempted.
+/// use the same stalled storage system, the others report their stalls within this time, and the
+/// leader avoids a useless transfer.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 
 /// How often a waiting request checks for a disk stall.

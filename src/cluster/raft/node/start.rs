@@ -1,4 +1,5 @@
-//! Starts a Raft node: opens and verifies its storage, applies the log, and publishes the catalog.
+//! Starts a Raft node: opens and verifies its storage, applies the log, and makes the catalog
+//! visible to readers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -108,8 +109,8 @@ pub(in crate::raft) fn open_storage(
     spawn_writer: impl FnOnce(OpenedLog, Arc<DiskHealth>) -> io::Result<LogStore>,
 ) -> Result<RaftStorage, RaftNodeError> {
     let path = data_dir.catalog_database_path();
-    // Open both databases in parallel, because creating one takes dozens of syncs and an existing
-    // one is read in full.
+    // Open the log database and the catalog database in parallel, because both are slow: creating
+    // one takes dozens of syncs, and an existing one is read in full.
     let (log, mirror) = thread::scope(|scope| {
         let mirror = scope.spawn(|| CatalogMirror::open(&path));
         (data_dir.open_log(), mirror.join().unwrap_or_else(|panic| resume_unwind(panic)))
@@ -208,7 +209,10 @@ pub(super) async fn initialize_and_enable_elections(node: &RaftNode) -> Result<(
     result
 }
 
-async fn initialize_and_publish_catalog(node: &RaftNode, running: &Consensus) -> Result<(), RaftNodeError> {
+async fn initialize_and_publish_catalog(
+    node: &RaftNode,
+    running: &Consensus,
+) -> Result<(), RaftNodeError> {
     let RaftNodeInner { id, local_node, bootstrap, .. } = &*node.inner;
     let (raft, voters) = (&running.raft, &running.initial_voters);
     let is_new = voters.is_empty();
@@ -222,13 +226,14 @@ async fn initialize_and_publish_catalog(node: &RaftNode, running: &Consensus) ->
     let mut is_elected = false;
     if is_new {
         match raft.initialize(BTreeMap::from([(*id, local_node.clone())])).await {
-            // `initialize` starts an election itself, which a second one would only disrupt.
+            // `initialize` starts an election itself, so do not trigger another one below.
             Ok(()) => is_elected = true,
             // The log has entries but no membership. They came from a leader, so a cluster already
             // exists.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(RaftError::APIError(error)) => return Err(consensus_error(error)),
-            // The disk has failed. Continue, so that the existing catalog is still published.
+            // The disk has failed. Continue, so that reads can still be served from the existing
+            // catalog.
             Err(RaftError::Fatal(error)) => {
                 tracing::error!(error = %error, "cannot bootstrap a cluster");
             }
@@ -289,8 +294,8 @@ async fn update_own_membership_entry(node: &RaftNode, running: &Consensus) {
     }
 }
 
-/// Formats the causes of `error` on one line. The top-level message is omitted, because its advice
-/// applies only to fatal errors.
+/// Formats the causes of `error` on one line. Omits the message of `error` itself, because it
+/// contains recovery advice that applies only if the server cannot start.
 fn format_error_sources(error: &RaftNodeError) -> String {
     let sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
     sources.map(ToString::to_string).collect::<Vec<_>>().join(": ")

@@ -330,8 +330,8 @@ async fn corrupt_journal_opens_intact_or_is_rejected() {
             }
         }
     }
-    // Nearly all corrupted copies must be rejected. Otherwise the corruption missed the relevant
-    // bytes.
+    // The node must refuse to start from nearly all corrupted copies of the data dir. Otherwise the
+    // test has corrupted only unused bytes.
     assert!(100 < rejected, "only {rejected} rejected, {intact} intact");
 }
 
@@ -476,13 +476,17 @@ async fn hung_disk_rejects_writes_until_it_recovers() {
     let message =
         "the disk did not answer for 60 s; reads continue, writes resume as soon as it answers";
     let rejected = ProposeError::Storage(message.to_owned());
-    // The write is unconfirmed rather than rejected, because the hung disk may still complete it.
+    // The write's outcome is reported as unknown rather than as a failure, because the hung disk
+    // may still complete it.
     let unconfirmed = ProposeError::Unconfirmed(rejected.to_string());
     assert_eq!(node.propose(&Principal::Agent, kv_set("lost", "x")).await, Err(unconfirmed));
     assert_eq!(node.propose(&Principal::Agent, kv_set("a", "1")).await, Err(rejected));
     assert_eq!(reader.load().kv_keys().count(), 3);
     assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
-    assert!(!*node.subscribe_should_redirect_clients().borrow(), "client agents have no other server");
+    assert!(
+        !*node.subscribe_should_redirect_clients().borrow(),
+        "client agents have no other server"
+    );
     tokio::time::resume();
     drop(release);
     let recovered = async {

@@ -1,7 +1,7 @@
 //! Estimates heartbeat and election timeouts from the measured network and disk latency.
 //!
-//! openraft reads its timeouts only at startup, so a timing change restarts it on the same log and
-//! catalog. All servers use the timing that the slowest voter reports. `background.rs` applies
+//! openraft reads its timeouts only at startup, so changing them restarts it on the same log and
+//! catalog. All servers use the longest timeouts that any voter needs. `background.rs` applies the
 //! changes.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,11 +13,11 @@ use lictor_base::model::lock::lock;
 use crate::raft::config::RaftTiming;
 use crate::raft::node::consensus::Consensus;
 
-/// Estimates the Raft timing that this server needs.
+/// Estimates the heartbeat and election timeouts that this server needs.
 pub(super) struct TimingEstimator {
     /// This server's Raft ID.
     local_id: u64,
-    /// The fastest timing that the configuration allows.
+    /// The shortest heartbeat and election timeouts that the configuration allows.
     timing_min: RaftTiming,
     /// The most recent round-trip times to each server, by Raft ID.
     round_trips: Mutex<BTreeMap<u64, VecDeque<Duration>>>,

@@ -29,8 +29,9 @@ use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
 use crate::raft::state_machine::state::Replica;
 use crate::raft::types::{Membership, PeerNode, StoredMembership};
 
-/// Applies and then removes `raft/peers.json`, if it exists. After a crash the file is still there,
-/// so the next startup repeats the procedure.
+/// Replaces the Raft membership with the servers in `raft/peers.json`, if that file exists, and
+/// then deletes the file. After a crash the file is still there, so the next startup repeats the
+/// procedure.
 ///
 /// # Errors
 /// Returns an error if the file is invalid or the data dir is corrupt.

@@ -49,7 +49,7 @@ pub struct LogPosition {
 /// The log entries that one server has and another lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostEntries {
-    /// The total number of lost entries.
+    /// The total number of entries that the other server lacks, including those that `last` omits.
     pub count: u64,
     /// The most recent lost entries, up to `LISTED_ENTRIES_MAX`.
     pub last: Vec<LostEntry>,
@@ -138,8 +138,9 @@ impl StoppedServer {
     /// # Errors
     /// Returns an error if the log cannot be read.
     pub fn entries_missing_from(&self, other: &Self) -> io::Result<LostEntries> {
-        // Search backwards for the last common entry. Logs that match at one entry match at all
-        // earlier ones, and purged entries are known to be committed.
+        // Search backwards for the last entry that both logs contain. Logs that match at one entry
+        // match at all earlier ones. Stop at the purged entries, which were committed and so cannot
+        // differ.
         let settled = self.first_index().max(other.first_index());
         let mut common = self.end_index().min(other.end_index());
         while settled < common && self.log_id_at(common - 1) != other.log_id_at(common - 1) {

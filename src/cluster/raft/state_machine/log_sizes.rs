@@ -13,8 +13,7 @@ pub(in crate::raft) struct LogSizeIndex {
 }
 
 impl LogSizeIndex {
-    /// The largest number of bytes, counted from the end of the log, that `index_before_tail` can
-    /// look up.
+    /// The size of the newest part of the log, in bytes, for which entry sizes are remembered.
     pub(in crate::raft) const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
     /// Records newly applied entries that end at `index` and have a total size of `bytes`.
@@ -36,15 +35,15 @@ impl LogSizeIndex {
         }
     }
 
-    /// Returns the highest sampled log index that is followed by at least `bytes` bytes of entries,
-    /// if any.
+    /// Returns a log index that is followed by at least `bytes` bytes of entries, or `None` if the
+    /// log is smaller. It is the highest such index, to a precision of about `CHECKPOINT_BYTES`.
     pub(in crate::raft) fn index_before_last_bytes(&self, bytes: u64) -> Option<u64> {
         let end = self.checkpoints.partition_point(|(_, total)| *total + bytes <= self.total_bytes);
         Some(self.checkpoints.get(end.checked_sub(1)?)?.0)
     }
 }
 
-/// The approximate number of log bytes between two sampled indexes.
+/// The cumulative log size is recorded about once per this many bytes, rather than for every entry.
 const CHECKPOINT_BYTES: u64 = 64 * 1024;
 
 #[cfg(test)]
@@ -61,7 +60,7 @@ mod tests {
         let mib = 1024 * 1024;
         assert_eq!(sizes.index_before_last_bytes(0), Some(1_000));
         assert_eq!(sizes.index_before_last_bytes(1_000 * mib), None);
-        // 32 entries make up 1 MiB, and the index of every second entry is sampled.
+        // 32 entries make up 1 MiB, and the cumulative size is recorded only at every second entry.
         let found = sizes.index_before_last_bytes(mib).unwrap();
         assert!((966..=968).contains(&found), "{found}");
         assert!(sizes.checkpoints.len() < 510, "{}", sizes.checkpoints.len());

@@ -1,9 +1,9 @@
-//! Writes applied changes to the mirror (the on-disk catalog) in the background.
+//! Writes applied changes to the mirror (the on-disk copy of the catalog) in the background.
 //!
-//! The log makes writes durable, and the mirror only spares startup from replaying all of it.
-//! Changes are therefore batched, with longer delays after larger batches, so a row that changes a
-//! hundred times is written once. The mirror is synced before a snapshot is reported to openraft,
-//! which allows the log to be purged up to that point.
+//! Writes are already durable in the Raft log, and the mirror only saves startup from replaying the
+//! whole log. Changes can therefore be batched, so that a row that changes a hundred times is
+//! written once. A larger batch delays the next one for longer. The mirror is synced before a
+//! snapshot is reported to openraft, which allows the log to be purged up to that point.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -104,8 +104,8 @@ impl MirrorWriter {
         lock(&self.pending).state.clone()
     }
 
-    /// Closes the database without flushing it, and returns the sequence number of its first
-    /// unsynced batch.
+    /// Closes the catalog database without flushing it, as a power loss would. Returns the fjall
+    /// sequence number of the first write batch that was not synced.
     pub(in crate::raft) fn simulate_power_loss(&self) -> u64 {
         drop(lock(&self.mirror).take());
         self.first_unsynced_seqno.load(std::sync::atomic::Ordering::Relaxed)
@@ -139,7 +139,7 @@ impl MirrorWriter {
         }
     }
 
-    /// Converts the two sizes in `retention_bytes` to log indexes.
+    /// Returns two log indexes that limit purging, derived from the sizes in `retention_bytes`.
     ///
     /// Entries after the first index are always retained, so that a restarting server can catch up.
     /// Entries up to the second index are purged even if a lagging server needs them. An index is
@@ -149,7 +149,10 @@ impl MirrorWriter {
         // If disk space is low, do not retain extra entries for a lagging server.
         let bytes_max = if self.health.has_free_space(bytes_max) { bytes_max } else { tail_bytes };
         let pending = lock(&self.pending);
-        (pending.sizes.index_before_last_bytes(tail_bytes), pending.sizes.index_before_last_bytes(bytes_max))
+        (
+            pending.sizes.index_before_last_bytes(tail_bytes),
+            pending.sizes.index_before_last_bytes(bytes_max),
+        )
     }
 
     pub(in crate::raft) fn health(&self) -> &Arc<DiskHealth> {
@@ -259,8 +262,8 @@ impl MirrorWriter {
         let locked = move || {
             let mut slot = lock(&writer.mirror);
             // Check for a disk failure while holding the lock. A failed operation leaves `None` in
-            // `mirror`, which must not be mistaken for a server that has no database and nothing to
-            // write.
+            // `mirror`, and without this check the code below would treat that as "nothing to
+            // write" and report success.
             if let Some(reason) = writer.health.failure() {
                 return Err(io::Error::other(reason));
             }
@@ -269,14 +272,16 @@ impl MirrorWriter {
                 return Ok(());
             };
             let mirror = catch_io_panic(|| operation(&writer, mirror)).inspect_err(|error| {
-                // Treat this as a disk failure. Otherwise the log would keep growing without ever
-                // being purged, and would fill the disk.
+                // Record a failed catalog write as a disk failure, which stops all writes.
+                // Otherwise the log, which can be purged only up to the on-disk catalog, would grow
+                // until the disk is full.
                 writer.health.record_io_error("a write to the state", error);
             })?;
             *slot = Some(mirror);
             Ok(())
         };
-        // Allow enough time to rewrite the whole catalog.
+        // Any operation may rewrite the whole database, so the time after which it counts as
+        // stalled depends on the catalog's size.
         let bytes = || self.latest_applied_state().catalog.estimated_bytes();
         let done = self.health.stalls.await_large_write(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
@@ -313,8 +318,9 @@ const FLUSH_ENTRIES: u64 = 2_000;
 /// The total size of pending commands that triggers an immediate flush.
 const FLUSH_BYTES: usize = 4 * 1024 * 1024;
 
-/// The target write rate for non-urgent flushes. Delaying them avoids writing values that are soon
-/// overwritten.
+/// Sets the pause after writing changes to the on-disk catalog: one second per this many bytes,
+/// unless `FLUSH_ENTRIES` or `FLUSH_BYTES` is reached first. Pausing avoids writing values that are
+/// soon overwritten.
 const FLUSH_BYTES_PER_SECOND: u64 = 4 * 1024;
 
 /// How long after a change to check whether the catalog database needs compaction.
@@ -326,12 +332,13 @@ const PURGE_ON_DISK: (u64, usize) = (8_192, 16 * 1024 * 1024);
 /// The entry count and total command size at which an in-memory log is purged.
 const PURGE_IN_MEMORY: (u64, usize) = (2_048, 4 * 1024 * 1024);
 
-/// The bytes that an on-disk log retains for briefly absent servers, and at most for any lagging
-/// server. The maximum exceeds the writes expected during a large snapshot transfer.
+/// The bytes of an on-disk log that are always retained so that a restarting server can catch up,
+/// and the most that are retained for a lagging server. The maximum exceeds the writes expected
+/// during a large snapshot transfer.
 const RETENTION_ON_DISK: (u64, u64) = (16 * 1024 * 1024, LogSizeIndex::BYTES_MAX);
 
-/// The bytes that an in-memory log retains for briefly absent servers, and at most for any lagging
-/// server.
+/// The bytes of an in-memory log that are always retained so that a restarting server can catch up,
+/// and the most that are retained for a lagging server.
 const RETENTION_IN_MEMORY: (u64, u64) = (4 * 1024 * 1024, 64 * 1024 * 1024);
 
 /// The approximate size of a log entry without its command.
@@ -347,7 +354,10 @@ mod tests {
         let (mirror, state) = CatalogMirror::open(&dir.path().join("state")).unwrap();
         let health = Arc::new(DiskHealth::new(None, 0));
         let writer = Arc::new(MirrorWriter::new(Some(mirror), state, Arc::clone(&health)));
-        writer.run_on_catalog_database(|_, _| panic!("a table that makes no sense")).await.unwrap_err();
+        writer
+            .run_on_catalog_database(|_, _| panic!("a table that makes no sense"))
+            .await
+            .unwrap_err();
         let reason = health.failure().unwrap();
         assert!(reason.contains("a table that makes no sense"), "{reason}");
         writer.close().await.unwrap();

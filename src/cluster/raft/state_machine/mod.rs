@@ -36,16 +36,17 @@ use crate::raft::types::{Entry, LogId, StoredMembership, TypeConfig};
 pub(in crate::raft) struct StateMachine {
     state: Replica,
     publisher: Arc<ViewPublisher>,
-    /// Whether applied entries are published to readers.
+    /// Whether applied entries are made visible to readers. It is `false` after startup, until the
+    /// catalog has caught up.
     is_publishing: bool,
-    /// The index of the last log entry that the published `View` contains.
+    /// The index of the last log entry in the catalog `View` that readers currently see.
     published_index: watch::Sender<u64>,
     mirror_writer: Arc<MirrorWriter>,
 }
 
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>;
 
-/// The effects of entries that have been applied but not yet published.
+/// The effects of entries that have been applied but are not yet visible to readers.
 #[derive(Default)]
 struct ApplyBatch {
     changes: Changes,
@@ -76,7 +77,7 @@ impl StateMachine {
         self.published_index.subscribe()
     }
 
-    /// Publishes the current catalog, and enables publishing for all later entries.
+    /// Makes the current catalog, and every later change to it, visible to readers.
     pub(in crate::raft) fn start_publishing(&mut self) {
         self.is_publishing = true;
         self.publisher.publish_and_wake_all(self.state.view());
@@ -116,8 +117,8 @@ impl StateMachine {
         }
     }
 
-    /// Publishes the batch, sends its replies, and then passes the changes to `MirrorWriter`.
-    /// Replies therefore never wait for the catalog to be written to disk.
+    /// Makes the batch's changes visible to readers, sends its replies, and only then queues the
+    /// changes for the on-disk catalog. Replies therefore never wait for that disk write.
     fn publish_batch_and_reply(&mut self, batch: ApplyBatch) {
         let ApplyBatch { changes, replies, entries, bytes } = batch;
         let count = u32::try_from(entries).unwrap_or(u32::MAX);
@@ -234,8 +235,8 @@ impl Replica {
     }
 }
 
-/// The maximum number of entries applied before a `View` is published, which bounds the latency of
-/// the first write in a batch.
+/// The maximum number of entries applied before their changes become visible to readers and their
+/// replies are sent. It bounds the latency of the first write in a batch.
 const BATCH_ENTRIES_MAX: u64 = 512;
 
 #[cfg(test)]

@@ -27,16 +27,17 @@ pub(in crate::raft) struct AppliedPosition {
     /// The cluster membership as of the last applied entry.
     #[serde(default)]
     pub(in crate::raft) membership: StoredMembership,
-    /// The offset that is added to a log index to get its catalog revision. Restoring a backup
-    /// raises it, because log indexes cannot jump and revisions must never decrease.
+    /// The offset that is added to a log index to get its catalog revision. Restoring a backup with
+    /// a higher revision raises the offset, so that later revisions are higher still although the
+    /// log index does not jump.
     #[serde(default)]
     pub(in crate::raft) index_base: u64,
 }
 
 impl AppliedPosition {
-    /// Raises `index_base` after a command produced the revision `actual` instead of `revision`, so
-    /// that later revisions continue from there. This happens when a backup from a longer log is
-    /// restored.
+    /// Raises the offset between log indexes and revisions by `actual - revision`. Restoring a
+    /// backup can set the catalog to a revision `actual` that is higher than the `revision` of the
+    /// restore's log entry, and later revisions must continue from there.
     pub(in crate::raft) fn raise_revision_offset(&mut self, revision: Revision, actual: Revision) {
         self.index_base = self.index_base.saturating_add(actual.0.saturating_sub(revision.0));
     }
@@ -54,8 +55,8 @@ impl Replica {
     }
 }
 
-/// A snapshot for a server that is too far behind to catch up from the log. It shares data with the
-/// live catalog, so it uses memory only for later changes.
+/// A snapshot for a server that is too far behind to catch up from the log. It shares unchanged
+/// data with the live catalog, so it needs extra memory only for data that changes while it exists.
 #[derive(Clone)]
 pub struct CatalogSnapshot {
     pub(in crate::raft) catalog: Catalog,
@@ -81,7 +82,10 @@ pub(in crate::raft) struct SnapshotDecoder {
 
 impl SnapshotDecoder {
     pub(in crate::raft) fn new() -> Self {
-        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::including_unfinished_restore() }
+        Self {
+            index_base: Vec::new(),
+            catalog: backup::BackupDecoder::including_unfinished_restore(),
+        }
     }
 
     /// Decodes the next bytes of the snapshot, which may be split at any offset.

@@ -71,8 +71,8 @@ fn revision_is_log_index_plus_base() {
     assert_eq!(position(u64::MAX).revision_at(7), Revision(u64::MAX));
 }
 
-/// Without the snapshot's `index_base`, this server would assign different revisions than the
-/// sender.
+/// A snapshot must carry the sender's offset between log indexes and revisions (`index_base`), or
+/// the receiver would assign different revisions to later writes.
 #[tokio::test]
 async fn installed_snapshot_persists_its_position() {
     let dir = tempfile::tempdir().unwrap();
@@ -105,7 +105,12 @@ fn low_disk_space_reduces_log_retention() {
         for index in 1..=3 {
             state.position.applied =
                 Some(LogId { leader_id: LeaderId { term: 3, node_id: 9 }, index });
-            mirror_writer.queue_applied_changes(state.clone(), Changes::default(), 1, 100 * 1024 * 1024);
+            mirror_writer.queue_applied_changes(
+                state.clone(),
+                Changes::default(),
+                1,
+                100 * 1024 * 1024,
+            );
         }
         mirror_writer.log_retention_indexes()
     };

@@ -45,11 +45,12 @@ pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
     Ok(JournalScan { last_seqno, end_offset })
 }
 
-/// Rewrites all journals to disk. Only the first `end_offset` bytes of the newest one are in use.
+/// Replaces each journal with a synced copy, in case an earlier sync failed. Only the first
+/// `end_offset` bytes of the newest journal are copied.
 ///
-/// Linux marks the pages of a failed sync as clean: reads still return them, but no later sync
-/// writes them (Rebello et al., USENIX ATC 2020). Tables need no rewrite, because fjall references
-/// a table only after its sync has succeeded.
+/// After a failed sync, Linux marks the unwritten pages as clean: reads still return them, but no
+/// later sync writes them (Rebello et al., USENIX ATC 2020). Table files need no copy, because
+/// fjall uses a table only after its sync has succeeded.
 pub(super) fn rewrite_journals(database: &Path, end_offset: u64) -> io::Result<()> {
     let mut journals = list_journals(database)?;
     if let Some(newest) = journals.pop() {
@@ -61,8 +62,8 @@ pub(super) fn rewrite_journals(database: &Path, end_offset: u64) -> io::Result<(
     sync_dir(database)
 }
 
-/// Replaces a file with a synced copy of its first `length` bytes. A new file is unaffected by the
-/// state in which a failed write left the old blocks.
+/// Replaces a file with a synced copy of its first `length` bytes. Copying is safer than
+/// overwriting, because a failed write may have left the old disk blocks in an unknown state.
 fn replace_with_synced_copy(path: &Path, length: u64) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let copied = File::create(&temporary).and_then(|file| copy_first_bytes(path, length, file));
@@ -102,7 +103,10 @@ fn copy_first_bytes(source: &Path, length: u64, mut target: File) -> io::Result<
 
 /// Scans a journal up to the first batch that is torn or has a sequence number of at least
 /// `seqno_limit`.
-pub(in crate::raft) fn scan_intact_batches(path: &Path, seqno_limit: u64) -> io::Result<JournalScan> {
+pub(in crate::raft) fn scan_intact_batches(
+    path: &Path,
+    seqno_limit: u64,
+) -> io::Result<JournalScan> {
     let mut journal = BufReader::new(File::open(path)?);
     let mut result = JournalScan::default();
     loop {

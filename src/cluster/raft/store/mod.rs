@@ -68,9 +68,9 @@ impl FjallStore {
         // its sync.
         options.path.parent().map_or(Ok(()), sync_dir)?;
         let store = Self::open_database(options)?;
-        // fjall syncs the journal before flushing its rows to a table. A journal that ends before
-        // the tables has therefore lost more than a torn write, and the tables contain parts of the
-        // lost batches.
+        // fjall syncs the journal before it writes the same rows to a table file, so a crash cannot
+        // leave a table newer than the journal. If one is newer, the journal has lost synced
+        // batches and the tables may hold only parts of them, so refuse to open the database.
         let tables = [&store.rows, &store.meta].map(|rows| rows.tree.get_highest_persisted_seqno());
         if last.is_some() && last < tables.into_iter().max().flatten() {
             return Err(fjall::Error::Unrecoverable);
@@ -126,9 +126,10 @@ impl FjallStore {
     }
 
     fn open_database(options: StoreOptions) -> Result<Self, fjall::Error> {
-        // Remove the file that records a clean close. The removal needs no sync: only a reboot
-        // could undo it, and a reboot also discards the unwritten cached pages that make a journal
-        // rewrite necessary.
+        // Remove `CLOSED_FILE`, so that the next startup rewrites the journals unless the database
+        // is closed cleanly. The removal needs no sync. Only a reboot could undo it, and the
+        // rewrite is unnecessary after a reboot, because its purpose is to save data that exists
+        // only in the page cache.
         match fs::remove_file(options.path.join(CLOSED_FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             Ok(()) | Err(_) => {}
@@ -142,8 +143,8 @@ impl FjallStore {
             .manual_journal_persist(true)
             .open()?;
         let keyspace = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
-        // A database created by an earlier version has no key-value separation until it is
-        // rewritten.
+        // Store large values in separate blob files (key-value separation). A database created by
+        // an earlier version starts doing so only when it is rewritten.
         let large = KvSeparationOptions::default().file_target_size(BLOB_FILE_BYTES);
         let separate = || keyspace().with_kv_separation(Some(large));
         let rows = database.keyspace(options.rows_keyspace, separate)?;
@@ -178,8 +179,8 @@ pub(in crate::raft) fn to_io_error(fault: fjall::Error) -> io::Error {
     }
 }
 
-/// fjall rejects all writes because an earlier write or a background thread failed. The cause
-/// appears only in fjall's log output.
+/// The error with which fjall rejects all writes after an earlier write or a background thread has
+/// failed. The original cause appears only in fjall's log output.
 #[derive(Debug, thiserror::Error)]
 #[error("the database rejects writes after an earlier failure")]
 pub(in crate::raft) struct DatabasePoisonedError;

@@ -104,8 +104,8 @@ fn torn_write_is_truncated() {
     assert_eq!(read_keys(&open_store(dir.path()).unwrap()), (vec![0, 1, 9], 9));
 }
 
-/// The journal is synced before its rows are flushed to a table, so a crash alone cannot leave it
-/// behind the tables.
+/// A journal that ends before the table files indicates corruption: fjall syncs the journal before
+/// it writes the rows to a table, so a crash alone cannot cause that.
 #[test]
 fn journal_behind_tables_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
@@ -139,7 +139,8 @@ fn check_old_pages_are_not_needed(dir: &Path) {
     assert_eq!(read_keys(&open_store(dir).unwrap()), (vec![0, 1, 2, 9], 9));
 }
 
-/// The process may be killed after a failed sync, before it can react to the failure.
+/// Startup must rewrite the journal after any unclean exit, because the process may have been
+/// killed right after a failed sync.
 #[test]
 fn journal_is_rewritten_after_crash() {
     let dir = tempfile::tempdir().unwrap();

@@ -32,8 +32,8 @@ pub(in crate::raft) struct DurableMarks {
     /// The last purged entry.
     #[serde(default)]
     pub(in crate::raft) purged: Option<LogId>,
-    /// The last entry known to be committed. It is stored here only if no log write followed that
-    /// could have stored it in the log database.
+    /// The last entry known to be committed. The log database normally stores it with the next log
+    /// write; this field holds it when the log is idle and there is no such write.
     #[serde(default)]
     pub(in crate::raft) committed: Option<LogId>,
 }
@@ -42,14 +42,15 @@ pub(in crate::raft) struct DurableMarks {
 pub enum WatermarkError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Neither slot of the file is intact.
+    /// The watermark file holds two copies (slots) of its record, and both are corrupt.
     #[error("`{}` is damaged: neither of its two slots is intact", .0.display())]
     Corrupt(PathBuf),
 }
 
 pub(in crate::raft) struct WatermarkFile {
     file: File,
-    /// The number of writes so far. Even-numbered writes use the first slot.
+    /// The number of writes so far. Writes alternate between the file's two slots, so that a torn
+    /// write leaves the previous record intact. Even-numbered writes use the first slot.
     sequence: u64,
     /// The durable log positions and vote that were written last.
     marks: DurableMarks,
@@ -57,7 +58,8 @@ pub(in crate::raft) struct WatermarkFile {
 
 #[derive(Serialize, Deserialize)]
 struct WatermarkSlot {
-    /// The slot with the higher sequence number is the newer one.
+    /// The number of the write that filled this slot. Of the file's two slots, the one with the
+    /// higher number is current.
     sequence: u64,
     marks: DurableMarks,
 }
@@ -148,7 +150,8 @@ fn read_slot(file: &File, offset: u64) -> Option<WatermarkSlot> {
     rmp_serde::from_slice(content).ok()
 }
 
-/// The size of a slot: one page, which disks and file systems write atomically.
+/// The size of each of the two copies of the record in the watermark file: one 4 KiB block, which
+/// disks and file systems write atomically.
 const SLOT_BYTES: u64 = 4096;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests reading a watermark file with torn slots.
+//! Tests reading a watermark file in which one or both copies of the record are corrupt.
 
 use std::path::Path;
 

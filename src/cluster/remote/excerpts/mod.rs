@@ -93,15 +93,17 @@ impl ExcerptStore {
         self.entries.get(key).map_or(Revision(0), |cached| cached.revision)
     }
 
-    /// Marks every cache entry as older than any server response. Used when the cluster was
-    /// replaced, because revisions of different clusters are not comparable.
+    /// Lowers the revision of every cache entry to `PROVISIONAL`, so that any server response
+    /// replaces it. Used when the cluster was replaced, because revisions of different clusters are
+    /// not comparable.
     pub(super) fn mark_all_entries_outdated(&mut self) {
         self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
     }
 
-    /// Returns whether the cache entry for `key` has yet to be confirmed by the current servers. An
-    /// empty entry never counts, because servers also report the `PROVISIONAL` revision for a key
-    /// that has never had any data.
+    /// Returns whether the cached data for `key` did not come from the current servers, for example
+    /// because it is from a replaced cluster. Such data has the revision `PROVISIONAL`. Returns
+    /// `false` for an empty entry, because servers also report that revision for a key that has
+    /// never had any data.
     pub(super) fn is_entry_outdated(&self, key: &ExcerptKey) -> bool {
         let cached = self.entries.get(key).filter(|cached| cached.revision == PROVISIONAL);
         cached.is_some_and(|cached| !cached.nodes.is_empty() || cached.grants.is_some())
@@ -113,8 +115,9 @@ impl ExcerptStore {
         if self.is_entry_outdated(key) { Revision(0) } else { self.revision(key) }
     }
 
-    /// Returns whether the cached data for any node in `excerpt` is newer than `catalog`, the
-    /// revision of the sending server.
+    /// Returns whether the cache has newer data about any node in `excerpt` than the server that
+    /// sent it, which means that the server is lagging. `catalog` is the revision of that server's
+    /// catalog.
     pub(super) fn has_newer_node_data(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
         let is_newer = |node: &NodeExcerpt| {
             let name = &node.node.name;
@@ -148,9 +151,9 @@ impl ExcerptStore {
 
     /// Sets `accessed_at` to `now` for the cache entries that were read since the last call.
     ///
-    /// Also advances the catalog's revision, which invalidates cached answers. Rebuilding an answer
-    /// reads its cache entries again, so that entries that are still in use are not evicted as
-    /// idle.
+    /// Also advances the catalog's revision, which invalidates cached DNS answers. Serving a cached
+    /// answer does not read the entries that it was built from, so entries that are still in use
+    /// would otherwise be evicted as idle.
     pub(super) fn update_last_access_times(&mut self, now: Now) {
         for cached in self.entries.values_mut().filter(|cached| cached.accessed.take()) {
             cached.accessed_at = now;
@@ -182,9 +185,9 @@ impl ExcerptStore {
     /// Rebuilds the `touched` nodes in the partial catalog from all cache entries that contain
     /// them.
     fn rebuild_nodes(&mut self, touched: &BTreeSet<NodeName>, reported: Revision) -> Changes {
-        // Always increase the local revision, because cached answers stay valid until it changes.
-        // The server's revision is not enough: its changes may arrive in two separate cache
-        // entries.
+        // Always advance the local catalog's revision, because cached DNS answers are invalidated
+        // only when it changes. Copying the server's revision is not enough: updates to two cache
+        // entries may carry the same revision and be applied one after the other.
         let last = self.catalog.table_revisions().applied;
         let revision = reported.max(Revision(last.0 + 1));
         let mut changes = Changes::default();
@@ -229,9 +232,9 @@ impl ExcerptStore {
             BTreeMap::new();
         for (key, revision, node) in reported() {
             for service in &node.services {
-                // An instance appears in the cache entries of both its node and its service. Get
-                // the revision of the other of the two, so that the newer entry decides whether the
-                // instance exists.
+                // A service instance can be listed in two cache entries: its node's and its
+                // service's. `other` is the revision of the entry that this loop iteration is not
+                // reading. If that entry is newer, it decides whether the instance exists.
                 let other = match key {
                     ExcerptKey::Service(_) | ExcerptKey::Token(_) => self.revision(&node_key),
                     ExcerptKey::Node(_) => {
@@ -264,7 +267,10 @@ impl ExcerptStore {
 
 /// Fills in a check's notes, output and definition from the cached data of its node. The cached
 /// data of a service omits these fields.
-fn restore_check_notes_and_output(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) -> Arc<Check> {
+fn restore_check_notes_and_output(
+    check: &Arc<Check>,
+    node_excerpt: Option<&NodeExcerpt>,
+) -> Arc<Check> {
     let full = node_excerpt
         .and_then(|node_excerpt| node_excerpt.checks.iter().find(|full| full.id == check.id));
     let Some(full) = full else { return Arc::clone(check) };
@@ -275,8 +281,9 @@ fn restore_check_notes_and_output(check: &Arc<Check>, node_excerpt: Option<&Node
     Arc::new(Check { notes, output, definition, ..(**check).clone() })
 }
 
-/// The revision of cache entries that the current servers have not confirmed. No write has this
-/// revision, because the first Raft log entry is the list of servers.
+/// The revision given to cached data that did not come from the current servers, so that any server
+/// response replaces it. No catalog write has revision 1, because the first Raft log entry is the
+/// list of servers.
 const PROVISIONAL: Revision = Revision(1);
 
 #[cfg(test)]

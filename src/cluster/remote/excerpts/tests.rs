@@ -22,7 +22,9 @@ fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey)
     let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
     let known = excerpts.revision(key);
     if newest <= server.table_revisions().applied && known != server.revision_for_cache_key(key) {
-        excerpts.apply_update(key, known, server.collect_for_client_cache(key, known), Now(0)).unwrap();
+        excerpts
+            .apply_update(key, known, server.collect_for_client_cache(key, known), Now(0))
+            .unwrap();
     }
 }
 

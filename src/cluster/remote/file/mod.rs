@@ -37,7 +37,8 @@ pub(super) struct CacheSnapshot {
     pub(super) confirmed: Now,
     #[serde(default)]
     pub(super) excerpts: Vec<(ExcerptKey, Excerpt)>,
-    /// The servers' RPC addresses, used if the agent cannot join the gossip pool after a restart.
+    /// The servers' RPC addresses. After a restart, the agent uses them until it has joined the
+    /// gossip pool.
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
     #[serde(default)]
@@ -58,7 +59,8 @@ pub(super) struct CacheLogEntry {
     pub(super) changes: Vec<ExcerptChange>,
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
-    /// Changes to the prefetched services, oldest first.
+    /// Changes to the services that the agent downloads in advance for server outages, oldest
+    /// first.
     #[serde(default)]
     pub(super) pages: Vec<PrefetchPage>,
 }
@@ -163,8 +165,9 @@ impl CacheFile {
     }
 
     fn write_snapshot(&mut self, snapshot: &CacheSnapshot) -> io::Result<()> {
-        // Serialize directly after the header, into a single buffer. With prefetched services the
-        // snapshot is large, and a second buffer would take about a fifth of the agent's memory.
+        // Serialize the snapshot into the same buffer as its header, to avoid a copy. With
+        // prefetched services the snapshot is large, and a copy would take about a fifth of the
+        // agent's memory.
         let mut bytes = [SNAPSHOT_MAGIC, &[0; 4]].concat();
         let header = bytes.len();
         rmp_serde::encode::write_named(&mut bytes, snapshot).map_err(io::Error::other)?;

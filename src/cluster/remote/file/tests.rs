@@ -93,8 +93,11 @@ fn snapshot_is_needed_once_log_outgrows_it() {
     assert_eq!(writes, 1, "the log is now longer than the snapshot");
     let excerpts = large.changes.into_iter().map(|change| (change.key, change.excerpt.unwrap()));
     let excerpts = excerpts.collect::<Vec<_>>();
-    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(CacheSnapshot { excerpts, ..CacheSnapshot::default() }))
-        .unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(CacheSnapshot {
+        excerpts,
+        ..CacheSnapshot::default()
+    }))
+    .unwrap();
     for revision in 0..100 {
         assert!(!file.needs_snapshot());
         file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(revision))).unwrap();

@@ -23,7 +23,9 @@ use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use tokio::time::Instant;
 
-pub(super) use self::page::{PrefetchPage, PrefetchRequest, build_changed_services_page, last_change_revision};
+pub(super) use self::page::{
+    PrefetchPage, PrefetchRequest, build_changed_services_page, last_change_revision,
+};
 pub(super) use self::store::PrefetchStore;
 
 /// Determines which services a client agent prefetches.
@@ -31,9 +33,11 @@ pub(super) use self::store::PrefetchStore;
 pub struct PrefetchScope {
     /// The ACL rules of the agent's DNS token.
     pub rules: CatalogRules,
-    /// Nothing is prefetched if more instances than this are visible. Zero disables prefetching.
+    /// Limit on the service instances that the DNS token can read. If the catalog has more, nothing
+    /// is prefetched. Zero disables prefetching.
     pub instances_max: u32,
-    /// The number of agents in the gossip pool, used to throttle updates.
+    /// The number of agents in the gossip pool. The delay between prefetch requests grows with it,
+    /// which limits the total load on the servers.
     pub agent_count: u32,
 }
 
@@ -83,23 +87,26 @@ impl PrefetchState {
     }
 }
 
-/// Schedules the requests for prefetch pages, and applies the responses.
+/// Keeps a client agent's copy of all services up to date, for use while no server is reachable.
+/// Decides when to request the next page of changed services, and applies the responses.
 pub(super) struct Prefetcher {
     pub(super) store: PrefetchStore,
     pub(super) state: PrefetchState,
-    /// `None` until the DNS token is known.
+    /// The ACL rules and limits that select the services to prefetch. `None` until the agent's DNS
+    /// token has been resolved.
     scope: Option<PrefetchScope>,
     /// The earliest time for the next request.
     due: Instant,
-    /// Bytes received so far in the current incremental update. They determine the delay before the
-    /// next update.
+    /// Bytes received so far for the current update of the prefetched services, which may span
+    /// several responses. The more bytes, the longer the delay before the next update. The initial
+    /// full transfer is not counted.
     pass_bytes: usize,
 }
 
 /// How the prefetch store changed, which determines how the cache file is updated.
 pub(super) enum PrefetchChange {
     None,
-    /// The page must be appended to the cache file's log.
+    /// This page of changed services was applied, and must be appended to the cache file's log.
     Page(PrefetchPage),
     /// The store was reset, so the cache file must be rewritten.
     Reset,
@@ -118,7 +125,10 @@ impl Prefetcher {
 
     /// Sets which services are prefetched. Returns `None` if the ACL rules and the instance limit
     /// are unchanged, in which case a pending request stays valid.
-    pub(super) fn set_acl_rules_and_limits(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
+    pub(super) fn set_acl_rules_and_limits(
+        &mut self,
+        scope: PrefetchScope,
+    ) -> Option<PrefetchChange> {
         let before = self.scope.replace(scope.clone());
         if before
             .is_some_and(|it| it.rules == scope.rules && it.instances_max == scope.instances_max)
@@ -153,8 +163,9 @@ impl Prefetcher {
             known: self.store.known,
             after: self.store.next_page_cursor().cloned(),
         };
-        // Let the server block only after all services have been prefetched. A server without
-        // prefetch support would otherwise block instead of revealing that it lacks the support.
+        // Ask the server to long-poll only once all services have been prefetched. Until then the
+        // agent needs an immediate response, which is also how it detects an older server that
+        // ignores prefetch requests.
         let is_current = self.state == PrefetchState::Complete && request.after.is_none();
         (Some(request), if is_current { Duration::MAX } else { Duration::ZERO })
     }
@@ -171,7 +182,9 @@ impl Prefetcher {
         }
         let agent_count = scope.agent_count;
         let retry = RETRY_MIN.max(RETRY_PER_AGENT.saturating_mul(agent_count));
-        let Some(page) = page else { return self.pause_and_drop_services(PrefetchState::Unsupported, retry) };
+        let Some(page) = page else {
+            return self.pause_and_drop_services(PrefetchState::Unsupported, retry);
+        };
         if page.is_over_limit {
             return self.pause_and_drop_services(PrefetchState::TooManyInstances, retry);
         }
@@ -206,8 +219,8 @@ impl Prefetcher {
         PrefetchChange::Reset
     }
 
-    /// Pauses prefetching for `retry`, and drops the prefetched services so that they cannot
-    /// silently become stale.
+    /// Enters `state`, pauses prefetching for the duration `retry`, and drops the prefetched
+    /// services so that they cannot silently become stale.
     fn pause_and_drop_services(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
         if is_new && let Some(notice) = state.warning_message() {
@@ -226,15 +239,17 @@ fn delay_before_next_update(agent_count: u32, bytes: usize) -> Duration {
     cost.saturating_mul(agent_count).min(PREFETCH_PAUSE_MAX)
 }
 
-/// Delay after each update, multiplied by the number of agents. It limits all agents together to
-/// 500 prefetch calls per second.
+/// After each update of the prefetched services, an agent waits this long times the number of
+/// agents. All agents together therefore make at most 500 prefetch calls per second.
 const DELAY_PER_CALL: Duration = Duration::from_millis(2);
 
-/// Delay for each byte of an update, multiplied by the number of agents. It limits all agents
-/// together to about 32 MiB per second.
+/// After each update of the prefetched services, an agent also waits this long times the update's
+/// size in bytes times the number of agents. All agents together therefore receive at most about 32
+/// MiB per second.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
 
-/// Minimum retry interval while the catalog is too large or the server is too old.
+/// Minimum delay before prefetching is tried again after the catalog had too many instances or the
+/// server did not support prefetching.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 
 /// The retry interval of suspended prefetching grows by this much per agent, which limits all

@@ -1,4 +1,5 @@
-//! Implements the server side of prefetching, which builds pages of changed services.
+//! Implements the server side of prefetching, by which a client agent copies all services for use
+//! during a server outage. The changed services are sent in size-limited responses, called pages.
 
 use bytes::Bytes;
 use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX};
@@ -32,16 +33,19 @@ pub(super) type PrefetchCursor = (ServiceName, NodeName);
 pub(in crate::remote) struct PrefetchPage {
     /// The [`last_change_revision`] of the server's catalog.
     pub(super) revision: Revision,
-    /// Whether the catalog exceeds the agent's `instances_max`. The page is empty in that case.
+    /// Whether the catalog has more visible service instances than the request's `instances_max`.
+    /// The response then contains no services.
     pub(super) is_over_limit: bool,
     pub(super) services: Vec<ServiceDelta>,
     /// The cursor for the next page, or `None` on the last page.
     pub(super) next: Option<PrefetchCursor>,
-    /// The names of all visible services. Only set on the last page, and only if a service may have
-    /// been removed.
+    /// The names of all services that the request's ACL rules can read, so that the agent can drop
+    /// the others. Only set in the last response of an update, and only if a service may have been
+    /// removed.
     pub(super) all: Option<Vec<ServiceName>>,
-    /// The [`hash_service_revisions`] of the visible services.
-#[serde(rename = "checksum")]
+    /// A hash of the revisions of all services that the request's ACL rules can read. The agent
+    /// compares it with its own copy, and fetches all services again on a mismatch.
+    #[serde(rename = "checksum")]
     pub(super) hash_service_revisions: u64,
 }
 
@@ -85,13 +89,18 @@ pub(super) fn hash_service_revisions(revisions: impl Iterator<Item = Revision>) 
     revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
 }
 
-pub(in crate::remote) fn build_changed_services_page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
+pub(in crate::remote) fn build_changed_services_page(
+    view: &View,
+    request: &PrefetchRequest,
+) -> PrefetchPage {
     let mut page = PrefetchPage { revision: last_change_revision(view), ..PrefetchPage::default() };
     let Some(visible) = readable_services_within_limit(view, request) else {
         return PrefetchPage { is_over_limit: true, ..page };
     };
-    let revision_of = |service: &ServiceEntry| service.revision.max(view.table_revisions().restored);
-    page.hash_service_revisions = hash_service_revisions(visible.iter().map(|service| revision_of(service)));
+    let revision_of =
+        |service: &ServiceEntry| service.revision.max(view.table_revisions().restored);
+    page.hash_service_revisions =
+        hash_service_revisions(visible.iter().map(|service| revision_of(service)));
     let (known, after) = (request.known, request.after.as_ref());
     let mut bytes = 0;
     for service in visible.iter().filter(|service| known < revision_of(service)) {

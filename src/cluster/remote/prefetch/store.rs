@@ -1,5 +1,6 @@
-//! Stores the services that a client agent has prefetched for outages. The store performs no I/O,
-//! and is restored by replaying the pages saved in the cache file.
+//! Stores the copy of all services that a client agent prefetches for use while no server is
+//! reachable. The store performs no I/O, and is restored by replaying the server responses saved in
+//! the cache file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,9 @@ use lictor_state::catalog::excerpt::NodeExcerpt;
 use serde::{Deserialize, Serialize};
 
 use crate::remote::message::decode_message;
-use crate::remote::prefetch::page::{PrefetchCursor, PrefetchPage, ServiceDelta, hash_service_revisions};
+use crate::remote::prefetch::page::{
+    PrefetchCursor, PrefetchPage, ServiceDelta, hash_service_revisions,
+};
 
 /// All prefetched services. This struct is also their format in the cache file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,8 +26,8 @@ pub(in crate::remote) struct PrefetchStore {
     /// The stored services include every change up to this revision. Zero until all services have
     /// been fetched once.
     pub(in crate::remote) known: Revision,
-    /// While an update of several pages is in progress, the revision of its first page and the
-    /// cursor for its next page.
+    /// Set while an update that spans several responses is in progress: the catalog revision of its
+    /// first response, and the cursor at which the next response must start.
     pass: Option<(Revision, PrefetchCursor)>,
     services: BTreeMap<ServiceName, PrefetchedService>,
 }
@@ -80,7 +83,9 @@ impl PrefetchStore {
         page.revision != self.known || self.pass.is_some()
     }
 
-    /// Applies the next page. Returns `false` if the result does not match the server's checksum.
+    /// Applies one server response with changed services. Returns `false` if the stored services
+    /// then do not match the server's checksum, which is verified only if the update fits into a
+    /// single response.
     pub(in crate::remote) fn apply_changed_services(&mut self, page: PrefetchPage) -> bool {
         let is_only_page = self.pass.is_none() && page.next.is_none();
         let pass_revision =
@@ -96,7 +101,9 @@ impl PrefetchStore {
             Some(cursor) => self.pass = Some((pass_revision, cursor)),
             None => self.known = pass_revision,
         }
-        !is_only_page || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.hash_service_revisions
+        !is_only_page
+            || hash_service_revisions(self.services.values().map(|it| it.revision))
+                == page.hash_service_revisions
     }
 
     /// Returns a revision up to which the stored data of a service includes every change, or `None`
@@ -105,7 +112,8 @@ impl PrefetchStore {
         Some(self.services.get(name)?.revision.min(self.known).max(Revision(1)))
     }
 
-    /// Deserializes a prefetched service into the form in which a server sends a subscribed one.
+    /// Deserializes a prefetched service into an `Excerpt`, so that it can be cached as if a server
+    /// had just sent it.
     pub(in crate::remote) fn decode_service(&self, name: &ServiceName) -> Option<Excerpt> {
         let rows = self.services.get(name)?.nodes.iter();
         let nodes = rows.map(|(_, row)| decode_message(row).ok()).collect::<Option<Vec<_>>>()?;

@@ -142,9 +142,9 @@ impl ServerRoute {
 
     /// Returns `normal_timeout` minus the time for which all servers have been unreachable.
     ///
-    /// Requests wait so that a short server restart causes no errors, which is pointless once the
-    /// outage has lasted longer than the timeout. The result is never reduced below
-    /// `OUTAGE_TIMEOUT`, so that a request can still find a server that has recovered.
+    /// A request waits for a server so that a short restart causes no errors. That wait is
+    /// pointless during a long outage, so it shrinks as the outage continues. It never shrinks
+    /// below `OUTAGE_TIMEOUT`, so that a request can still reach a server that has recovered.
     #[must_use]
     pub fn timeout_adjusted_for_outage(&self, normal_timeout: Duration) -> Duration {
         let outage = lock(&self.shared.state).outage_duration().unwrap_or_default();
@@ -218,15 +218,17 @@ impl ServerRoute {
 }
 
 impl RouteState {
-    /// Returns how long all servers have been unreachable. Returns `None` without a recent failed
-    /// attempt, because they may have recovered.
+    /// Returns how long all servers have been unreachable. Returns `None` if some server is
+    /// reachable, or if no call has failed within `FAILURE_TTL`, because the servers may have
+    /// recovered since.
     fn outage_duration(&self) -> Option<Duration> {
         let is_recent = self.servers.is_empty() || self.last_failure.elapsed() < FAILURE_TTL;
         self.all_lost_since.filter(|_| is_recent).map(|since| since.elapsed())
     }
 
-    /// Returns whether waiting is pointless: all servers refuse connections, or the outage is
-    /// longer than a slow link could explain.
+    /// Returns whether a request should use the short `OUTAGE_TIMEOUT`: either all servers refuse
+    /// connections, or they have all been unreachable for `SLOW_LINK_GRACE`, which high latency
+    /// alone cannot explain.
     fn should_fail_fast(&self) -> bool {
         let is_refused = |server| self.lost.get(server) == Some(&ConnectionFailure::Refused);
         let all_refused = !self.servers.is_empty() && self.servers.iter().all(is_refused);
@@ -237,17 +239,19 @@ impl RouteState {
 /// Timeout for connecting to a server before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long an outage must last before requests fail fast. A server with a 600 ms round-trip time
-/// exceeds `CONNECT_TIMEOUT` and is marked as unreachable, but can still connect and respond within
-/// this time.
+/// How long connections to all servers must keep timing out before requests fail fast. This avoids
+/// mistaking a slow link for an outage: a server with a 600 ms round-trip time exceeds
+/// `CONNECT_TIMEOUT`, but can still connect and respond within this time.
 const SLOW_LINK_GRACE: Duration = Duration::from_millis(1_500);
 
-/// How long a failed call counts as evidence that all servers are still unreachable. An agent with
-/// a catalog subscription retries more often than this, so it always has recent evidence.
+/// How long after the last failed call the servers are still assumed to be unreachable. An agent
+/// with a catalog subscription retries more often than this, so for it the assumption lasts for the
+/// whole outage.
 const FAILURE_TTL: Duration = Duration::from_secs(3);
 
-/// Timeout per request while all servers are unreachable, enough to find one that has recovered. A
-/// DNS query may take two requests, because its token is resolved first.
+/// Timeout per request while all servers are unreachable. It is long enough to reach a server that
+/// has recovered, and short because one DNS query may need two requests: one for the ACL token and
+/// one for the queried data.
 const OUTAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Initial delay before retrying on another server.

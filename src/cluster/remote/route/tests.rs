@@ -79,7 +79,15 @@ impl FakeServers {
         let started = Instant::now();
         let result = route.retry_with_backoff((REQUEST_TIMEOUT, true), || async {
             let (server, limit) = (route.wait_for_server().await, Duration::from_secs(3));
-            let result = route.call_and_track_reachability(self, server, RpcMethod::Subscribe, Bytes::new(), limit).await;
+            let result = route
+                .call_and_track_reachability(
+                    self,
+                    server,
+                    RpcMethod::Subscribe,
+                    Bytes::new(),
+                    limit,
+                )
+                .await;
             result.map_err(|error| error.to_string())
         });
         let is_answered = result.await.is_ok();

@@ -213,7 +213,8 @@ impl TestClientAgent {
         let view = self.cache.reader().load_full();
         let mut output = String::new();
         for entry in view.services() {
-            let covered = if view.can_answer_for_service(entry.name.folded()) { "" } else { " (in part)" };
+            let covered =
+                if view.can_answer_for_service(entry.name.folded()) { "" } else { " (in part)" };
             write!(output, "{}{covered}:", entry.name).unwrap();
             for ((node, _), instance) in &entry.instances {
                 write!(output, " {node} {}", instance.status()).unwrap();
@@ -343,7 +344,11 @@ async fn cache_ages_but_survives_outage() {
     sleep(Duration::from_secs(10)).await;
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO, "the age resets even though nothing changed");
+    assert_eq!(
+        agent.cache.time_since_last_confirmation(),
+        Duration::ZERO,
+        "the age resets even though nothing changed"
+    );
     agent.stop().await;
 }
 
@@ -423,13 +428,19 @@ async fn refresh_gives_read_your_writes() {
     let agent = cluster.start_agent(None, Now(0));
     wait_for_updates().await;
     let revision = cluster.register("own", "web", "passing");
-    assert_eq!(agent.cache.fetch_at_least_revision(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(
+        agent.cache.fetch_at_least_revision(&node_key("own"), revision).await,
+        Ok(SubscribeOutcome::Cached)
+    );
     agent.assert_services(expect![[r#"
         web (in part): own passing
     "#]]);
     // Refreshing also succeeds after a write that changes nothing.
     let revision = cluster.register("own", "web", "passing");
-    assert_eq!(agent.cache.fetch_at_least_revision(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(
+        agent.cache.fetch_at_least_revision(&node_key("own"), revision).await,
+        Ok(SubscribeOutcome::Cached)
+    );
     agent.stop().await;
 }
 
@@ -440,11 +451,15 @@ async fn node_refresh_includes_moved_instance() {
     let agent = cluster.start_agent(None, Now(0));
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     wait_for_updates().await;
-    // Stop the subscription, so that only `refresh` can deliver the update.
+    // Stop the background subscription, so that only `fetch_at_least_revision` can deliver the
+    // update.
     agent.stop.cancel();
     cluster.register("n1", "web", "passing");
     let revision = cluster.deregister("own", "web");
-    assert_eq!(agent.cache.fetch_at_least_revision(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(
+        agent.cache.fetch_at_least_revision(&node_key("own"), revision).await,
+        Ok(SubscribeOutcome::Cached)
+    );
     agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);
@@ -487,8 +502,8 @@ async fn remote_datacenter_sees_only_global_tokens() {
     other.stop().await;
 }
 
-/// A restarted agent reaches the servers without the gossip pool, even though its route starts
-/// empty.
+/// A restarted agent reaches the servers at the addresses in its cache file, without the gossip
+/// pool.
 #[tokio::test(start_paused = true)]
 async fn server_addresses_survive_restart() {
     let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());

@@ -9,7 +9,11 @@ use lictor_state::catalog::fixture::random_command;
 use super::*;
 
 fn scope_with_limit(instances_max: u32) -> PrefetchScope {
-    PrefetchScope { rules: Authorizer::allow_all().node_and_service_rules(), instances_max, agent_count: 1 }
+    PrefetchScope {
+        rules: Authorizer::allow_all().node_and_service_rules(),
+        instances_max,
+        agent_count: 1,
+    }
 }
 
 fn scope_with_prefix(prefix: &str) -> PrefetchScope {
@@ -18,7 +22,10 @@ fn scope_with_prefix(prefix: &str) -> PrefetchScope {
         prefix,
         AccessLevel::Read,
     );
-    PrefetchScope { rules: Authorizer::from_rules(rules).node_and_service_rules(), ..scope_with_limit(100) }
+    PrefetchScope {
+        rules: Authorizer::from_rules(rules).node_and_service_rules(),
+        ..scope_with_limit(100)
+    }
 }
 
 impl FakeCluster {
@@ -55,7 +62,10 @@ impl TestClientAgent {
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
             let copy =
                 state.prefetcher.store.decode_service(&name).map(|it| it.nodes).unwrap_or_default();
-            assert_eq!(copy, catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0)).nodes);
+            assert_eq!(
+                copy,
+                catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0)).nodes
+            );
         }
     }
 }

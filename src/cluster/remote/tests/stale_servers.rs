@@ -24,7 +24,11 @@ async fn leaderless_servers_respond_and_report_age() {
     assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
     *cluster.age.lock().unwrap() = Duration::from_secs(60);
     sleep(Duration::from_secs(10)).await;
-    assert!((60..62).contains(&agent.cache.time_since_last_confirmation().as_secs()), "{:?}", agent.cache.time_since_last_confirmation());
+    assert!(
+        (60..62).contains(&agent.cache.time_since_last_confirmation().as_secs()),
+        "{:?}",
+        agent.cache.time_since_last_confirmation()
+    );
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     *cluster.age.lock().unwrap() = Duration::ZERO;
     sleep(Duration::from_secs(10)).await;

@@ -52,8 +52,9 @@ impl Dialer for TcpDialer {
     async fn dial(&self, to: SocketAddr) -> io::Result<TcpStream> {
         let stream = outbound::connect(self.bind_addr, to).await?;
         configure_socket(&stream)?;
-        // Discard unsent data on close. An abandoned call must not arrive after the network
-        // recovers, because a newer call may have completed by then.
+        // Make `close` discard unsent data and reset the connection. Otherwise the kernel could
+        // deliver an abandoned call after the network recovers, and that call could overwrite a
+        // newer write.
         SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         Ok(stream)
     }
@@ -69,8 +70,8 @@ pub(in crate::rpc) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&keepalive)?;
-    // Keepalive is inactive while data is unacknowledged, and the kernel retransmits for about 15
-    // minutes by default.
+    // Limit how long sent data may stay unacknowledged. TCP keepalive is inactive during that time,
+    // and by default the kernel retransmits for about 15 minutes.
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
@@ -138,9 +139,11 @@ async fn connect_and_handshake<D: Dialer>(
     limit_warning: &LogThrottle,
     is_wanted: impl Fn() -> bool,
 ) -> Result<D::Stream, RpcConnectError> {
-    let stream = dial_with_overlapping_attempts(dialer, to, is_wanted).await.map_err(|error| RpcConnectError {
-        reason: error.to_string(),
-        is_refused: error.kind() != io::ErrorKind::TimedOut,
+    let stream = dial_with_overlapping_attempts(dialer, to, is_wanted).await.map_err(|error| {
+        RpcConnectError {
+            reason: error.to_string(),
+            is_refused: error.kind() != io::ErrorKind::TimedOut,
+        }
     })?;
     let handshake = async {
         let mut stream = dialer.upgrade_tls(stream, to).await?;
@@ -163,11 +166,12 @@ async fn connect_and_handshake<D: Dialer>(
     }
 }
 
-/// Opens a stream with overlapping attempts, and returns the first result that is not a timeout.
+/// Connects to `to` with overlapping attempts, and returns the first result that is not a timeout.
 ///
-/// An unreachable host sends no refusal, and the kernel retransmits a lost SYN only after a second.
-/// A new attempt therefore starts every [`RETRY_DELAY_MAX`] while `is_wanted` returns true. One
-/// attempt at a time has a long timeout, for high-latency links.
+/// The kernel retransmits a lost SYN only after a second, so a single attempt would be slow to
+/// notice that an unreachable host is back. A new attempt therefore starts every `RETRY_DELAY_MAX`
+/// while `is_wanted` returns true. One attempt at a time has a long timeout, for high-latency
+/// links.
 async fn dial_with_overlapping_attempts<D: Dialer>(
     dialer: &D,
     to: SocketAddr,
@@ -211,7 +215,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Timeout for the extra connection attempts that overlap the one with `LONG_DIAL_TIMEOUT`.
 const SHORT_DIAL_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// Timeout for the one long-running connection attempt. It exceeds any round-trip time.
+/// Timeout for the one connection attempt that runs alongside the short, repeated ones. It is long
+/// enough to succeed on any high-latency link.
 const LONG_DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error message for a host that neither accepts nor refuses a connection.

@@ -160,8 +160,8 @@ async fn drive_connection<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // Measure the peer's silence in timer ticks instead of elapsed time, so that a process that was
-    // suspended does not consider its peers dead.
+    // Measure how long the peer has sent nothing in timer ticks instead of elapsed time. If this
+    // process is suspended, it then does not consider the peer dead when it resumes.
     let mut ticks = interval(LIVENESS_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut silent_ticks = 0;
@@ -171,7 +171,8 @@ where
         }
         let has_pending = queue.queue_outgoing_frames(&mut framed);
         tokio::select! {
-            // Read any available data before counting a timer tick toward `SILENT_TICKS_MAX`.
+            // Read any available data first, so that a timer tick does not count the peer as
+            // unresponsive while its response is waiting.
             biased;
             progress = framed.drive_io(true) => {
                 if progress?.has_read {
@@ -209,7 +210,8 @@ fn deliver_response_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), Conn
 }
 
 /// Number of `LIVENESS_TICK` intervals without received data, while a call is pending, after which
-/// the connection is considered dead. A healthy server sends a frame every second interval.
+/// the connection is considered dead. A healthy server sends at least a keepalive frame every two
+/// intervals.
 const SILENT_TICKS_MAX: u32 = 4;
 
 /// Upper bound for call timeouts, so that adding one to an `Instant` cannot overflow.

@@ -138,8 +138,9 @@ impl CallQueue {
         }
     }
 
-    /// Fails the queued client agent calls after a refused connection, so that they can try another
-    /// server immediately. Server-to-server calls stay queued until the peer is back.
+    /// After a refused connection, fails the queued calls whose methods are open to client agents,
+    /// so that the callers can try another server immediately. Calls of server-only methods stay
+    /// queued until the peer is back.
     pub(super) fn fail_client_agent_calls(&self, reason: &str) {
         let refused = {
             let mut state = self.lock();

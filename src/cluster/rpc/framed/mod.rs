@@ -23,7 +23,7 @@ pub(in crate::rpc) struct FramedStream<S> {
     is_unflushed: bool,
 }
 
-/// The progress made by one call to [`FramedStream::drive_io`].
+/// Whether one round of socket I/O read any data and whether it wrote any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::rpc) struct IoProgress {
     pub(in crate::rpc) has_read: bool,
@@ -42,9 +42,10 @@ struct FrameReadBuffer {
 /// Encoded frames that have not been written yet.
 #[derive(Default)]
 struct FrameWriteBuffer {
-    /// Large bodies and the bytes that precede each of them. They are written before `tail`.
+    /// Large frame bodies, which are not copied, each preceded by the bytes that were queued before
+    /// it. All of these are written before `tail`.
     chunks: VecDeque<Bytes>,
-    /// Headers and small bodies that follow the last chunk.
+    /// The frame headers and small bodies that were queued after the last large body.
     tail: BytesMut,
     /// The total length of `chunks` and `tail`.
     bytes: usize,

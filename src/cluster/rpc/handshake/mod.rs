@@ -71,8 +71,8 @@ impl RpcHello {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         refusal: impl FnOnce(RpcLane) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
-        // Read the magic separately, because a client of another protocol may send less than a full
-        // hello and then wait.
+        // Read the 8-byte magic number first and check it. A client of another protocol may send
+        // fewer bytes than a full hello and then wait, so reading the whole hello would block.
         let magic = stream.read_u64().await?;
         if magic != CLIENT_MAGIC {
             return Err(refuse_wrong_protocol(stream, magic.to_be_bytes()).await);
@@ -169,8 +169,8 @@ async fn refuse_wrong_protocol(
     let is_http = HTTP_METHODS.iter().any(|method| prefix.starts_with(method.as_bytes()));
     HandshakeError::WrongProtocol(match prefix {
         _ if is_http => {
-            // Ignore write errors: the client may have disconnected, and the reason is logged
-            // anyway.
+            // Ignore write errors: the HTTP client may have disconnected, and the server logs the
+            // refusal in either case.
             let _ = stream.write_all(HTTP_RESPONSE.as_bytes()).await;
             "this port is for agents; the HTTP API has port 8500"
         }
@@ -184,8 +184,8 @@ async fn refuse_wrong_protocol(
 /// The oldest and newest protocol versions that this agent supports.
 const VERSIONS: (u8, u8) = (1, 1);
 
-/// The refusal message for a client that exceeds a connection limit. Released agents compare this
-/// string, so it must not change.
+/// The refusal message for a client that exceeds a connection limit. Agents of earlier lictor
+/// releases compare this string, so it must not change.
 pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
     "this address has too many open connections (limits.rpc_max_conns_per_client)";
 

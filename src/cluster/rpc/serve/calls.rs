@@ -61,11 +61,11 @@ impl<'a> ActiveCalls<'a> {
         self.reserved_bytes
     }
 
-    /// Starts a call. Returns the response frame if the call is refused or its handler panics
-    /// immediately.
+    /// Starts handling a call. Returns the response frame if the call is refused or its handler
+    /// panics immediately.
     ///
-    /// Released agents match "knows no method" in the refusal of an unknown method, so that text
-    /// must not change.
+    /// Agents of earlier lictor releases look for "knows no method" in the refusal of an unknown
+    /// method, so that text must not change.
     pub(super) fn start(
         &mut self,
         id: u64,
@@ -118,7 +118,7 @@ impl<'a> ActiveCalls<'a> {
         }
     }
 
-    /// Aborts the calls that have timed out. This covers callers that are unable to send a `Cancel`
+    /// Aborts the calls whose timeout has expired, even if the caller could not send a `Cancel`
     /// frame.
     pub(super) fn cancel_expired(&mut self) {
         let now = Instant::now();
@@ -168,8 +168,8 @@ fn response_frame(id: u64, result: Result<Bytes, RpcError>) -> RpcFrame {
             RpcFrame::Failure { id, reason: truncate_reason(message) }
         }
         Ok(body) => RpcFrame::Answer { id, body },
-        // A call that this agent failed to forward was not executed anywhere, so it counts as
-        // refused.
+        // The handler tried to forward the call to another server, which refused it or never
+        // received it. The call was not executed anywhere, so report it as refused.
         Err(error @ (RpcError::Refused(_) | RpcError::Unsent { .. })) => {
             RpcFrame::Refusal { id, reason: truncate_reason(error.to_string()) }
         }

@@ -32,7 +32,8 @@ pub(super) struct RpcServerConnection<'a, S> {
     /// Number of `LIVENESS_TICK` intervals since the peer last accepted data while writes are
     /// pending.
     write_stall_ticks: u32,
-    /// Whether data was received since this side last wrote any.
+    /// Whether the client has sent data since the server last wrote any, so that the client may be
+    /// waiting for a response.
     owes_reply: bool,
 }
 
@@ -143,9 +144,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
         }
     }
 
-    /// Cancels expired calls, sends a keepalive if one is due, and fails if the peer has stalled in
-    /// either direction. While `is_read_paused` is set, an incomplete frame does not count as a
-    /// stall.
+    /// Cancels expired calls, sends a keepalive if one is due, and fails if the client has stopped
+    /// reading or has stopped sending in the middle of a frame. The latter is ignored if
+    /// `is_read_paused` is set, because then the server itself is not reading.
     fn check_timeouts_and_send_keepalive(
         &mut self,
         is_read_paused: bool,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use lictor_base::accept::{
     Accept, ByteStream, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
-    wait_for_connections_to_close, shutdown_and_discard_input,
+    shutdown_and_discard_input, wait_for_connections_to_close,
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
 use lictor_base::supervise::in_current_sim_process;
@@ -71,8 +71,8 @@ pub trait IncomingStream: Send + 'static {
     /// The stream after the optional TLS handshake.
     type Stream: ByteStream + 'static;
 
-    /// Performs the TLS handshake if the client starts one, and determines the restrictions that
-    /// apply to the client.
+    /// Performs the TLS handshake if the client starts one. Returns the stream, and any restriction
+    /// on the RPCs that this client may make.
     fn accept_tls(self)
     -> impl Future<Output = io::Result<(Self::Stream, PeerRestriction)>> + Send;
 }
@@ -231,7 +231,8 @@ impl RpcListenerContext {
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
         let is_allowed = |method: RpcMethod| {
-            method.traffic_class() == hello.lane && (!is_restricted || method.is_callable_by_any_agent())
+            method.traffic_class() == hello.lane
+                && (!is_restricted || method.is_callable_by_any_agent())
         };
         let mut connection = RpcServerConnection::new(stream, &*self.handler, is_allowed, lane);
         if let Err(cause) = connection.run(&self.stop).await {

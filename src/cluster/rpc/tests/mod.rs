@@ -153,7 +153,8 @@ async fn undelivered_call_is_reported_as_unsent() {
     assert!(matches!(response, Err(RpcError::Refused(_))), "{response:?}");
 }
 
-/// Covers intercontinental latencies and worse.
+/// A connection must eventually open even if connecting takes longer than a call's timeout, as on
+/// intercontinental links.
 #[tokio::test(start_paused = true)]
 async fn high_latency_server_is_reached() {
     for ms in [350, 700, 3_000] {

@@ -13,7 +13,8 @@ use lictor_base::model::limits::RECURSORS_MAX;
 use crate::forward::error::ForwardError;
 use crate::forward::hosts::HostAddresses;
 
-/// Information about the host that is needed to resolve recursor addresses.
+/// The data needed to turn the configured recursors into socket addresses, and to recognize the
+/// addresses of this agent among them.
 #[derive(Clone, Debug, Default)]
 pub(in crate::forward) struct ResolverContext {
     /// The name servers from `/etc/resolv.conf`.

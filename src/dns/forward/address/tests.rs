@@ -49,7 +49,8 @@ fn own_listener_is_not_a_recursor() {
             Ok(vec![addr(recursor)])
         };
         assert_eq!(found, expected, "{listener} {recursor}");
-        // `resolv.conf` may legitimately list this agent, since local programs query it.
+        // An entry in `resolv.conf` that points to this agent is skipped and is not an error: local
+        // programs use that entry to query the agent.
         let found =
             resolve_recursors(&[Recursor::System], &resolver_context(&[listener], &[recursor]));
         let expected = if is_own_listener { vec![] } else { vec![addr(recursor)] };

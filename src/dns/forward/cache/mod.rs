@@ -26,7 +26,8 @@ pub(in crate::forward) struct ForwardCache {
     /// The entries, in a sharded cache. Each shard has its own lock, held only for a single lookup
     /// or insertion.
     entries: QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>,
-    /// The last time that a failing recursor recovered. Failures cached before then are ignored.
+    /// The last time, in milliseconds, at which a failing recursor started to answer again. Query
+    /// failures that were cached before then are ignored, so those queries are retried at once.
     recovered_ms: AtomicU64,
 }
 
@@ -61,9 +62,9 @@ struct CachedAnswer {
     /// The answer with its TTLs as of `cached_at`.
     answer: Arc<UpstreamAnswer>,
     cached_at: Now,
-    /// How long the answer stays fresh.
+    /// How long after `cached_at` the answer may be served without querying a recursor again.
     lifetime: Duration,
-    /// Time of the last failed refresh.
+    /// The last time that the recursors failed to provide a new answer for this entry, if ever.
     failed_at: Option<Now>,
     /// Estimated memory usage.
     bytes: u64,
@@ -202,8 +203,9 @@ fn cache_lifetime(answer: &UpstreamAnswer, qtype: RecordType) -> Duration {
     let secs = if answer.rcode == ResponseCode::NoError && is_answered {
         positive.unwrap_or_default()
     } else {
-        // A negative answer without an SOA is not cached (RFC 2308 §5). It also expires with any
-        // CNAME that leads to it.
+        // A negative answer lives as long as the negative TTL of its SOA record, so without an SOA
+        // it is not cached (RFC 2308 §5). If CNAMEs precede it, the lowest of their TTLs also
+        // limits its lifetime.
         let negative = answer.authorities.iter().filter_map(negative_ttl).min().unwrap_or_default();
         positive.map_or(negative, |positive| positive.min(negative))
     };
@@ -284,8 +286,9 @@ fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
 /// TTL of records in a stale answer (RFC 8767 §4).
 const STALE_TTL_SECS: u32 = 30;
 
-/// TTL for a negative answer from a recursor other than the first configured one, which may know
-/// the name. It is not zero, so that client retries do not each reach the recursors.
+/// TTL for a negative answer from a fallback recursor. It is short because the preferred recursor,
+/// which did not answer, may know the name. It is not zero, so that the cache absorbs client
+/// retries.
 const SHORT_TTL_SECS: u32 = 1;
 
 /// How long to wait after a failed refresh before retrying a stale answer (RFC 8767 §5).
@@ -298,7 +301,8 @@ const FAILURE_TTL: Duration = Duration::from_secs(2);
 /// Number of independently locked cache shards.
 const SHARDS: usize = 8;
 
-/// Approximate size of an entry with one address record.
+/// Approximate memory size of a cache entry with one address record, used to estimate how many
+/// entries fit into the cache.
 const ENTRY_BYTES_TYPICAL: u64 = 1_024;
 
 /// Per-entry overhead of the cache and the allocator.

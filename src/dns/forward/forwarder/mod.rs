@@ -37,8 +37,9 @@ pub(in crate::forward) struct ForwarderInner {
     /// The current recursors and their in-flight queries. Replaced on reconfiguration.
     pub(in crate::forward) upstreams: ArcSwap<Upstreams>,
     pub(in crate::forward) probes: Mutex<LoopProbes>,
-    /// Wakes the task that probes the recursors. Notified when a recursor fails, to detect its
-    /// recovery, and when a recursor sends a query back to this agent, to detect a forwarding loop.
+    /// Wakes the task that sends test queries (probes) to the recursors. It is notified in two
+    /// cases: a recursor failed, and probes must detect when it recovers; or a recursor sent this
+    /// agent a query that is already being forwarded, and a probe must check for a forwarding loop.
     pub(in crate::forward) probe_trigger: Notify,
     pub(in crate::forward) clock: MonotonicClock,
     pub(in crate::forward) rng: Mutex<fastrand::Rng>,
@@ -89,7 +90,8 @@ impl Forwarder {
         seed: u64,
     ) -> Result<Self, ForwardError> {
         let options = ForwarderOptions { in_flight_max, ..ForwarderOptions::default() };
-        let hosts = hosts::resolve_recursor_host_names(&config.recursors, &HostAddresses::new()).await;
+        let hosts =
+            hosts::resolve_recursor_host_names(&config.recursors, &HostAddresses::new()).await;
         Self::with_options(config, hosts, listeners, seed, (options, MonotonicClock::start()))
     }
 
@@ -158,7 +160,8 @@ impl Forwarder {
         self.shared.upstreams.load().has_recursors()
     }
 
-    /// Returns the cached result without waiting, or `None` if a fetch is needed.
+    /// Returns the cached answer or failure for `query` without waiting, or `None` if the recursors
+    /// must be queried.
     #[must_use]
     pub fn lookup_cached(&self, query: &UpstreamQuery) -> Option<UpstreamResult> {
         let now = self.shared.clock.now();
@@ -215,9 +218,9 @@ impl Forwarder {
         }
     }
 
-    /// Triggers a loop probe if `client` is a recursor and `query` is already in flight. Such a
-    /// recursor may be forwarding back to this agent, and the probe detects that before the looped
-    /// query times out.
+    /// Checks a query from `client` for signs of a forwarding loop: `client` is one of the
+    /// recursors, and this agent is already forwarding the same query. In that case a loop probe is
+    /// sent, which confirms the loop before the query times out.
     pub fn probe_if_loop_suspected(&self, client: IpAddr, query: &UpstreamQuery) {
         let upstreams = self.shared.upstreams.load();
         let is_recursor = upstreams
@@ -229,8 +232,9 @@ impl Forwarder {
         }
     }
 
-    /// Returns whether a queried external name is one of this agent's loop probes, and if so marks
-    /// the recursor as looping. The caller must then respond with REFUSED instead of forwarding.
+    /// Returns whether `name` is the unique name of a query that this agent sent to a recursor to
+    /// test for a forwarding loop. If so, the recursor has sent that query back and is marked as
+    /// looping, and the caller must respond with REFUSED instead of forwarding.
     #[must_use]
     pub fn intercept_loop_probe(&self, name: &Name) -> bool {
         let Some(nonce) = probe::nonce_from_probe_name(name) else { return false };
@@ -275,14 +279,16 @@ impl ForwarderInner {
     /// Re-resolves the recursors that are configured by host name.
     pub(in crate::forward) async fn refresh_recursor_addresses(&self) {
         let upstreams = self.upstreams.load_full();
-        let hosts = hosts::resolve_recursor_host_names(&upstreams.config.recursors, &upstreams.hosts).await;
+        let hosts =
+            hosts::resolve_recursor_host_names(&upstreams.config.recursors, &upstreams.hosts).await;
         if hosts == upstreams.hosts {
             return;
         }
         let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
         let cache = Arc::clone(&upstreams.cache);
         let next = Upstreams::new(upstreams.config.clone(), hosts, addresses, cache);
-        // Do not overwrite a concurrent reconfiguration, which has resolved its own hosts.
+        // Swap only if `upstreams` is unchanged. Otherwise the forwarder was reconfigured during
+        // the host name lookups, and the new configuration must be kept.
         self.upstreams.compare_and_swap(&upstreams, Arc::new(next));
     }
 
@@ -315,7 +321,10 @@ impl Default for ForwarderOptions {
 }
 
 /// Returns the stale answer if there is one, and otherwise the failure.
-fn stale_answer_or_failure(stale: Option<Arc<UpstreamAnswer>>, failure: UpstreamError) -> UpstreamResult {
+fn stale_answer_or_failure(
+    stale: Option<Arc<UpstreamAnswer>>,
+    failure: UpstreamError,
+) -> UpstreamResult {
     let fetched = stale.map_or(UpstreamResult::Failed(failure), UpstreamResult::Answered);
     telemetry::count_cache_miss(&fetched);
     fetched

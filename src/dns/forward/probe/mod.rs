@@ -1,13 +1,15 @@
-//! Detects forwarding loops by sending each recursor a query for a unique name. If that query
-//! arrives at this agent, the recursor forwards back to it.
+//! Detects forwarding loops by sending each recursor a query for a unique name (a probe). If that
+//! query arrives at this agent, the recursor forwards back to it.
 //!
 //! Marking queries with an EDNS option would be simpler, but resolvers do not forward options, and
 //! middleboxes drop queries with unknown ones.
 //!
 //! Probe names are under `example.com`, which resolvers must treat like any other name (RFC 6761 §6.5).
 //! `test`, `invalid` or `local` would hide a loop, because Unbound and others answer those locally.
-//! A validating resolver caches that nothing exists there (RFC 8020, RFC 8198), so later probes
-//! cause no upstream traffic. A resolver in a loop never receives that proof.
+//!
+//! After the first probe, a validating resolver caches the proof that the probes' parent domain
+//! does not exist (RFC 8020, RFC 8198), and answers later probes itself. That cannot hide a loop,
+//! because a resolver that forwards to this agent never receives the proof.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -58,7 +60,11 @@ impl LoopProbes {
 
     /// Marks the probe with `nonce` as returned. Returns the recursor that it was sent to, or
     /// `None` if it is unknown or expired.
-    pub(in crate::forward) fn mark_probe_as_looped_back(&mut self, nonce: u64, now: Now) -> Option<SocketAddr> {
+    pub(in crate::forward) fn mark_probe_as_looped_back(
+        &mut self,
+        nonce: u64,
+        now: Now,
+    ) -> Option<SocketAddr> {
         let mut recent =
             self.sent.iter_mut().filter(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
         let sent = recent.find(|sent| sent.nonce == nonce)?;

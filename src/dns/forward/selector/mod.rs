@@ -22,14 +22,17 @@ pub(in crate::forward) struct RecursorSelector {
 #[derive(Clone, Debug)]
 struct RecursorState {
     address: SocketAddr,
-    /// The query format to try first.
+    /// The transport, letter case and EDNS setting for the first attempt of each query to this
+    /// recursor.
     format: QueryFormat,
     /// Number of timeouts and unusable replies since the last answer.
     failures: u32,
-    /// The recursor is queried after the others until this time.
+    /// The end of the backoff after a failure. Until then, this recursor is queried only after the
+    /// healthy ones.
     lame_until: Now,
-    /// Whether the recursor answered the latest loop probe. `None` until it has answered one,
-    /// because some recursors never answer queries for probe names.
+    /// Whether the recursor answered the latest probe (the periodic test query for loops and
+    /// recovery). It is `None` until the recursor has answered one, so that a recursor that always
+    /// ignores probes is not considered down.
     answers_probes: Option<bool>,
     path: ForwardingPath,
 }
@@ -55,10 +58,11 @@ pub enum RecursorStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) struct RecursorCandidate {
     pub(in crate::forward) address: SocketAddr,
-    /// The query format to try first.
+    /// The transport, letter case and EDNS setting for the first attempt.
     pub(in crate::forward) format: QueryFormat,
-    /// Whether the strategy is sequential and this is not the preferred (first usable) recursor.
-    /// The preferred one may know names that this one does not.
+    /// Whether another recursor is preferred and may know names that this one does not. With the
+    /// sequential strategy, this holds for every recursor after the first one that does not loop.
+    /// With the random strategy, it is always false.
     pub(in crate::forward) is_fallback: bool,
 }
 
@@ -103,7 +107,9 @@ impl RecursorSelector {
             }
         };
         // The sort is stable, so equally healthy recursors stay in the strategy's order.
-        recursors.sort_by_key(|recursor| recursor.is_demoted_after_failure(now).then_some(recursor.lame_until));
+        recursors.sort_by_key(|recursor| {
+            recursor.is_demoted_after_failure(now).then_some(recursor.lame_until)
+        });
         let candidate = |recursor: &&RecursorState| {
             let is_fallback = first.is_some_and(|first| first != recursor.address);
             RecursorCandidate { address: recursor.address, format: recursor.format, is_fallback }
@@ -129,12 +135,12 @@ impl RecursorSelector {
         });
     }
 
-    /// Records a response to a loop probe, which was sent in `INITIAL_FORMAT`. `is_understood`
-    /// means that the recursor fully supports that format.
+    /// Records that a recursor answered a probe query. `is_understood` means that it gave a normal
+    /// answer and echoed the name's case, so EDNS and case randomization are enabled for it again.
     ///
-    /// Returns `true` if the recursor has recovered: it had missed the previous probe and was
-    /// failing queries. A recursor that answers every probe but fails queries is still queried
-    /// last.
+    /// Returns `true` if the recursor has recovered, that is, it had missed the previous probe and
+    /// had also failed client queries. If it never missed a probe, its failures are not cleared,
+    /// since it may answer probes and still fail other queries.
     pub(in crate::forward) fn record_probe_response(
         &mut self,
         address: SocketAddr,
@@ -181,7 +187,8 @@ impl RecursorSelector {
         self.update_recursor(address, |recursor| recursor.format.edns = EdnsMode::None);
     }
 
-    /// Records whether a recursor is looping. Returns `true` if this is a change.
+    /// Records whether a recursor sends forwarded queries back to this agent. Returns `true` if
+    /// that differs from the previous state.
     pub(in crate::forward) fn set_loop_status(
         &mut self,
         address: SocketAddr,
@@ -204,7 +211,9 @@ impl RecursorSelector {
     pub(in crate::forward) fn statuses(&self, now: Now) -> Vec<(SocketAddr, RecursorStatus)> {
         let status = |recursor: &RecursorState| match recursor.path {
             ForwardingPath::Loop => RecursorStatus::Loops,
-            ForwardingPath::Onward if recursor.is_demoted_after_failure(now) => RecursorStatus::Lame,
+            ForwardingPath::Onward if recursor.is_demoted_after_failure(now) => {
+                RecursorStatus::Lame
+            }
             ForwardingPath::Onward => RecursorStatus::Good,
         };
         self.recursors.iter().map(|recursor| (recursor.address, status(recursor))).collect()
@@ -227,8 +236,8 @@ pub(in crate::forward) const INITIAL_FORMAT: QueryFormat = QueryFormat {
     edns: EdnsMode::Edns,
 };
 
-/// How long a recursor is queried last after one failure. Short, since it may be the only one that
-/// knows some names.
+/// How long a recursor is moved to the end of the query order after its first failure. The period
+/// is short, because that recursor may be the only one that can resolve some internal names.
 const LAME_PERIOD_MIN: Duration = Duration::from_secs(2);
 
 /// Maximum number of times that `LAME_PERIOD_MIN` doubles.

@@ -64,10 +64,7 @@ fn looping_recursor_is_excluded_until_loop_ends() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     assert!(!selector.are_all_recursors_looping());
     assert!(selector.set_loop_status(address(2), ForwardingPath::Loop), "the path changed");
-    assert!(
-        !selector.set_loop_status(address(2), ForwardingPath::Loop),
-        "the path is unchanged"
-    );
+    assert!(!selector.set_loop_status(address(2), ForwardingPath::Loop), "the path is unchanged");
     assert_eq!(ports_in_order(&selector, 0), [1, 3]);
     selector.set_loop_status(address(1), ForwardingPath::Loop);
     selector.set_loop_status(address(3), ForwardingPath::Loop);

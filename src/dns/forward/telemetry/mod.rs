@@ -17,7 +17,8 @@ pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
     count_outcome(outcome);
 }
 
-/// Counts a query that needed a fetch from the recursors.
+/// Counts a client query that the cache could not answer, labeled with the result of querying the
+/// recursors.
 pub(in crate::forward) fn count_cache_miss(fetched: &UpstreamResult) {
     let outcome = match fetched {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",

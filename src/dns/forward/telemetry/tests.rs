@@ -10,8 +10,8 @@ use metrics::{
 };
 
 use super::{
-    count_cache_hit, count_case_mismatch, count_cache_miss, count_sent_query, count_mismatched_reply,
-    record_fetch_time,
+    count_cache_hit, count_cache_miss, count_case_mismatch, count_mismatched_reply,
+    count_sent_query, record_fetch_time,
 };
 use crate::forward::wire::QueryTransport;
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamResult};

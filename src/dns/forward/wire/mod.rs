@@ -112,7 +112,8 @@ pub(in crate::forward) enum ReplyMismatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum CaseEcho {
     Exact,
-    /// The case differs. Such a reply is accepted only over TCP.
+    /// The name in the reply differs in letter case from the name that was sent. Over UDP this may
+    /// indicate spoofing, so such a reply is accepted only over TCP.
     Folded,
 }
 
@@ -198,8 +199,8 @@ pub(in crate::forward) fn classify_reply(
     }
 }
 
-/// A DNS query that an agent forwards to one of the cluster's servers. It needs no spoofing
-/// protection, because it is sent over a cluster connection and not as a UDP datagram.
+/// A DNS query that an agent forwards to a lictor server. It needs no random ID or letter case
+/// against spoofing, because it is sent over a cluster connection and not as a UDP datagram.
 #[derive(Clone, Debug)]
 pub struct ServerQuery(EncodedQuery);
 
@@ -317,8 +318,9 @@ pub(in crate::forward) fn query_format_for_retry(
     verdict: &ReplyVerdict,
 ) -> Option<QueryFormat> {
     match (format.transport, format.edns, verdict) {
-        // Many mismatched replies or a case mismatch indicate spoofing, or a recursor that does not
-        // preserve case. TCP prevents off-path spoofing, so it needs no case check.
+        // Retry over TCP if the UDP reply was truncated, if too many replies did not match the
+        // query, or if the name's letter case differed. The last two may indicate spoofing, which
+        // an off-path attacker cannot do over TCP.
         (
             QueryTransport::Udp,
             _,

@@ -250,7 +250,8 @@ fn rdata_passes_through_with_names_decompressed() {
         (14, pointer.repeat(2), Some(name.repeat(2))),
         (17, pointer.repeat(2), Some(name.repeat(2))),
         (18, [b"\0\x01", pointer].concat(), Some([b"\0\x01", name].concat())),
-        // A SIG record is zone data, but SIG(0) is not.
+        // A SIG record that covers an RRset is kept in the answer. A SIG(0) record, which signs the
+        // message, is removed.
         (24, signature(1, pointer), Some(signature(1, name))),
         (24, signature(0, name), None),
     ];

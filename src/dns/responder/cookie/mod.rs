@@ -11,7 +11,8 @@ use std::net::IpAddr;
 use lictor_base::model::time::Now;
 use siphasher::sip::SipHasher24;
 
-/// The key for generating server cookies. All servers behind one address must share it.
+/// The secret key for generating DNS server cookies. All DNS servers that share an IP address, such
+/// as an anycast address, must use the same key.
 #[derive(Clone, Copy)]
 pub struct CookieSecret(pub [u8; 16]);
 

@@ -43,6 +43,7 @@ fn cookies_match_rfc_9018_test_vectors() {
 
 #[test]
 fn invalid_cookie_lengths_are_rejected() {
-    let lengths: Vec<usize> = (0..=64).filter(|length| has_valid_cookie_length(&vec![0; *length])).collect();
+    let lengths: Vec<usize> =
+        (0..=64).filter(|length| has_valid_cookie_length(&vec![0; *length])).collect();
     assert_eq!(lengths, [8].into_iter().chain(16..=40).collect::<Vec<_>>());
 }

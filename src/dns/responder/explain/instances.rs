@@ -18,7 +18,8 @@ use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::text;
 
-/// An instance report whose verdict may still change once the response is serialized.
+/// The explanation for one instance, before the response is serialized. Only serializing shows
+/// whether an eligible instance is included or cut off by a size limit.
 pub(super) struct InstanceReportDraft {
     pub(super) report: InstanceReport,
     /// The RDATA of each answer record for this instance, formatted by `rdata_comparison_key`.
@@ -34,8 +35,10 @@ pub(super) fn explain_service_instances(
 ) -> Vec<InstanceReportDraft> {
     let eligible = match outcome {
         LookupOutcome::Instances(service) => {
-            let included =
-                service.instances.values().filter(|instance| answer_context.is_instance_selected_by_query(instance));
+            let included = service
+                .instances
+                .values()
+                .filter(|instance| answer_context.is_instance_selected_by_query(instance));
             collect_records_per_instance(
                 answer_context,
                 &included.collect::<Vec<_>>(),
@@ -78,8 +81,9 @@ pub(super) struct InstanceEvaluation {
     pub(super) reason: String,
 }
 
-/// Applies `rule` to each instance of a service that `viewer` may read. `eligible` lists the
-/// instances that pass the rule, in catalog order.
+/// Builds a report for each instance of `service` that `viewer` may read. `rule` decides whether an
+/// instance passes the query's filters, and why. `eligible` holds the records built for the
+/// instances that pass, in catalog order.
 pub(super) fn explain_instances_with_filter(
     answer_context: &AnswerContext<'_>,
     eligible: Vec<EligibleInstance<'_>>,
@@ -110,8 +114,9 @@ pub(super) fn explain_instances_with_filter(
         };
         InstanceReportDraft { report, records }
     };
-    // Evaluate all instances before hiding those that `viewer` may not read: each instance that
-    // passes the rule takes the next entry of `eligible`, so skipping one would misalign the rest.
+    // Build the reports for all instances first, and only then remove those that `viewer` may not
+    // read. `eligible` is consumed in step with the instances, so skipping an instance would block
+    // all later entries.
     let drafts = service.instances.values().map(|instance| (instance, draft(instance)));
     drafts
         .filter(|(instance, _)| {
@@ -121,12 +126,14 @@ pub(super) fn explain_instances_with_filter(
         .collect()
 }
 
-/// An instance that passed the filters, with the result of building its records.
+/// An instance that passed the ACL, tag and health filters, with the DNS records that it produced
+/// or the reason why it produced none.
 pub(super) struct EligibleInstance<'k> {
     instance: &'k Arc<Instance>,
     /// The RDATA of each answer record for this instance, formatted by `rdata_comparison_key`.
     records: Vec<String>,
-    /// The verdict and reason if the instance, or one of its addresses, was dropped.
+    /// Why a record of the instance was not built, for example because it is a duplicate or has the
+    /// wrong address family.
     dropped: Option<(InstanceVerdict, String)>,
 }
 
@@ -142,7 +149,8 @@ impl EligibleInstance<'_> {
     }
 }
 
-/// Rebuilds the answer for `instances` and records the outcome for each of them.
+/// Builds the DNS answer for `instances` again, to find out which records each instance produces
+/// and why any are dropped.
 pub(super) fn collect_records_per_instance<'k>(
     answer_context: &AnswerContext<'_>,
     instances: &[&'k Arc<Instance>],
@@ -210,11 +218,12 @@ pub(super) fn acl_denied_reason() -> String {
 }
 
 fn describe_why_eligible(instance: &Instance) -> String {
-    // Point out nodes that were restored from a snapshot or imported from Consul: no agent in this
-    // cluster runs their checks.
+    // Add a caveat if the node was restored from a snapshot or imported from Consul. No agent in
+    // this cluster runs the checks of such a node, so its health may be out of date.
     let mut checks = instance.node_checks.iter();
-    let caveat =
-        checks.find(|check| check.is_restored_node_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID);
+    let caveat = checks.find(|check| {
+        check.is_restored_node_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID
+    });
     describe_why_healthy(instance)
         + &caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
 }

@@ -98,8 +98,8 @@ impl LookupTrace {
                 PendingLookup::Recursor(upstream_query) => {
                     Some(format_upstream_query(upstream_query))
                 }
-                // Only recursor queries are listed here. The other pending lookups are already
-                // described in the report for the name that needs them.
+                // List only the pending queries to recursors. Pending queries to lictor servers or
+                // other datacenters already appear in the report for the name that needs them.
                 PendingLookup::Excerpt(_)
                 | PendingLookup::Server(_)
                 | PendingLookup::Datacenter(..)
@@ -271,7 +271,12 @@ impl WrittenMessage<'_> {
         };
         let bytes = self.size_limits().bytes;
         let (answers, authorities) = (parsed.answers.len(), parsed.authorities.len());
-        add("answers", self.encoded.answer_count(), answers, &self.describe_answer_record_limit(answers));
+        add(
+            "answers",
+            self.encoded.answer_count(),
+            answers,
+            &self.describe_answer_record_limit(answers),
+        );
         let full = format!("the size limit is {bytes} bytes");
         add("authority records", self.encoded.authorities().len(), authorities, &full);
         let additionals = self.answer.additional_sets.iter().map(|set| set.records.len()).sum();
@@ -284,7 +289,8 @@ impl WrittenMessage<'_> {
         MessageBudget::new(self.envelope, self.encoded.udp_limit_exempt_count)
     }
 
-    /// Describes the limit that cut the answer section off after `written` records.
+    /// Describes which limit, such as `udp_answer_limit` or the message size, ended the answer
+    /// section after `written` records.
     fn describe_answer_record_limit(&self, written: usize) -> String {
         let budget = self.size_limits();
         if written == self.encoded.answers_max {

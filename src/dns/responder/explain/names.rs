@@ -13,7 +13,8 @@ use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind};
 use crate::zone;
 
-/// Records each looked-up name, with preliminary reports for its instances.
+/// Collects an explanation for each name that is looked up for a query, such as the query name and
+/// its CNAME targets, and for the service instances behind each name.
 pub(super) struct NameTrace {
     /// The permissions of the user who requested the explanation.
     viewer: Authorizer,
@@ -53,9 +54,12 @@ impl LookupObserver for NameTrace {
                 (service, None),
                 &self.viewer,
             ),
-            NameKind::Query { name } => {
-                prepared::explain_prepared_query_instances(answer_context, outcome, name, &self.viewer)
-            }
+            NameKind::Query { name } => prepared::explain_prepared_query_instances(
+                answer_context,
+                outcome,
+                name,
+                &self.viewer,
+            ),
             NameKind::Apex
             | NameKind::NameServer
             | NameKind::Network(_)
@@ -93,8 +97,9 @@ impl NameTrace {
         self.into_reports_mapping_instances(|_| {})
     }
 
-    /// Returns the reports, marking each eligible instance as included if one of its records is in
-    /// `sent`, and otherwise as cut off by `limit`.
+    /// Returns the report for each looked-up name, given the RDATA in the response (`sent`). An
+    /// eligible instance is marked as included if one of its records was sent, and otherwise as
+    /// omitted, with the text `limit` as the reason.
     pub(super) fn into_reports_for_message(
         self,
         sent: &BTreeSet<String>,
@@ -113,7 +118,10 @@ impl NameTrace {
         })
     }
 
-    fn into_reports_mapping_instances(self, change: impl Fn(&mut InstanceReportDraft)) -> Vec<NameReport> {
+    fn into_reports_mapping_instances(
+        self,
+        change: impl Fn(&mut InstanceReportDraft),
+    ) -> Vec<NameReport> {
         let finish = |(report, drafts): (NameReport, Vec<InstanceReportDraft>)| {
             let instances = drafts.into_iter().map(|mut draft| {
                 change(&mut draft);

@@ -89,7 +89,9 @@ pub(super) fn describe_query(executed: &PreparedQueryMatch<'_>, viewer: &Authori
 
 fn evaluate_instance(instance: &Instance, filter: &InstanceFilter) -> InstanceEvaluation {
     let (verdict, reason) = match filter.evaluate(instance) {
-        FilterVerdict::Included => (InstanceVerdict::Eligible, describe_why_eligible(instance, filter)),
+        FilterVerdict::Included => {
+            (InstanceVerdict::Eligible, describe_why_eligible(instance, filter))
+        }
         FilterVerdict::Critical => {
             (InstanceVerdict::Critical, describe_worst_unignored_check(instance, filter))
         }
@@ -117,7 +119,10 @@ fn describe_why_eligible(instance: &Instance, filter: &InstanceFilter) -> String
         (HealthStatus::Passing, 1) => "its check passes".to_owned(),
         (HealthStatus::Passing, count) => format!("its {count} checks pass"),
         (HealthStatus::Warning | HealthStatus::Critical, _) => {
-            format!("{}, and `OnlyPassing` is not set", describe_worst_unignored_check(instance, filter))
+            format!(
+                "{}, and `OnlyPassing` is not set",
+                describe_worst_unignored_check(instance, filter)
+            )
         }
     };
     if ignored == 0 { checks } else { format!("{checks}, {ignored} ignored") }

@@ -20,7 +20,7 @@ use crate::responder::effective_address::EffectiveAddress;
 use crate::responder::eligibility::{Eligibility, evaluate_instance};
 use crate::responder::qname::NAME_BYTES_MAX;
 use crate::responder::record::{
-    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, hex_addr_dns_name, cname_rdata,
+    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, cname_rdata, hex_addr_dns_name,
     meta_to_txt, node_name, parse_host_name,
 };
 use crate::responder::small_map::SmallIndexMap;
@@ -28,7 +28,7 @@ use crate::responder::target::NameKind;
 use crate::responder::wire_name::WireName;
 use crate::responder::{dns_sd, glue};
 
-/// The result of building a record for an eligible instance.
+/// What an instance that passed the ACL, tag and health filters contributed to the answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum InstanceOutcome {
     /// The instance produced the answer record at this index.
@@ -53,8 +53,8 @@ pub(super) struct ServiceDnsSettings {
 }
 
 impl AnswerContext<'_> {
-    /// Builds the answer from the eligible instances of a service. The records to send are selected
-    /// later, for each response.
+    /// Builds an answer with records for the instances of a service that pass the ACL, tag and
+    /// health filters. Shuffling and record limits are applied later, separately for each response.
     pub(super) fn service_answer(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
         let instances = instances_shuffled_if_many(service, rng)
             .into_iter()
@@ -125,8 +125,9 @@ impl AnswerContext<'_> {
         }
     }
 
-    /// Returns the address of an instance, or that of its node if the instance's address would be a
-    /// CNAME to the query name itself.
+    /// Returns the address to use for an instance. If the instance is registered with a host name
+    /// that equals the query name, the CNAME would point to itself, so the node's address is used
+    /// instead.
     fn instance_address<'i>(&self, instance: &'i Instance) -> EffectiveAddress<'i> {
         let address = EffectiveAddress::for_instance(instance, self.client_lan_or_wan());
         match address.cname_target().and_then(parse_host_name) {
@@ -194,9 +195,10 @@ impl AnswerContext<'_> {
             }
         }
         if !has_address {
-            // RFC 2181 §10.1: a CNAME cannot coexist with other records, so send just one, and only
-            // if there are no addresses. Its TTL is 0, because a resolver that cached it would not
-            // query this name's SRV records.
+            // Instances that are registered by host name need a CNAME, which cannot coexist with
+            // other records (RFC 2181 §10.1). So send one CNAME, and only if no instance has an IP
+            // address. Its TTL is 0, because a resolver that cached it would also follow it for SRV
+            // queries, and miss this name's SRV records.
             let cname = |data| AnswerRecord::new(OwnerName::Question, Ttl(0), data);
             records.extend(cnames.into_iter().map(cname));
             return Answer { answers_max: 1, ..shuffled_answer(records) };
@@ -221,8 +223,9 @@ impl AnswerContext<'_> {
         let mut glue_builder = GlueBuilder::new(count, ttl);
         let mut bytes = 0;
         let candidates = std::iter::from_fn(|| {
-            // Load instances in batches: they are scattered in memory, and a tight loop lets the
-            // CPU overlap the cache misses.
+            // Read the instances' addresses and ports in batches before building their records. The
+            // instances are scattered in memory, and a tight loop lets the CPU overlap the cache
+            // misses.
             let mut candidates = Vec::with_capacity(count.min(SRV_BATCH_SIZE));
             let next = instances.by_ref().take(SRV_BATCH_SIZE);
             candidates.extend(next.map(|instance| self.collect_srv_fields(instance)));
@@ -296,12 +299,15 @@ impl AnswerContext<'_> {
             return Some(ResolvedSrvTarget { key, name, ips: DualStackAddress::default() });
         }
         let ips = address.ips;
-        // Some node names are not valid DNS names, but every IP address has an `addr` name.
+        // Use `HEX.addr.DOMAIN` as the SRV target if the service has its own address, or if the
+        // node name is not a valid DNS name.
         let (key, name) = match node_name {
             Some(name) if address.is_node_address => {
                 (SrvTargetKey::Node(node.name.folded()), name.clone())
             }
-            Some(_) | None => (SrvTargetKey::Addresses(ips), hex_addr_dns_name(ips, self.domain())?),
+            Some(_) | None => {
+                (SrvTargetKey::Addresses(ips), hex_addr_dns_name(ips, self.domain())?)
+            }
         };
         Some(ResolvedSrvTarget { key, name, ips })
     }
@@ -314,8 +320,8 @@ pub(super) fn instances_shuffled_if_many<'i>(
 ) -> Vec<&'i Arc<Instance>> {
     let mut instances: Vec<_> = service.instances.values().collect();
     if MESSAGE_BYTES_MAX / SRV_RECORD_BYTES_MAX < instances.len() {
-        // Use a copy of the RNG, so that the response gets the same random numbers whether or not
-        // the answer was cached.
+        // Shuffle with a copy of `rng`, so that the original does not advance. A cache hit skips
+        // this code, and must still produce the same response as a cache miss.
         rng.clone().fork().shuffle(&mut instances);
     }
     instances
@@ -399,7 +405,8 @@ fn push_additional_set(
 struct ResolvedSrvTarget<'i> {
     key: SrvTargetKey<'i>,
     name: WireName,
-    /// Empty if the target is an external host name.
+    /// The target's IP addresses, for the additional section. Empty if the target is a host name
+    /// outside the catalog.
     ips: DualStackAddress,
 }
 

@@ -66,8 +66,9 @@ fn large_service_is_resampled_every_second() {
             assert!(is_truncated && 1_000 < answers.len(), "{qtype} {}", answers.len());
             answers
         };
-        // The cached answer holds a random subset of the instances, and each response omits a few
-        // of those, so the counts below allow some slack.
+        // The cached answer holds a random subset of the instances for one second. Each response
+        // omits a few records of that subset, so a second response within that second may still
+        // show a few new ones.
         let mut all = query_at(1_000);
         let sampled = all.len();
         all.extend(query_at(1_999));
@@ -77,7 +78,8 @@ fn large_service_is_resampled_every_second() {
         for now in 3..scaled(8, 60) {
             all.extend(query_at(now * 1_000));
         }
-        // Seven samples of at least 1,000 records cover about 4,000 instances or more.
+        // At least seven random subsets of 1,000 or more records were drawn from the 5,000
+        // instances, so about 4,000 or more distinct records are expected.
         assert!((scaled(3_500, 5_000)..=5_000).contains(&all.len()), "{qtype}: {}", all.len());
     }
 }

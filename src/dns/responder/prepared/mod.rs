@@ -27,7 +27,8 @@ use crate::responder::upstream::PendingLookup;
 /// A prepared query that matches at least one instance.
 #[derive(Clone, Debug)]
 pub(super) struct PreparedQueryMatch<'k> {
-    /// The query, with any template rendered for the query name.
+    /// The stored prepared query. If it is a template, its placeholders have been filled in from
+    /// the DNS query name.
     pub(super) found: ResolvedQuery,
     pub(super) service: &'k ServiceEntry,
     /// The permissions that the query runs with.
@@ -44,7 +45,8 @@ pub(super) fn resolve_prepared_query<'k>(
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
     let view = context.view;
-    let forwarded = context.upstream.forwarding_datacenter_params().and_then(|caller| caller.query.clone());
+    let forwarded =
+        context.upstream.forwarding_datacenter_params().and_then(|caller| caller.query.clone());
     let is_forwarded = forwarded.is_some();
     let found = match forwarded
         .map_or_else(|| view.resolve_prepared_query(name), |query| Ok(Some(query)))
@@ -59,14 +61,15 @@ pub(super) fn resolve_prepared_query<'k>(
     let Ok(acl) = query_authorizer(&found.query, context) else {
         return LookupOutcome::NotReady(ExtendedErrorKind::TokenRejected);
     };
-    let is_eligible = |instance: &Arc<Instance>| passes_filter_and_acl(instance, &found.filter, &acl);
+    let is_eligible =
+        |instance: &Arc<Instance>| passes_filter_and_acl(instance, &found.filter, &acl);
     let service = view.service(&found.filter.service);
     let Some(service) = service.filter(|service| service.instances.values().any(is_eligible))
     else {
         let reason = no_instances_reason(view, &found, &acl);
         if is_forwarded {
-            // Do not fail over from here: the datacenter that forwarded the query tries the next
-            // one on its failover list.
+            // This query is already a failover from another datacenter, so do not fail over again.
+            // After NXDOMAIN, that datacenter tries the next one on its own list.
             return LookupOutcome::NxDomain(reason);
         }
         return resolve_in_failover_datacenters(question, &found, client, context)
@@ -107,7 +110,11 @@ fn passes_filter_and_acl(instance: &Instance, filter: &InstanceFilter, acl: &Aut
 
 /// Returns NXDOMAIN, or NODATA if the name is an empty non-terminal (RFC 4592 §2.2.2), such as
 /// `_tcp.query.consul` or the parent of a dotted query name.
-fn nxdomain_or_empty_non_terminal<'k>(view: &View, name: &str, reason: NxDomainReason) -> LookupOutcome<'k> {
+fn nxdomain_or_empty_non_terminal<'k>(
+    view: &View,
+    name: &str,
+    reason: NxDomainReason,
+) -> LookupOutcome<'k> {
     if name.starts_with('_') || view.has_prepared_query_below_name(name) {
         return LookupOutcome::NoData;
     }
@@ -167,25 +174,31 @@ impl PreparedQueryMatch<'_> {
     /// Returns the catalog data that the answer depends on, or `None` if it must not be cached.
     ///
     /// An answer is not cached if its instances are sorted by proximity (`Near`) for each request,
-    /// if arbitrarily many names match the query template, or if the query has its own ACL token.
+    /// if it comes from a template that matches unlimited names (which could fill the cache), or if
+    /// the prepared query has its own ACL token.
     pub(super) fn cache_dependency(&self, answer: &Answer, view: &View) -> Option<CacheDependency> {
         let query = &self.found.query;
-        // Sorting by proximity is repeated for each request, except for a service that is too large
-        // for one message. That takes milliseconds, so unless the order depends on the client, it
-        // is cached for up to `DNS_SAMPLE_AGE_MAX`.
-        let is_reranked =
-            !query.service.near.is_empty() && (self.is_sorted_by_client_proximity() || !answer.is_sampled);
+        // With `Near`, instances are normally sorted again for each request. Sorting a service that
+        // is too large for one message takes milliseconds, so such an answer is cached for up to
+        // `DNS_SAMPLE_AGE_MAX`, unless the order depends on the client's address.
+        let is_reranked = !query.service.near.is_empty()
+            && (self.is_sorted_by_client_proximity() || !answer.is_sampled);
         let is_uncacheable = is_reranked || !query.token.is_empty();
         if is_uncacheable || self.found.origin == QueryOrigin::Unbounded {
             return None;
         }
         if !answer.authorities.is_empty() {
-            // The SOA serial depends on the whole catalog.
+            // A negative answer contains the SOA serial, so any change to the catalog invalidates
+            // it.
             return Some(CacheDependency::View(view.revision()));
         }
         let name = &self.service.name;
         let revision = view.service_revision(name.folded());
-        Some(CacheDependency::Prepared(view.table_revisions().prepared_queries, name.clone(), revision))
+        Some(CacheDependency::Prepared(
+            view.table_revisions().prepared_queries,
+            name.clone(),
+            revision,
+        ))
     }
 }
 
@@ -200,8 +213,12 @@ impl AnswerContext<'_> {
             (self.prepared_query_settings(executed), executed.is_sorted_by_client_proximity());
         let is_eligible = |instance: &&Arc<Instance>| executed.includes_instance(instance);
         let Some(near) = &executed.near else {
-            let included = instances_shuffled_if_many(executed.service, rng).into_iter().filter(is_eligible);
-            return Answer { is_client_specific, ..self.build_answer_from_instances(included, settings) };
+            let included =
+                instances_shuffled_if_many(executed.service, rng).into_iter().filter(is_eligible);
+            return Answer {
+                is_client_specific,
+                ..self.build_answer_from_instances(included, settings)
+            };
         };
         let mut included: Vec<_> =
             executed.service.instances.values().filter(is_eligible).collect();

@@ -1,8 +1,8 @@
-//! Builds the command that imports a zone file as the initial records of a dynamic zone.
+//! Builds the Raft command that imports a zone file as the initial records of a dynamic zone.
 //!
-//! The command is an ordinary `ZoneUpdate`, so every released server version applies it the same
-//! way. It takes effect only if the zone does not exist yet or was emptied by a snapshot restore,
-//! so any number of servers may propose it at any time.
+//! The command is an ordinary `ZoneUpdate`, so servers of older versions can apply it too. Its
+//! prerequisites let it succeed only if the zone does not exist yet, or was emptied by a snapshot
+//! restore. It is therefore harmless if several servers propose it.
 
 use hickory_proto::rr::{Name, RData};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
@@ -71,8 +71,8 @@ impl ZoneImport {
     }
 
     /// Builds the command that imports the records. `reset` is the existing zone if a snapshot
-    /// restore emptied it, or `None` if the zone does not exist. The command's outcome is `Done`,
-    /// or `SetAbsent` if another command changed the zone first.
+    /// restore emptied it, or `None` if the zone does not exist. If another command creates or
+    /// changes the zone first, a prerequisite fails and the outcome is `SetAbsent` (NXRRSET).
     #[must_use]
     pub fn into_update(self, reset: Option<&DynamicZone>, receipt: UpdateReceipt) -> ZoneUpdate {
         match reset {
@@ -110,7 +110,8 @@ impl ZoneImport {
                     .push((apex.clone(), ZoneChange::DeleteRecord(old.kind, old.data.clone())));
             }
         }
-        // Deletions come last, because the last NS record of an apex cannot be deleted.
+        // Add the file's NS records before deleting the old ones, because an update cannot delete
+        // the last NS record of a zone.
         let additions = records.into_iter().map(|(owner, record)| (owner, ZoneChange::Add(record)));
         let changes = additions.chain(deletions).collect();
         ZoneUpdate { zone: apex, seed: Vec::new(), prerequisites, changes, receipt }
@@ -120,9 +121,10 @@ impl ZoneImport {
         let Self { apex, records } = self;
         let (at_apex, below): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|(owner, _)| *owner == apex);
-        // Make the update fail if the zone already exists. The catalog uses `seed` only for a new
-        // zone, so add a dummy record to `seed`, require it as a prerequisite, and delete it in the
-        // first change.
+        // RFC 2136 has no prerequisite for "the zone does not exist", so emulate one. The catalog
+        // inserts the `seed` records only when it creates the zone. A dummy record in `seed`,
+        // required as a prerequisite, thus makes the update fail for an existing zone. The first
+        // change deletes the dummy again.
         let marker =
             ZoneRecord { kind: MARKER_TYPE, ttl: 0, data: Vec::new().into(), spelling: None };
         let remove_marker = (apex.clone(), ZoneChange::DeleteSets(Some(MARKER_TYPE)));
@@ -177,6 +179,6 @@ fn validate_owner_records(records: &[(String, ZoneRecord)]) -> Result<(), ZoneIm
     Ok(())
 }
 
-/// The type of the dummy record that detects a newly created zone: ANY, which no real record can
-/// have.
+/// The record type of the dummy record that `into_update_for_new_zone` uses to detect that the zone
+/// was just created. It is ANY, so it cannot collide with a real record.
 const MARKER_TYPE: u16 = 255;

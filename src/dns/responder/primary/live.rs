@@ -61,8 +61,9 @@ impl LiveZone<'_> {
             (&["addr"], &["addr", datacenter]),
             (&["_tcp"], &["_tcp", "service"]),
         ];
-        let is_usable =
-            |(name, _): &(&[&str], _)| self.can_use_datacenter_in_names() || !name.contains(&datacenter);
+        let is_usable = |(name, _): &(&[&str], _)| {
+            self.can_use_datacenter_in_names() || !name.contains(&datacenter)
+        };
         for (name, target) in dnames.into_iter().filter(is_usable) {
             let data = self
                 .name_in_domain(target)
@@ -87,8 +88,9 @@ impl LiveZone<'_> {
         truncated
     }
 
-    /// Returns whether names can include the datacenter, which is impossible if its name is a
-    /// keyword such as `service`.
+    /// Returns whether names such as `NODE.node.DC.DOMAIN` can be exported. They cannot if the
+    /// datacenter is named like a lookup keyword, such as `service`, because they would be parsed
+    /// differently.
     fn can_use_datacenter_in_names(&self) -> bool {
         !target::is_lookup_keyword(self.context.config.datacenter.folded())
     }
@@ -133,8 +135,9 @@ impl LiveZone<'_> {
         }
     }
 
-    /// Visits the RRsets of a service, and returns whether any was truncated. `visited_addr_names`
-    /// tracks the `addr` names already emitted.
+    /// Calls `visit` with each RRset of a service, and returns whether any had to be truncated.
+    /// `visited_addr_names` holds the SRV targets of the form `HEX.addr.DC.DOMAIN` that were
+    /// already exported, so that each appears once.
     fn visit_service(
         &self,
         service: &ServiceEntry,
@@ -169,8 +172,9 @@ impl LiveZone<'_> {
                 }) {
                     is_truncated |= answer.is_sampled;
                     self.visit_srv_target_addresses(&answer, visited_addr_names, visit);
-                    // A CNAME cannot coexist with other records, so skip the remaining types. The
-                    // SRV records are still available under the RFC 2782 name.
+                    // A CNAME cannot coexist with other records, so export no other types for this
+                    // name. The service's SRV records are still exported under
+                    // `_SERVICE._TAG.service.DOMAIN`.
                     if answer
                         .answers
                         .first()
@@ -224,8 +228,9 @@ impl LiveZone<'_> {
         }
     }
 
-    /// Builds the answer for `name`, or returns `None` if a query for it would not be classified as
-    /// `name_kind`. For example, `_web._tcp` does not select the tag `tcp`.
+    /// Builds the records to export for `name`. Returns `None` if a query for `name` would mean
+    /// something other than `name_kind`. For example, the name for the tag `tcp` would be
+    /// `_web._tcp`, but a query for that returns all instances of `web`.
     fn answer_for_name(
         &self,
         name: &WireName,
@@ -236,7 +241,8 @@ impl LiveZone<'_> {
         let question =
             QuestionSection { name: QName::parse(name.bytes())?, qtype, class: CLASS_IN };
         let target = target::classify_name(&question, self.context);
-        // A label `*`, such as a tag, would act as a wildcard in a zone.
+        // Also skip names with a `*` label, such as from a tag `*`, because secondaries would treat
+        // them as wildcards.
         if !matches!(target.zone, MatchedZone::Domain(_))
             || target.kind != *name_kind
             || name.labels().any(|label| label == b"*")

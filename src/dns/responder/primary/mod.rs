@@ -45,7 +45,7 @@ use crate::responder::{DnsTransport, IncomingQuery, QueryContext, question};
 pub enum PrimaryTask {
     /// Answer this query, from which the TSIG record has been removed.
     Query(Vec<u8>),
-    /// Call [`build_transfer`], which may be slow.
+    /// Perform a zone transfer by calling `build_transfer`, which may be slow for a large zone.
     Transfer,
     /// Replicate this update. The string is the name of the TSIG key that signed it.
     Update(String, Box<ZoneUpdate>),
@@ -95,9 +95,9 @@ pub fn authorize_request(
     Some((builder, task))
 }
 
-/// Checks a message that a client agent is about to forward to a server. If this agent's access
-/// lists deny the sender, returns the error and a reply builder. The builder cannot sign, because
-/// only servers have the keys.
+/// Checks the sender of a signed update against `allow_clients` and `deny_clients`, before a client
+/// agent forwards the update to a server. If the sender is denied, returns the error and a builder
+/// for the reply. The reply is unsigned, because only servers have the TSIG keys.
 #[must_use]
 pub fn refuse_if_client_denied(
     context: &QueryContext<'_>,
@@ -121,12 +121,13 @@ fn check_client_allowed(
     Err(PrimaryError::new(ResponseCode::Refused, cause))
 }
 
-/// Returns whether the agent must attach a nonce to a signed update, so that it is not discarded as
-/// a retransmission of an identical earlier one. This applies to encrypted messages with the id 0.
+/// Returns whether the agent must attach a random value to a signed update, so that it is not
+/// mistaken for a retransmission. This applies to messages with the id 0 on an encrypted transport.
 ///
-/// DoH and DoQ clients use the message id 0 (RFC 8484 §4.1, RFC 9250 §4.2.1), so equal updates
-/// within one second have equal signatures. Encryption prevents third parties from capturing and
-/// replaying such a message.
+/// Retransmissions are recognized by their TSIG signature. DoH and DoQ clients always use the id 0
+/// (RFC 8484 §4.1, RFC 9250 §4.2.1), so two separate but equal updates within one second have the
+/// same signature. Skipping the check is safe here, because third parties cannot capture and replay
+/// an encrypted message.
 #[must_use]
 pub fn update_needs_deduplication_nonce(incoming: &IncomingQuery<'_>) -> bool {
     let is_encrypted = match incoming.transport {

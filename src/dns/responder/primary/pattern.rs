@@ -15,8 +15,8 @@ pub(super) fn matches_name_pattern(pattern: &str, zone: &str, name: &str) -> boo
     let is_absolute = has_final_dot || pattern.ends_with(&zone);
     let labels = if is_absolute { Some(&*name) } else { name.strip_suffix(&*zone) };
     let Some(labels) = labels else { return false };
-    // A final `*` may also match no label, so that `_acme-challenge.*` covers the challenge for the
-    // apex.
+    // A final `*` label also matches zero labels, so that `_acme-challenge.*` matches
+    // `_acme-challenge` directly below the apex, as well as `_acme-challenge.www`.
     let is_open_ended = pattern.pop_if(|label| *label == [PatternSymbol::Star]).is_some();
     let mut steps = Vec::new();
     for label in &pattern {
@@ -87,7 +87,8 @@ fn is_glob_match<S, T>(
     items: &[T],
     accepts: impl Fn(&S, &T) -> bool,
 ) -> bool {
-    // The lengths of the prefixes of `items` that the steps so far can match, in ascending order.
+    // Each number in `consumed` is a count of leading `items` that the pattern steps processed so
+    // far can match. The numbers are in ascending order.
     let mut consumed = vec![0];
     for step in steps {
         let Some(&fewest) = consumed.first() else { return false };

@@ -31,15 +31,16 @@ pub struct ServedZones {
     /// the next update before they are swapped.
     copies: BTreeMap<String, [ZoneCopy; 2]>,
     zones: ZoneSet,
-    /// The inputs that `zones` was built from; `None` forces a rebuild.
+    /// The configuration and catalog data that `zones` was last built from, for detecting changes.
+    /// `None` forces a full rebuild.
     inputs: Option<ServedZonesInputs>,
 }
 
-/// The result of [`ServedZones::sync_with_catalog`].
+/// What `ServedZones::sync_with_catalog` changed in the set of served zones.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ServedZonesChange {
-    /// The configuration, the files or the catalog's readiness changed, so any zone may be new or
-    /// removed.
+    /// All zones were rebuilt, because the configuration or the zone files changed, or the catalog
+    /// became ready or unready. Any zone may have been added or removed.
     Rebuilt,
     /// The apexes of the zones whose records changed, if any.
     Updated(Vec<String>),
@@ -57,7 +58,8 @@ struct ZoneCopy {
 }
 
 impl ServedZones {
-    /// Replaces the zone files. They take effect with the next call of [`Self::sync_with_catalog`].
+    /// Replaces the zones loaded from files. They are served after the next call of
+    /// `sync_with_catalog`.
     pub fn set_files(&mut self, files: &ZoneSet) {
         self.files = files.iter().map(|zone| (zone.folded_apex(), Arc::clone(zone))).collect();
         self.inputs = None;
@@ -65,7 +67,11 @@ impl ServedZones {
 
     /// Brings the zones up to date with `view`. Unless the whole set must be rebuilt, only changed
     /// zones are visited.
-    pub fn sync_with_catalog(&mut self, view: &View, config: &Arc<ResponderConfig>) -> ServedZonesChange {
+    pub fn sync_with_catalog(
+        &mut self,
+        view: &View,
+        config: &Arc<ResponderConfig>,
+    ) -> ServedZonesChange {
         let (is_ready, stored) = (view.is_ready(), view.dynamic_zones());
         let inputs =
             ServedZonesInputs { config: Arc::clone(config), is_ready, stored: stored.clone() };
@@ -123,8 +129,8 @@ impl ServedZones {
         view: &View,
         config: &ResponderConfig,
     ) -> Option<Arc<StaticZone>> {
-        // Until the catalog is loaded, an empty zone or an outdated file would return NXDOMAIN for
-        // names that exist.
+        // Do not serve the zone until the catalog is loaded. Serving it empty, or from its original
+        // zone file, would return NXDOMAIN for names that dynamic updates have added.
         if !view.is_ready() {
             return None;
         }

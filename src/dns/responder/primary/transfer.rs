@@ -55,8 +55,9 @@ impl<'k> ZoneSource<'k> {
         }
     }
 
-    /// Like `for_apex`, but fails if the agent's token can read no node. Otherwise a lost token
-    /// would make secondaries replace their copy with an empty zone.
+    /// Finds the zone to transfer. For the catalog's domain, fails if the agent's ACL token cannot
+    /// read any node. Otherwise a deleted or misconfigured token would make secondaries replace
+    /// their records with an empty zone.
     fn for_transfer(apex: &QName<'_>, context: &'k QueryContext<'k>) -> Result<Self, PrimaryError> {
         let can_read_any_node =
             || context.view.nodes().any(|entry| context.acl.can_read_node(&entry.node.name));
@@ -197,8 +198,8 @@ struct TransferWriter<'a> {
 
 impl<'a> TransferWriter<'a> {
     fn new(question: &'a QuestionSection<'a>) -> Self {
-        // With `Shuffled`, compression pointers refer only to the question, so a record can be
-        // placed in any message.
+        // Nothing is shuffled here. `Shuffled` only makes the encoder point to the question and
+        // never to other records, so each record can be placed in any message of the transfer.
         let mut encoder = RecordEncoder::new(Some(question), true, AnswerOrder::Shuffled);
         encoder.is_case_preserved = true;
         Self { encoder, bodies: Vec::new(), warning: None, has_failed: false }
@@ -284,5 +285,6 @@ const BODY_BYTES: usize = 16 * 1024;
 /// Size of the largest record that fits into a message with the longest question and signature.
 const RECORD_BYTES_MAX: usize = 64_800;
 
-/// BIND's default for `max-records-per-type`.
+/// The largest number of records in an RRset that a BIND secondary accepts by default
+/// (`max-records-per-type`). A larger RRset causes a warning.
 const BIND_RRSET_RECORDS_MAX: usize = 100;

@@ -84,7 +84,8 @@ pub(super) fn verify_signature<'k>(
     let mut message = bytes.get(..offset).unwrap_or_default().to_vec();
     adjust_additional_count(&mut message, -1);
     let secret = hmac_key(key);
-    let expected = hmac::sign(&secret, &record.bytes_to_sign(&message, &record.encode_tsig_variables()));
+    let expected =
+        hmac::sign(&secret, &record.bytes_to_sign(&message, &record.encode_tsig_variables()));
     let (sent, full) = (record.mac.len(), expected.as_ref().len());
     let length_message = || format!("the MAC has {sent} bytes instead of {full}");
     let Some(expected) = expected.as_ref().get(..sent).filter(|_| full / 2 <= sent) else {
@@ -95,8 +96,9 @@ pub(super) fn verify_signature<'k>(
             format!("key `{key_name}`: {}", length_message()),
         ));
     };
-    // `ring` can only compare full-length MACs in constant time, so compare an HMAC of each of the
-    // two values.
+    // The client's MAC may be truncated, but `ring` only verifies full-length MACs. To compare in
+    // constant time anyway, compute an HMAC of the received MAC and of the expected prefix, and
+    // compare those.
     if hmac::verify(&secret, &record.mac, hmac::sign(&secret, expected).as_ref()).is_err() {
         return refuse(
             None,
@@ -162,7 +164,8 @@ impl TsigSigner {
     pub(super) fn sign(&mut self, message: &mut Vec<u8>, now: Now) {
         let record = &mut self.last;
         if record.error == u16::from(ResponseCode::BADTIME) {
-            // RFC 8945 §5.2.3: keep the client's time, so that the client can verify the reply.
+            // RFC 8945 §5.2.3: a BADTIME reply keeps the client's Time Signed, so that it passes
+            // the client's time check, and reports this server's time in Other Data.
             record.other = u48_to_be_bytes(now.0 / 1_000).into();
         } else {
             record.time = now.0 / 1_000;

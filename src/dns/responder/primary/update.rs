@@ -59,8 +59,8 @@ pub(super) fn authorize_update(
         .get(&zone)
         .ok_or_else(|| refused_error(format!("key `{key_name}` may not update `{zone}`")))?;
     let stored = context.view.dynamic_zone(&zone);
-    let [required, updates] =
-        parse_prerequisite_and_update_sections(&message, &apex)?.map(|section| match_case_of_stored_rdata(section, stored));
+    let [required, updates] = parse_prerequisite_and_update_sections(&message, &apex)?
+        .map(|section| match_case_of_stored_rdata(section, stored));
     let (prerequisites, mut changes) = (parse_prerequisites(required)?, Vec::new());
     for updates in updates {
         let UpdateRecord { name, record, .. } = &updates;
@@ -126,7 +126,10 @@ pub fn outcome_to_rcode(
 }
 
 /// Parses the prerequisite section and the update section, and returns them in that order.
-fn parse_prerequisite_and_update_sections(bytes: &[u8], apex: &Name) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
+fn parse_prerequisite_and_update_sections(
+    bytes: &[u8],
+    apex: &Name,
+) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
     let unreadable = || malformed_update_error("a record of the update cannot be read");
     let mut cursor = MessageCursor { bytes, offset: 6 };
     let mut header = || {
@@ -166,12 +169,13 @@ fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)
     ))
 }
 
-/// Replaces the RDATA of each update record with the exact bytes of the stored records that it
-/// matches case-insensitively.
+/// Rewrites the RDATA of each update record to the bytes of the stored record that differs from it
+/// only in the case of embedded names. If several stored records do, the update record is repeated
+/// for each.
 ///
-/// This is needed because the catalog compares RDATA byte by byte. Older server versions lowercased
-/// names only in NS, CNAME, PTR, SOA, MX and SRV data, so a stored NAPTR record, for example, may
-/// have uppercase names or exist in several case variants.
+/// The catalog compares RDATA byte by byte, and names in RDATA are normally stored in lowercase.
+/// But older lictor versions did that only for NS, CNAME, PTR, SOA, MX and SRV. Without this step,
+/// an update could not match or delete, for example, an old NAPTR record with an uppercase name.
 fn match_case_of_stored_rdata(
     section: Vec<UpdateRecord>,
     zone: Option<&DynamicZone>,
@@ -278,9 +282,9 @@ fn can_update_name(permission: &UpdatePermission, zone: &str, name: &str) -> boo
     })
 }
 
-/// Restricts a change to the record types that the key may update, or returns `None` if it is
-/// forbidden. DHCP servers end a lease by deleting all RRsets, which is narrowed to the allowed
-/// types.
+/// Restricts a change to the record types that the TSIG key may update, or returns `None` if it is
+/// forbidden. "Delete all RRsets of a name", which DHCP servers send when a lease ends, becomes one
+/// deletion for each allowed type.
 fn restrict_to_allowed_types(
     permission: &UpdatePermission,
     change: ZoneChange,

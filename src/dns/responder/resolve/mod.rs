@@ -44,7 +44,8 @@ pub(super) enum LookupOutcome<'k> {
     NoData,
     /// The zone apex, with the nodes that are its name servers.
     Apex(Vec<&'k Arc<Node>>),
-    /// The reverse name of a network, which resolvers may treat as a zone apex.
+    /// The reverse name of a network, such as `2.0.192.in-addr.arpa`. It has only an SOA record,
+    /// because a resolver may forward it to this agent as a zone.
     Network,
     /// The name `ns.DOMAIN`, with the nodes that are the domain's name servers.
     NameServers(Vec<&'k Arc<Node>>),
@@ -52,7 +53,7 @@ pub(super) enum LookupOutcome<'k> {
     Instances(&'k ServiceEntry),
     Prepared(Box<PreparedQueryMatch<'k>>),
     Node(&'k Arc<Node>),
-    /// The addresses encoded in an `addr` name.
+    /// The IP addresses encoded in a name such as `c0000201.addr.consul`.
     Addresses(DualStackAddress),
     /// The node found by a reverse lookup.
     NodeAt(&'k Arc<Node>),
@@ -64,7 +65,8 @@ pub(super) enum LookupOutcome<'k> {
     FromRecursor(UpstreamResult),
     /// The result of querying a server, which has the full catalog.
     FromServer(UpstreamResult),
-    /// An upstream lookup must finish first.
+    /// The name cannot be answered until the caller has performed this query to a recursor, a
+    /// lictor server or another datacenter.
     Pending(PendingLookup),
 }
 
@@ -134,7 +136,9 @@ pub(super) fn resolve_target<'k>(
     match outcome {
         // A name above the apex of a served zone must exist, because NXDOMAIN would deny that zone
         // as well (RFC 8020).
-        LookupOutcome::NxDomain(_) if target::is_served_apex_or_ancestor(&question.name, context) => {
+        LookupOutcome::NxDomain(_)
+            if target::is_served_apex_or_ancestor(&question.name, context) =>
+        {
             LookupOutcome::NoData
         }
         outcome => outcome,
@@ -147,9 +151,11 @@ fn resolve_by_zone_kind<'k>(
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    if context.upstream.forwarding_datacenter_params().is_some_and(|caller| caller.query.is_some()) {
-        // Another datacenter forwarded a prepared query along with its definition. The name in the
-        // question is only meaningful there, so it is ignored.
+    if context.upstream.forwarding_datacenter_params().is_some_and(|caller| caller.query.is_some())
+    {
+        // This query is a prepared query that failed over from another datacenter, which sent the
+        // definition along. Run that definition and ignore the query name, which identifies the
+        // prepared query only in the other datacenter.
         return resolve_prepared_query(question, "", client, context);
     }
     match target.zone {
@@ -163,7 +169,9 @@ fn resolve_by_zone_kind<'k>(
         MatchedZone::Unloaded(_) if context.config.server_zones.is_empty() => {
             LookupOutcome::NotReady(ExtendedErrorKind::NotReady)
         }
-        MatchedZone::Unloaded(_) => remote::resolve_dynamic_zone_via_server(question, client, context),
+        MatchedZone::Unloaded(_) => {
+            remote::resolve_dynamic_zone_via_server(question, client, context)
+        }
         MatchedZone::Outside if target.kind == NameKind::Resolver => LookupOutcome::NoData,
         MatchedZone::Outside => resolve_via_recursors(question, client, context),
         // Names in another datacenter do not depend on the state of the local catalog.
@@ -204,8 +212,9 @@ fn resolve_by_zone_kind<'k>(
     }
 }
 
-/// Returns whether this is an SOA or DS query for a reverse zone that contains catalog addresses.
-/// It must not be forwarded, because local answers for those addresses use this zone's SOA.
+/// Returns whether this is an SOA or DS query for a /24 or /64 reverse zone that contains catalog
+/// addresses. This agent returns that zone's SOA in its answers for those addresses, so it must
+/// also answer queries about the zone, and not forward them.
 fn is_local_reverse_apex_query(
     question: &QuestionSection<'_>,
     target: &Target<'_>,
@@ -239,8 +248,8 @@ fn resolve_in_zone<'k>(
         let next = QuestionSection { name: QName::parse(wire.bytes())?, ..*question };
         let is_same_zone = match target::classify_name(&next, context).zone {
             MatchedZone::Static(other) => other.apex() == zone.apex(),
-            // No need to cut the chain here: `StaticZone::lookup` already returns `OutOfZone` for
-            // such a target.
+            // The CNAME target is outside all served zones. `StaticZone::lookup` has already ended
+            // the chain there with `OutOfZone`, so nothing needs to be removed.
             MatchedZone::Outside => true,
             MatchedZone::Unloaded(_)
             | MatchedZone::Domain(_)
@@ -274,9 +283,9 @@ fn resolve_in_catalog<'k>(
         NameKind::ServiceTypes => {
             LookupOutcome::DnsSdNames(dns_sd::list_dns_sd_service_types(&question.name, context))
         }
-        NameKind::BrowseDomain => {
-            LookupOutcome::DnsSdNames(dns_sd::domain_after_dns_sd_labels(&question.name).into_iter().collect())
-        }
+        NameKind::BrowseDomain => LookupOutcome::DnsSdNames(
+            dns_sd::domain_after_dns_sd_labels(&question.name).into_iter().collect(),
+        ),
         NameKind::Node { name } => {
             match view.node(name).filter(|entry| acl.can_read_node(&entry.node.name)) {
                 Some(entry) => LookupOutcome::Node(&entry.node),
@@ -356,7 +365,8 @@ fn has_visible_address_in(context: &QueryContext<'_>, network: IpNet) -> bool {
         || view.services_in_network(network).any(|(name, node)| acl.can_read_instance(node, name))
 }
 
-/// Returns the nodes that run a healthy server, or else the agent's own node.
+/// Returns the nodes to list as the domain's name servers: the healthy lictor servers or, if there
+/// are none, this agent's node.
 pub(super) fn name_server_nodes<'k>(context: &QueryContext<'k>) -> Vec<&'k Arc<Node>> {
     let QueryContext { view, config, acl, .. } = context;
     // A name server needs a valid host name and an IP address, since an NS target must not be a

@@ -30,7 +30,8 @@ pub(super) fn fall_back_to_catalog<'k>(
         ZoneOutcome::NoData => wants_ptr,
         _ => false,
     };
-    // Validators would reject an unsigned record in a signed zone.
+    // Use the catalog only if the zone is unsigned: a PTR record from the catalog has no RRSIG, so
+    // DNSSEC validators would reject it.
     let may_add = is_missing && found.cname_chain.is_empty() && !zone.is_signed();
     let Some(network) = may_add.then(|| parse_reverse_name(&found.name)).flatten() else {
         return LookupOutcome::InZone(zone, found);
@@ -58,7 +59,8 @@ pub(super) fn fall_back_to_catalog<'k>(
             outcome => return outcome,
         }
     };
-    // RFC 8020: NXDOMAIN for a network would deny the addresses in it as well.
+    // If the catalog has an address at or below this reverse name, answer NODATA. NXDOMAIN would
+    // mean that no name below it exists either (RFC 8020).
     LookupOutcome::InZone(
         zone,
         if exists { ZoneAnswer::new(found.name, ZoneOutcome::NoData) } else { found },

@@ -44,10 +44,9 @@ pub(super) fn resolve_service<'k>(
         }
     }
     if let Some(tag) = tag
-        && service
-            .instances
-            .values()
-            .any(|instance| is_eligible(instance, context) && has_tag_with_dotted_suffix(instance, tag))
+        && service.instances.values().any(|instance| {
+            is_eligible(instance, context) && has_tag_with_dotted_suffix(instance, tag)
+        })
     {
         return LookupOutcome::NoData;
     }
@@ -84,8 +83,9 @@ pub(in crate::responder) fn is_eligible(instance: &Instance, context: &QueryCont
     evaluate_instance(instance, None, context.config, context.acl) == Eligibility::Eligible
 }
 
-/// Returns whether an instance has a tag whose DNS name is below that of `folded_tag`, as `a.b` is
-/// below `b`. Tags that are too long for a DNS name are ignored.
+/// Returns whether an instance has a tag that ends in a dot followed by `folded_tag`, such as `a.b`
+/// for `b`. The name `b.web.service.consul` is then an empty non-terminal. Tags that are too long
+/// for a DNS name are ignored.
 fn has_tag_with_dotted_suffix(instance: &Instance, folded_tag: &str) -> bool {
     instance
         .service

@@ -44,11 +44,12 @@ pub(super) struct Target<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NameKind<'a> {
     Apex,
-    /// `ns.DOMAIN`, which resolves to the servers.
+    /// `ns.DOMAIN`, which resolves to the addresses of the lictor servers.
     NameServer,
     /// The reverse name of a /24 or /64 network, which resolvers may treat as a zone apex.
     Network(IpNet),
-    /// A reverse name above a /24 or /64 network, which resolvers may also treat as a zone apex.
+    /// The reverse name of a network larger than /24 (IPv4) or /64 (IPv6), such as
+    /// `10.in-addr.arpa`. A resolver may forward it to this agent as a zone.
     Supernet,
     /// An empty non-terminal: a name without records that has names below it (RFC 4592 §2.2.2).
     Empty,
@@ -64,7 +65,8 @@ pub(super) enum NameKind<'a> {
     },
     /// The DNS-SD list of all services.
     ServiceTypes,
-    /// The DNS-SD query for the domain to browse.
+    /// A DNS-SD query such as `b._dns-sd._udp.DOMAIN`, which asks in which domain clients should
+    /// look for services (RFC 6763 §11).
     BrowseDomain,
     Node {
         name: Cow<'a, str>,
@@ -73,7 +75,7 @@ pub(super) enum NameKind<'a> {
         /// The name or id of the prepared query.
         name: Cow<'a, str>,
     },
-    /// An `addr` name, with the addresses that it encodes.
+    /// A name such as `c0000201.addr.consul`, with the IP addresses that its first label encodes.
     Addresses(DualStackAddress),
     /// A reverse lookup of an address.
     Reverse(IpAddr),
@@ -94,7 +96,8 @@ pub(super) enum NameKind<'a> {
 /// The reason why a name cannot exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidNameReason {
-    /// The name does not match the name grammar.
+    /// The name has none of the supported forms, such as `SERVICE.service.DOMAIN` or
+    /// `NODE.node.DOMAIN`.
     Form,
     /// The name refers to an unknown datacenter.
     Datacenter,
@@ -111,8 +114,8 @@ pub(super) fn classify_name<'a>(
 ) -> Target<'a> {
     let (name, config) = (&question.name, context.config);
     let zone = MatchedZone::for_question(question, context);
-    // RFC 9462 §6.1: never forward `resolver.arpa`. A recursor would advertise its own server,
-    // which cannot resolve catalog names.
+    // RFC 9462 §6.1: never forward `resolver.arpa`. The recursor would advertise its own encrypted
+    // endpoint, and clients that switched to it could no longer resolve catalog names.
     if matches!(zone, MatchedZone::Outside) && name.ends_with(b"\x08resolver\x04arpa\0") {
         return Target { zone, kind: NameKind::Resolver, soa_labels: 2 };
     }
@@ -124,8 +127,8 @@ pub(super) fn classify_name<'a>(
             labels
         });
     }
-    let soa_labels =
-        zone.label_count() + soa_owner_labels_below_apex(question, labels.as_deref(), zone, context);
+    let soa_labels = zone.label_count()
+        + soa_owner_labels_below_apex(question, labels.as_deref(), zone, context);
     let kind = match (labels, zone) {
         (_, MatchedZone::Outside | MatchedZone::Static(_) | MatchedZone::Unloaded(_)) => {
             NameKind::Elsewhere

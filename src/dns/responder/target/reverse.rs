@@ -18,11 +18,12 @@ pub(super) fn classify_ip6_arpa_name<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a
     classify_reverse_name(labels, parse_reverse_v6)
 }
 
-/// Counts the rightmost `labels` of a reverse name that form the apex of its reverse zone.
+/// Counts how many of the rightmost `labels` belong to the owner of the SOA record for a reverse
+/// name: up to 3 octets (/24) or 16 nibbles (/64).
 ///
-/// A resolver may be configured to forward any reverse zone to this agent, and it rejects an SOA
-/// from above that zone. Every /24 or /64 network, and every name above one, is therefore treated
-/// as a zone.
+/// A resolver may forward any reverse zone to this agent, such as `2.0.192.in-addr.arpa`, and it
+/// rejects an SOA record owned by a name above that zone. Every /24 or /64 network, and every
+/// larger one, is therefore treated as a zone of its own.
 pub(super) fn count_reverse_zone_labels(labels: &[Cow<'_, str>], zone: MatchedZone<'_>) -> usize {
     let (labels_max, is_part): (usize, fn(&str) -> bool) = match zone {
         MatchedZone::Static(_)
@@ -106,7 +107,8 @@ fn classify_prefix(
 ) -> ReverseName {
     match labels.cmp(&zone_labels) {
         Ordering::Less => ReverseName::ShortPrefix,
-        // `network` cannot fail, because the prefix is never longer than the address.
+        // Building the `IpNet` cannot fail, because /24 and /64 are valid prefix lengths for IPv4
+        // and IPv6.
         Ordering::Equal => network().map_or(ReverseName::Invalid, ReverseName::Network),
         Ordering::Greater => ReverseName::LongPrefix,
     }

@@ -15,8 +15,8 @@ use crate::zone::{StaticZone, ZoneSet};
 pub(in crate::responder) enum MatchedZone<'c> {
     /// A zone loaded from a file or, on a server, a zone in `dns_zones`.
     Static(&'c StaticZone),
-    /// The apex of a zone in `dns_zones` whose records are not available locally. Only servers load
-    /// them, shortly after startup.
+    /// A dynamic zone (`dns_zones`) whose records this agent does not have, identified by its apex.
+    /// This is always the case on a client agent, and on a server until its catalog is loaded.
     Unloaded(&'c WireName),
     Domain(&'c CatalogDomain),
     /// The `in-addr.arpa` tree.
@@ -38,8 +38,9 @@ impl<'c> MatchedZone<'c> {
         };
         match above {
             Self::Static(_) | Self::Unloaded(_) | Self::Domain(_) => above,
-            // `in-addr.arpa` and `ip6.arpa` are only served for names that no other zone covers, so
-            // they never answer a DS query as the parent zone.
+            // Either this is not a DS query, or no zone or catalog domain is the parent, so match
+            // the full name. The built-in `in-addr.arpa` and `ip6.arpa` trees do not count as a
+            // parent, since they only catch names outside all other zones.
             Self::Reverse4 | Self::Reverse6 | Self::Outside => {
                 Self::longest_match(&question.name, labels, context)
             }
@@ -65,8 +66,9 @@ impl<'c> MatchedZone<'c> {
         };
         let loaded = Some(&**context.zones).filter(|zones| !zones.is_empty()).and_then(within);
         let unloaded = context.config.find_dynamic_zone(name, labels).map(Self::Unloaded);
-        // If the apexes are equally long, the later zone in this list wins, because `max_by_key`
-        // returns the last maximum.
+        // If several matches have the same apex, `max_by_key` returns the last one. A catalog
+        // domain or reverse tree thus wins over a loaded zone, and a loaded zone over an unloaded
+        // one.
         let all = [unloaded, loaded, domain.or(tree)].into_iter().flatten();
         all.max_by_key(|zone| zone.label_count()).unwrap_or(Self::Outside)
     }

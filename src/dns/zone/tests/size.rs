@@ -18,8 +18,7 @@ fn lookup_cost_is_independent_of_zone_size() {
         &format!("{deep}example.test A"),
     ];
     let costs = |names: u32| {
-        // Build the whole zone first: a lookup while the map is still growing would hide the cost
-        // of growth.
+        // Build a zone with `names` hosts, and count the hash map lookups that each question needs.
         let zone = parse_zone(&format!("{head}$GENERATE 1-{names} host-$ A 192.0.2.1\n"));
         assert_eq!(zone.name_count(), usize::try_from(names).unwrap() + 3);
         questions.map(|question| {
@@ -30,7 +29,8 @@ fn lookup_cost_is_independent_of_zone_size() {
     };
     let (few, many) = (costs(10), costs(scaled(20_000, 1_000_000)));
     assert_eq!(few, many);
-    // Each label visited costs one probe, and a missing label costs one more for the wildcard.
+    // Each label below the apex that is visited costs one hash map lookup. A label that is not
+    // found costs one more, to check for a wildcard.
     assert_eq!(few.map(|(_, probes)| probes), [1, 1, 2, 3, 3, 2]);
 }
 

@@ -32,13 +32,15 @@ struct DatacenterRouterInner {
     transport: Arc<dyn RpcTransport>,
     tls: AgentTls,
     bind_addr: IpAddr,
-    /// How long a request waits for an available server.
+    /// How long a forwarded HTTP request waits for a server of the remote datacenter to become
+    /// available.
     hold_timeout: Duration,
     /// When cancelled, makes forwarded blocking queries return.
     stop: CancellationToken,
     /// Whether any WAN join addresses are configured.
     joins_wan: bool,
-    /// The route to the primary datacenter, or `None` if this datacenter is the primary.
+    /// The primary datacenter's name and the servers to call there, or `None` if this datacenter is
+    /// the primary.
     primary: Option<(Datacenter, ServerRoute)>,
     /// The local datacenter first, then the others by round-trip time.
     entries: ArcSwap<Vec<DatacenterEntry>>,
@@ -62,7 +64,9 @@ impl DatacenterRouter {
         let (local, hold_timeout) = (config.datacenter.clone(), config.settings.leader_hold);
         let JoinSettings { start_join: start, retry_join: retry, .. } = &config.join_wan;
         let joins_wan = !start.is_empty() || !retry.is_empty();
-        let primary = config.remote_primary_datacenter().map(|name| (name.clone(), new_randomized_server_route()));
+        let primary = config
+            .remote_primary_datacenter()
+            .map(|name| (name.clone(), new_randomized_server_route()));
         let entries = ArcSwap::default();
         Self(Arc::new(DatacenterRouterInner {
             local,
@@ -97,9 +101,9 @@ impl DatacenterRouter {
         Arc::clone(&self.0.transport)
     }
 
-    /// Returns whether the case-folded name belongs to a known remote datacenter. While a
-    /// configured WAN join has not found any datacenter yet, every name but the local one counts as
-    /// remote.
+    /// Returns whether the lowercase name `folded` belongs to a known remote datacenter. If WAN
+    /// join addresses are configured but no remote datacenter has been discovered yet, returns
+    /// `true` for every name except the local datacenter's.
     pub(in crate::server) fn is_remote_datacenter(&self, folded: &str) -> bool {
         let (local, entries) = (&self.0.local, self.0.entries.load());
         let is_waiting =
@@ -133,7 +137,8 @@ impl DatacenterRouter {
         route.forward_dns_query(&*self.0.transport, request, timeout).await
     }
 
-    /// Updates the routes from the WAN pool until `stop` is cancelled.
+    /// Keeps each datacenter's server list in sync with the WAN gossip pool until `stop` is
+    /// cancelled.
     pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle, stop: CancellationToken) {
         let mut ticker = tokio::time::interval(SORT_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -148,7 +153,8 @@ impl DatacenterRouter {
         }
     }
 
-    /// Rebuilds the routes from the WAN pool's members and their network coordinates.
+    /// Rebuilds each datacenter's server list from the WAN pool's members, and sorts the
+    /// datacenters by the round-trip times that their network coordinates predict.
     pub(in crate::server) fn rebuild_routes(
         &self,
         servers: &[Member],
@@ -202,8 +208,8 @@ impl DatacenterRouter {
     }
 }
 
-/// Creates a route with a random server order, which spreads the load over the remote datacenter's
-/// servers.
+/// Creates a `ServerRoute` that tries a remote datacenter's servers in random order, which spreads
+/// the load over them.
 #[expect(clippy::disallowed_methods, reason = "the seed only affects load balancing")]
 fn new_randomized_server_route() -> ServerRoute {
     ServerRoute::new(fastrand::u64(..))

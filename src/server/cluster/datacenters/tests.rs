@@ -49,5 +49,8 @@ fn datacenters_are_sorted_by_rtt() {
     assert!(router.relay_to_datacenter("near").is_some());
     // A datacenter whose servers have all failed stays known, but requests do not wait for it.
     assert!(router.relay_to_datacenter("away").is_none() && router.is_remote_datacenter("away"));
-    assert!(router.relay_to_datacenter("dc1").is_none() && router.relay_to_datacenter("nowhere").is_none());
+    assert!(
+        router.relay_to_datacenter("dc1").is_none()
+            && router.relay_to_datacenter("nowhere").is_none()
+    );
 }

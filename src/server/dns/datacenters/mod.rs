@@ -39,7 +39,8 @@ pub(super) async fn query_with_failover(
     caller: &ForwardedCaller,
 ) -> UpstreamResult {
     let mut last = UpstreamResult::Failed(UpstreamError::Unreachable);
-    // Split the timeout, so that an unresponsive datacenter cannot use up the time of the next one.
+    // Give each failover datacenter only part of the timeout, so that an unresponsive one leaves
+    // time to try the next.
     let time_limit =
         REMOTE_DATACENTER_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     for datacenter in candidates {

@@ -1,5 +1,5 @@
-//! Tracks whether a server's catalog is loaded and how old it is, so that answering a query never
-//! has to consult Raft.
+//! Tracks whether a server has loaded its catalog, and the catalog's age: the time since the last
+//! contact with the Raft leader. Answering a DNS query then never has to consult Raft.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,10 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::responder::DnsResponder;
 
-/// The most recent sample of the catalog's age.
+/// The time since this server's last contact with the Raft leader, as last measured. It indicates
+/// how stale the catalog may be.
 pub(super) struct CatalogAge {
     age_ms: AtomicU64,
-    /// After this deadline, queries no longer wait for the stored catalog to be loaded at startup.
+    /// After a restart, DNS queries wait for the catalog to be loaded from disk, but only until
+    /// this deadline.
     load_deadline: Instant,
 }
 
@@ -32,7 +34,8 @@ impl CatalogAge {
 }
 
 impl DnsResponder {
-    /// Periodically samples the age of this server's catalog until `stop` is cancelled.
+    /// Periodically copies the time since the last contact with the Raft leader into `CatalogAge`,
+    /// until `stop` is cancelled.
     pub(in crate::server) async fn track_time_since_leader_contact(
         self: Arc<Self>,
         proposer: Arc<dyn Proposer>,
@@ -55,8 +58,8 @@ impl DnsResponder {
         }
     }
 
-    /// Returns whether this server has just restarted and is about to publish its stored catalog.
-    /// Always false for a server that is not in a cluster.
+    /// Returns whether this server has just restarted and is still loading its catalog from disk.
+    /// Always false if the Raft log is empty, or once `load_deadline` has passed.
     pub(super) fn is_loading_catalog_after_restart(&self) -> bool {
         let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
         !self.reader.load().is_ready()
@@ -64,13 +67,14 @@ impl DnsResponder {
             && self.primary.proposer.as_ref().is_some_and(is_member)
     }
 
-    /// Waits while [`DnsResponder::is_loading_catalog_after_restart`] is true, because a late answer is
-    /// better for the client than SERVFAIL.
+    /// After a restart, waits until the catalog has been loaded from disk or `load_deadline`
+    /// passes. A late answer is better for the DNS client than SERVFAIL.
     pub(in crate::server::dns) async fn wait_until_catalog_loaded(&self) {
         if self.reader.load().is_ready() {
             return;
         }
-        // The topic does not matter, because the first published view wakes every waiter.
+        // Any topic works here, because every waiter is woken when the catalog first becomes
+        // available.
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         if self.is_loading_catalog_after_restart() {
             let _ = timeout_at(self.age.load_deadline, published.changed()).await;
@@ -80,6 +84,7 @@ impl DnsResponder {
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sampling interval while the catalog is stale. It is short because answers stay marked stale, or
-/// fail under `max_stale`, until a sample shows the new leader.
+/// How often the last contact with the Raft leader is checked while the catalog is stale. It is
+/// short because answers stay marked as stale, or fail under `max_stale`, until a check finds that
+/// there is a leader again.
 const STALE_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);

@@ -44,11 +44,11 @@ pub(in crate::server) struct DnsResponder {
     pub(in crate::server::dns) reader: ViewReader,
     /// The ACL token that determines which data DNS clients may see.
     pub(in crate::server) token: DnsToken,
-    /// Replaced on reload.
+    /// The DNS settings, which are replaced when the configuration is reloaded.
     pub(in crate::server) config: ArcSwap<ResponderConfig>,
     pub(in crate::server::dns) zones: ZoneState,
     pub(in crate::server::dns) primary: PrimaryState,
-    /// Time since the catalog was last known to be current. Only sampled on servers.
+    /// Time since the last contact with the Raft leader. Only updated on servers.
     age: CatalogAge,
     cookie_secret: CookieSecret,
     /// Seeds the random number generator of each listener's worker.
@@ -108,8 +108,8 @@ impl DnsResponder {
         responder
     }
 
-    /// Captures the current state. Hold the snapshot for one batch only, because it keeps old state
-    /// in memory.
+    /// Captures the current catalog view, settings, zones and DNS permissions. Hold the result for
+    /// one batch of queries only, because it keeps old versions of them in memory.
     pub(in crate::server) fn snapshot(&self) -> ResponderSnapshot {
         let now = clock::now();
         let (acl, needs_token_lookup) = self.token.current_authorizer(now);
@@ -176,8 +176,10 @@ impl DnsResponder {
         catch_panic_async(self.fetcher.resolve_pending_query(&self, pending)).await.unwrap_or_else(
             |panic| {
                 let mut reply = Vec::new();
-                let has_reply =
-                    matches!(log_panic_and_write_servfail(&panic, &bytes, &mut reply), QueryDisposition::Reply(_));
+                let has_reply = matches!(
+                    log_panic_and_write_servfail(&panic, &bytes, &mut reply),
+                    QueryDisposition::Reply(_)
+                );
                 has_reply.then_some(reply)
             },
         )
@@ -199,8 +201,8 @@ impl DnsResponder {
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
         let upstream = self.fetcher.results_as_upstream_source(FetchResults::NONE, Some(&caller));
         let incoming = IncomingQuery { bytes: &query, transport, source };
-        // Accept forwarded dynamic updates but not zone transfer requests, because the forwarding
-        // agent could claim any client address.
+        // Accept forwarded dynamic updates, which are TSIG-signed. Do not accept forwarded zone
+        // transfer requests, because the forwarding agent could claim any client address.
         if responder::primary::is_signed_update(&incoming) {
             let mut replies =
                 self.start_request_with_update_nonce(&incoming, nonce).ok_or_else(refused)?.await;
@@ -210,7 +212,8 @@ impl DnsResponder {
             || self.config.load().settings.stale_age_max < self.age();
         let reply = match self.fetcher.try_answer_from_available_data(self, &upstream, &incoming) {
             Ok(reply) => reply,
-            // Refuse queries that need a recursor: agents use their own recursors.
+            // Refuse a query that needs a recursor, because the forwarding agent is expected to
+            // query its own recursors.
             Err(lookups)
                 if lookups.iter().any(|lookup| matches!(lookup, PendingLookup::Recursor(_))) =>
             {
@@ -222,8 +225,9 @@ impl DnsResponder {
                 self.fetcher.resolve_pending_query(self, pending).await
             }
         };
-        // A SERVFAIL would be passed on to the client. A refusal makes the agent try another server
-        // or use a cached answer.
+        // If the query failed while this server's catalog is missing or too stale, refuse the RPC.
+        // The forwarding agent then tries another server or uses a cached answer, whereas it would
+        // pass a SERVFAIL on to its DNS client.
         if is_outdated && reply.as_deref().is_some_and(is_servfail) {
             return Err(RpcError::Refused("this server has no current catalog".to_owned()));
         }
@@ -276,7 +280,8 @@ impl DnsResponder {
         }
     }
 
-    /// Creates a worker for one listener.
+    /// Creates the reusable state with which one listener answers queries, such as its answer cache
+    /// and random number generator.
     pub(in crate::server) fn new_worker(&self) -> DnsWorker {
         // All listeners can use the same seed, because shuffling only has to be uniform, not
         // unpredictable.
@@ -314,11 +319,16 @@ fn build_responder_config(config: DnsConfig, forwarder: &Forwarder) -> Responder
     ResponderConfig::new(DnsConfig { is_recursive: forwarder.has_recursors(), ..config })
 }
 
-/// Placeholder for a client whose source port is unknown. Any nonzero value works.
+/// Source port assumed for a DNS client whose real port is unknown, as in a forwarded query. Any
+/// nonzero value works.
 pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
 
 /// Logs and counts a panic caused by a query, and writes a SERVFAIL reply.
-fn log_panic_and_write_servfail(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
+fn log_panic_and_write_servfail(
+    panic: &CaughtPanic,
+    query: &[u8],
+    out: &mut Vec<u8>,
+) -> QueryDisposition {
     metrics::counter!("lictor.dns.panics").increment(1);
     let CaughtPanic { reason, location } = panic;
     tracing::error!(

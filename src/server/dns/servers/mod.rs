@@ -1,5 +1,5 @@
-//! Fetches from the servers the catalog data and answers that a client agent's DNS responder is
-//! missing.
+//! Fetches catalog data and DNS answers from the lictor servers, for queries that a client agent
+//! cannot answer from its cache.
 
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
@@ -25,10 +25,11 @@ use tokio::time::Instant;
 
 use crate::server::dns::caller::ForwardedCaller;
 
-/// Performs a client agent's DNS lookups against the servers.
+/// Performs a client agent's DNS lookups through RPCs to the lictor servers.
 pub(in crate::server::dns) struct ServerResolver {
     pub(in crate::server::dns) cache: CatalogCache,
-    /// The last server reply to each question, used while no server is reachable.
+    /// The last reply from a lictor server to each forwarded DNS question. It is served only while
+    /// no server is reachable.
     replies: Cache<UpstreamQuery, CachedReply, ReplyWeighter>,
 }
 
@@ -36,8 +37,8 @@ pub(in crate::server::dns) struct ServerResolver {
 struct CachedReply {
     bytes: Bytes,
     received_at: Instant,
-    /// Hash of the permissions that the reply was produced under. The reply is not reused under
-    /// other permissions.
+    /// Hash of the DNS token's permissions when the reply was received. The reply is not reused
+    /// once the permissions differ.
     permissions_hash: u64,
 }
 
@@ -58,7 +59,10 @@ impl ServerResolver {
 
     /// Subscribes to the catalog data for `key`, such as one service or node. Returns `None` once
     /// the data is cached, or else the reason why it is not.
-    pub(in crate::server::dns) async fn fetch_and_subscribe(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+    pub(in crate::server::dns) async fn fetch_and_subscribe(
+        &self,
+        key: &ExcerptKey,
+    ) -> Option<ExcerptMiss> {
         match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
             Ok(SubscribeOutcome::Absent) => Some(ExcerptMiss::NotFound),
@@ -114,16 +118,19 @@ impl ServerResolver {
                 .get(upstream_query)
                 .filter(|cached| cached.permissions_hash == permissions_hash)
         };
-        // During an outage, use a short timeout if there is a cached answer to fall back on.
-        let is_outage = STALE_AGE_MIN <= self.cache.time_since_last_confirmation() && cached().is_some();
+        // If the servers already appear to be unreachable and an earlier reply is cached, use a
+        // short timeout, so that the cached reply is served quickly.
+        let is_outage =
+            STALE_AGE_MIN <= self.cache.time_since_last_confirmation() && cached().is_some();
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
         match self.cache.forward_dns_query(&request, time_limit).await {
             Ok(bytes) => {
                 let Some(answer) = query.parse_reply(&bytes) else {
                     return UpstreamResult::Failed(UpstreamError::Useless);
                 };
-                // Do not cache NXDOMAIN: random names would evict real ones, and the name may exist
-                // later. NODATA is cached, because resolvers wait for AAAA before they use A.
+                // Do not cache NXDOMAIN: queries for random names would evict real ones, and the
+                // name may exist later. Do cache NODATA: resolvers wait for the empty AAAA answer
+                // before they use the A record, so both are needed during an outage.
                 if answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty() {
                     self.replies.remove(upstream_query);
                 } else {
@@ -142,7 +149,10 @@ impl ServerResolver {
                 answer.map_or(
                     UpstreamResult::Failed(UpstreamError::Unreachable),
                     |(answer, received_at)| {
-                        UpstreamResult::Answered(Arc::new(mark_stale_and_zero_ttls(answer, received_at)))
+                        UpstreamResult::Answered(Arc::new(mark_stale_and_zero_ttls(
+                            answer,
+                            received_at,
+                        )))
                     },
                 )
             }

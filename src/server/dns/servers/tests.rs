@@ -258,8 +258,8 @@ async fn only_first_query_contacts_a_server() {
     "#]],
         )
         .await;
-    // The node was cached along with the service, but has no subscription of its own. Nonexistent
-    // names are looked up every time.
+    // Node `n1` was cached as part of the service's data, but the agent has not subscribed to the
+    // node itself. A name that does not exist needs a server lookup every time.
     let questions = "n1.node.consul A, none.service.consul A, none.service.consul A";
     agent
         .check(

@@ -19,7 +19,8 @@ pub(super) enum CloseReason {
     Timeout(TimeoutKind),
     /// The connection was idle at the connection limit, and was closed to admit a new one.
     Evicted,
-    /// The connection buffered many bytes while the total for all connections was over the limit.
+    /// The connection was closed for using too many resources, such as large buffers while all
+    /// connections together exceeded `DNS_TCP_BUFFERED_BYTES_MAX`.
     Overloaded,
     Stopped,
     /// A network error occurred, or the client aborted the connection.

@@ -63,8 +63,9 @@ impl DnsStreamService {
         response.map(Body::from)
     }
 
-    /// Serves an HTTP/2 connection until it closes. `is_blocked` is called for each request, so
-    /// that a reload takes effect immediately.
+    /// Serves a DNS-over-HTTP/2 connection until it closes. `is_blocked` returns whether the
+    /// operator's HTTP rules forbid the request. It is called for each request, so that a
+    /// configuration reload takes effect immediately.
     pub(in crate::server) async fn serve_http2(
         &self,
         stream: impl ByteStream,
@@ -75,8 +76,9 @@ impl DnsStreamService {
         let handshake = Builder::new()
             .max_concurrent_streams(DNS_TCP_IN_FLIGHT_MAX.try_into().unwrap_or(u32::MAX))
             .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
-            // Keep h2's send buffer small, so that the unsent part of a reply counts toward this
-            // server's own buffer limit and write timeout.
+            // Keep the `h2` crate's send buffer small. The unsent part of a reply then stays in
+            // lictor's code, where it counts toward the limit on buffered bytes and the write
+            // timeout.
             .max_send_buffer_size(DNS_TCP_BUFFER_EXEMPT_BYTES)
             .handshake(stream);
         let mut connection =
@@ -119,9 +121,10 @@ impl DnsStreamService {
         let Some(reply) = self.answer(&query, DnsTransport::Https, client).await.next() else {
             return error_response((StatusCode::BAD_REQUEST, "this is not a DNS query"));
         };
-        // RFC 8484 §5.1. Permissions and proximity depend on the client, so shared caches must not
-        // store the response.
-        let freshness = HeaderValue::try_from(format!("private, max-age={}", http_cache_max_age_secs(&reply)));
+        // RFC 8484 §5.1. Mark the response as `private`, so that shared HTTP caches do not store
+        // it: the records and their order can depend on the client's address.
+        let freshness =
+            HeaderValue::try_from(format!("private, max-age={}", http_cache_max_age_secs(&reply)));
         // RFC 8484 §4.2.1: the status is 200 regardless of the DNS rcode.
         let mut response = build_response(DNS_MESSAGE, reply.into());
         response.headers_mut().extend(freshness.map(|value| (CACHE_CONTROL, value)));

@@ -53,7 +53,8 @@ pub(in crate::server) use self::service::DnsStreamService;
 use self::slots::{ConnectionSlot, ConnectionSlots};
 use crate::server::dns::responder::DnsResponder;
 
-/// A dedicated listener for encrypted DNS.
+/// A listener for DNS over TLS or DNS over QUIC. DNS over HTTPS shares the HTTP API's listener
+/// instead.
 pub(in crate::server) enum EncryptedListener {
     Tls(TcpListener, AgentTls),
     Quic(QuicListener),
@@ -132,11 +133,14 @@ async fn serve_listener(
         &mut connections,
         &service.stop,
         |connections, stream, client| {
-            // If no slot is available, the connection is dropped here and the client may retry.
+            // If the connection limits are reached and no idle connection can be evicted, close the
+            // new connection. The client may retry.
             if let Some(slot) = service.try_admit_connection(client) {
                 let (tls, service) = (tls.clone(), Arc::clone(&service));
                 connections.spawn(async move {
-                    serve_tcp_connection(stream, tls, client, &service, &slot).await.log_and_count(client);
+                    serve_tcp_connection(stream, tls, client, &service, &slot)
+                        .await
+                        .log_and_count(client);
                 });
             }
         },

@@ -1,8 +1,8 @@
-//! Applies the limits of a TCP connection to connections that use one stream per query.
+//! Applies the timeouts and buffer limits of DNS over TCP to HTTP/2 and QUIC connections, which use
+//! one stream per query.
 //!
-//! HTTP/2 and QUIC clients may open [`DNS_TCP_IN_FLIGHT_MAX`] streams at a time. A stream that
-//! times out or buffers too much closes the whole connection. A stream that the client cancels does
-//! not.
+//! Their clients may open `DNS_TCP_IN_FLIGHT_MAX` streams at a time. A stream that times out or
+//! buffers too much closes the whole connection. A stream that the client cancels does not.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -50,8 +50,9 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
             },
             stream = streams.accept() => match stream {
                 Err(reason) => return reason,
-                // Cancelling streams lets a client open new ones while the old answers are still in
-                // progress, so limit the total.
+                // A cancelled stream no longer counts toward the protocol's stream limit, but its
+                // answer may still be in progress. Limit the answers in progress too, or a client
+                // could accumulate them by opening and cancelling streams.
                 Ok(_) if 2 * DNS_TCP_IN_FLIGHT_MAX <= in_flight.len() => return CloseReason::Overloaded,
                 Ok(_) if reason.is_some() => {}
                 Ok(stream) => {
@@ -87,8 +88,8 @@ impl<'s> BufferedBytes<'s> {
 }
 
 impl StreamBufferGuard<'_> {
-    /// Records how many bytes the stream has buffered. Fails if the limit for all connections is
-    /// exceeded.
+    /// Records how many bytes the stream has buffered. Fails if this connection buffers a large
+    /// amount while all connections together exceed `DNS_TCP_BUFFERED_BYTES_MAX`.
     pub(super) fn set_buffered_bytes(&mut self, bytes: usize) -> Result<(), CloseReason> {
         // A separate load and store is safe, because one task polls all streams of a connection.
         let sum = self.total.sum.load(Ordering::Relaxed) - self.bytes + bytes;

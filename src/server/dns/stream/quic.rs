@@ -1,12 +1,13 @@
 //! Serves DNS over QUIC (RFC 9250) using quinn.
 //!
-//! hickory's listener also uses quinn, but it finishes each handshake before accepting the next
-//! connection and does not expose its endpoint. One stalled client would block all others for 5 s
-//! at a time.
+//! hickory's QUIC listener is not used, because it finishes each handshake before accepting the
+//! next connection and does not expose its endpoint. One stalled client would block all others for
+//! 5 s at a time.
 //!
 //! Every client must first validate its address with a Retry packet (§5.3), so a spoofed address
-//! gets neither a slot nor the certificate. 0-RTT is disabled because updates could be replayed,
-//! and migration because permissions depend on the client's address.
+//! cannot use up the connection limit or make the server send its certificate. 0-RTT is disabled
+//! because dynamic updates could be replayed. Connection migration is disabled because permissions
+//! depend on the client's address.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -69,7 +70,9 @@ impl QuicListener {
             } else if let Some(slot) = service.try_admit_connection(client) {
                 let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
                 connections.spawn(async move {
-                    serve_quic_connection(connecting, client, &service, &slot).await.log_and_count(client);
+                    serve_quic_connection(connecting, client, &service, &slot)
+                        .await
+                        .log_and_count(client);
                 });
             }
         }
@@ -81,7 +84,9 @@ impl QuicListener {
 
     /// Starts a handshake with the most recently loaded certificate.
     fn accept(&self, incoming: Incoming) -> Result<Connecting, CloseReason> {
-        incoming.accept_with(Arc::new(build_quic_server_config(&self.tls)?)).map_err(CloseReason::from_error)
+        incoming
+            .accept_with(Arc::new(build_quic_server_config(&self.tls)?))
+            .map_err(CloseReason::from_error)
     }
 }
 

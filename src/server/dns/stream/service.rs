@@ -1,4 +1,4 @@
-//! Admits connections and answers their messages, for every DNS transport except UDP.
+//! Enforces the connection limits and answers DNS messages, for every transport except UDP.
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};
@@ -30,7 +30,8 @@ pub(in crate::server) struct DnsStreamService {
 /// share it, so they also share the answer cache.
 struct WorkerState {
     worker: DnsWorker,
-    /// The metrics of an encrypted transport are created on its first query.
+    /// Query metrics for each transport. Those of an encrypted transport are only created on its
+    /// first query.
     metrics_by_transport: BTreeMap<DnsTransport, QueryMetrics>,
 }
 
@@ -102,10 +103,12 @@ impl DnsStreamService {
                 );
                 Either::Right(reply.map(DnsReplies::from).boxed())
             }
-            QueryDisposition::ForPrimary => match self.responder.start_signed_or_transfer_request(&incoming) {
-                Some(replies) => Either::Right(replies),
-                None => Either::Left(ready(DnsReplies::servfail(bytes))),
-            },
+            QueryDisposition::ForPrimary => {
+                match self.responder.start_signed_or_transfer_request(&incoming) {
+                    Some(replies) => Either::Right(replies),
+                    None => Either::Left(ready(DnsReplies::servfail(bytes))),
+                }
+            }
             QueryDisposition::Ignore => {
                 metrics.record_dropped_query();
                 Either::Left(ready(DnsReplies::default()))

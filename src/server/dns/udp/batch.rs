@@ -2,8 +2,8 @@
 //! wrappers.
 //!
 //! nix applies the same control messages to every message of a `sendmmsg` call, so all replies in
-//! one call share a source address. This only splits batches on sockets bound to a wildcard
-//! address.
+//! one call share a source address. Replies from different source addresses need separate calls,
+//! which only happens on a socket bound to a wildcard address.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
@@ -93,8 +93,9 @@ impl QueryBatch {
             handle(&mut datagrams);
         }
         if is_control_lost {
-            // Recreate the headers, because nix does not reset the control buffer length after the
-            // kernel has reduced it.
+            // A control message was truncated (`MSG_CTRUNC`). The kernel reduces each header's
+            // control buffer length to the bytes that it used, and nix does not restore it for the
+            // next call, so allocate new headers.
             self.allocate_receive_headers = allocate_receive_headers();
         }
         Ok(())
@@ -138,7 +139,8 @@ pub(in crate::server::dns::udp) struct ReplyBatch {
     replies: Box<[Vec<u8>; BATCH_SIZE]>,
     /// The destination of each queued reply.
     addresses: Vec<Option<SockaddrStorage>>,
-    /// The source address of all queued replies, if it must be set explicitly.
+    /// The source address of all queued replies. Only set if the socket is bound to a wildcard
+    /// address.
     local: Option<PacketInfo>,
     /// Message headers for `sendmmsg`, without control messages.
     allocate_receive_headers: MultiHeaders<SockaddrStorage>,
@@ -158,7 +160,8 @@ impl ReplyBatch {
         }
     }
 
-    /// Returns the buffer to write the next reply into. The reply is only queued by `push`.
+    /// Returns the buffer to encode the next reply into. Call `push` afterwards to queue the reply
+    /// for sending.
     pub(in crate::server::dns::udp) fn draft(&mut self) -> &mut Vec<u8> {
         &mut self.draft
     }
@@ -209,8 +212,8 @@ impl ReplyBatch {
             sent += match count {
                 Ok(count) => count.max(1),
                 Err(errno) => {
-                    // The error applies only to the first remaining reply, so skip it and try the
-                    // others.
+                    // A `sendmmsg` error applies only to the first unsent reply, so skip that reply
+                    // and try the others.
                     tracing::debug!(%errno, "a reply could not be sent");
                     1
                 }

@@ -15,7 +15,8 @@ pub(in crate::server::dns::udp) struct DeferredReplies {
     socket: Arc<Socket>,
     runtime: Handle,
     tasks: TaskTracker,
-    /// Cancels the pending answers on drop. Their clients will retry with another server.
+    /// Cancelled when this struct is dropped, which aborts the pending answers. Their clients will
+    /// retry with another DNS server.
     stop: CancellationToken,
 }
 

@@ -65,8 +65,9 @@ impl UdpThreads {
     /// Stops the threads and waits for them to exit.
     pub(in crate::server) fn stop(self) {
         self.is_stopping.store(true, Ordering::Release);
-        // Sockets with a read timeout are not shut down: they are handed over to the next process,
-        // and their threads wake on their own.
+        // Do not shut down a socket that has a read timeout. The timeout is only set on sockets
+        // that systemd passes to the next process, which must stay usable. Their threads notice the
+        // stop when the timeout expires.
         for socket in self.sockets.iter().filter(|it| !matches!(it.read_timeout(), Ok(Some(_)))) {
             // This wakes a blocked receive. The "not connected" error is expected for a datagram
             // socket.
@@ -96,8 +97,8 @@ fn serve(
             let snapshot = responder.snapshot();
             let started = metrics.start_batch_timer();
             for datagram in datagrams {
-                // Drop the datagram: its source cannot receive a reply, or it is a reflection
-                // attack aimed at a broadcast address (RFC 8085 §5.1).
+                // Drop a datagram whose source is port 0 or the unspecified address, because it
+                // cannot receive a reply (RFC 8085 §5.1).
                 if datagram.source.port() == 0 || datagram.source.ip().is_unspecified() {
                     continue;
                 }

@@ -3,7 +3,8 @@
 use axum::http::{Method, Request, Uri};
 use percent_encoding::percent_decode_str;
 
-/// Returns whether a request may be a blocking query. Only its endpoint knows for certain.
+/// Returns whether a request has the query parameters of a Consul blocking query. Whether it really
+/// blocks depends on the endpoint.
 pub(super) fn may_block<B>(request: &Request<B>) -> bool {
     let query = request.uri().query().unwrap_or_default();
     request.method() == Method::GET && query.split('&').any(is_blocking_param)

@@ -86,7 +86,8 @@ fn remove_stale_socket_file(path: &Path) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    // Do not block on a full backlog, which already proves that there is a listener.
+    // Connect without blocking. If the listener's backlog is full, a blocking connect would hang,
+    // although that already proves that a process is listening.
     socket.set_nonblocking(true)?;
     match socket.connect(&SockAddr::unix(path)?) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs_err::remove_file(path),

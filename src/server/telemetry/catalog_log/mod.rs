@@ -1,8 +1,9 @@
 //! Logs leader changes, catalog changes on other nodes, and sessions that ended while holding
 //! locks.
 //!
-//! The agent logs changes to its own node separately, with their source. This module polls once per
-//! second, so that a busy catalog costs at most one comparison per second.
+//! Changes to this agent's own node are logged by the local agent, which also knows what caused
+//! them. This module polls once per second, so that a busy catalog costs at most one comparison per
+//! second.
 
 mod diff;
 
@@ -44,7 +45,7 @@ enum LogSubject {
     Node(NodeName),
     Service(NodeName, ServiceId),
     Check(NodeName, CheckId),
-    /// The KV locks that were released when sessions of this node ended.
+    /// The KV locks that were released because sessions of the named node ended.
     Locks(NodeName),
 }
 
@@ -78,15 +79,18 @@ impl CatalogChangeLogger {
     fn log_changes_since_last_poll(&mut self, now: Now) {
         self.log_leader_change();
         for invalidated in self.reader.take_invalidated_lock_holders() {
-            if self.repeats.record_and_should_log(&LogSubject::Locks(invalidated.session.node.clone()), now) {
+            if self
+                .repeats
+                .record_and_should_log(&LogSubject::Locks(invalidated.session.node.clone()), now)
+            {
                 log_lost_locks(&invalidated);
             }
         }
         let view = self.reader.load_full();
         let previous = std::mem::replace(&mut self.last_view, Arc::clone(&view));
         // Skip the diff after a snapshot restore, which is logged elsewhere as a single event.
-        let is_comparable =
-            previous.is_ready() && previous.table_revisions().restored == view.table_revisions().restored;
+        let is_comparable = previous.is_ready()
+            && previous.table_revisions().restored == view.table_revisions().restored;
         if is_comparable && previous.revision() < view.revision() && tracing::enabled!(Level::INFO)
         {
             for change in diff_views(&previous, &view, &self.node) {

@@ -57,7 +57,7 @@ struct IntervalState {
 #[derive(Default)]
 struct MetricRegistry {
     counters: MetricMap<AtomicU64>,
-    /// Each value holds the bits of an `f64`.
+    /// The gauges. Each stores its `f64` value as bits in an `AtomicU64`.
     gauges: MetricMap<AtomicU64>,
     histograms: MetricMap<SharedHistogram>,
 }
@@ -129,7 +129,7 @@ impl MetricsRecorder {
         sort_snapshot(self.naming.apply(snapshot))
     }
 
-    /// Rotates the interval every `INTERVAL` until `stop` is cancelled.
+    /// Starts a new metrics interval every `INTERVAL` until `stop` is cancelled.
     pub(in crate::server) async fn rotate_intervals_periodically(self, stop: CancellationToken) {
         self.lock_intervals().started_at = clock::now();
         let mut clock = tokio::time::interval(INTERVAL);

@@ -23,8 +23,8 @@ impl MetricNaming {
         } else {
             snapshot.gauges.iter().filter_map(|gauge| self.gauge_with_hostname(gauge)).collect()
         };
-        // Report each gauge under both names: the plain one is predictable, and Consul dashboards
-        // expect the one with the hostname.
+        // Report each gauge both with and without the hostname in its name. Consul dashboards
+        // expect the hostname, while the name without it is the same on every agent.
         snapshot.gauges.extend(with_host);
         for metric in snapshot.gauges.iter_mut().chain(&mut snapshot.counters) {
             self.replace_prefix(&mut metric.name);

@@ -1,8 +1,8 @@
 //! Streams log lines to HTTP clients, each with its own level and format.
 //!
-//! Logging never waits for a client. Each client buffers up to [`MONITOR_LINES_MAX`] lines, and
-//! further lines are dropped. The next line that fits is preceded by a notice with the number of
-//! dropped lines. Without clients, this layer adds no cost to events.
+//! Logging never waits for a client. Each client buffers up to `MONITOR_LINES_MAX` lines, and
+//! further lines are dropped. Once there is space again, the client first receives a line with the
+//! number of dropped lines. Without clients, this tracing layer adds no cost to events.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -88,7 +88,8 @@ impl LogMonitors {
             self.watchers.store(Arc::new(watchers));
             result
         };
-        // tracing caches per callsite whether any layer is interested, so that cache is now stale.
+        // tracing caches for each log statement whether it is enabled. The set of clients and their
+        // levels has changed, so rebuild that cache.
         tracing::callsite::rebuild_interest_cache();
         result
     }
@@ -146,8 +147,8 @@ impl LogWatcher {
 
     fn send(&self, line: &Bytes) {
         let dropped = self.dropped.load(Ordering::Relaxed);
-        // Reserve two slots at once, so that the notice about dropped lines does not displace the
-        // line itself.
+        // If lines were dropped, reserve space for two: the message that reports their number, and
+        // this line. Otherwise that message could take the last free slot.
         let needed = if 0 < dropped { 2 } else { 1 };
         let Ok(mut permits) = self.lines.try_reserve_many(needed) else {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -165,7 +166,7 @@ impl LogWatcher {
     }
 }
 
-/// Renders the notice that replaces `count` dropped lines.
+/// Renders the log line that reports that `count` lines were dropped.
 fn render_dropped_lines_message(count: u64, format: LogFormat) -> Bytes {
     let message = "lines are missing here: this reader was slower than the log".to_owned();
     let fields = EventFields { message, extra: vec![("count", json!(count))] };

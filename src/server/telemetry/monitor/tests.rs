@@ -75,8 +75,9 @@ fn slow_monitor_drops_lines_and_gets_a_notice() {
 #[test]
 fn closed_monitor_frees_its_slot() {
     let monitors = LogMonitors::default();
-    // Run under a subscriber, as in production. Without one, adding or removing a watcher here
-    // would cache the callsites of other threads as disabled.
+    // Run under a tracing subscriber, as in production. Adding or removing a watcher rebuilds
+    // tracing's global cache of enabled log statements, and without a subscriber that would disable
+    // them for tests on other threads.
     with_monitors(&monitors, || {
         let watch = || monitors.subscribe(LogLevel::Info, false);
         let mut all: Vec<_> = (0..MONITORS_MAX).map(|_| watch().unwrap()).collect();

@@ -22,9 +22,10 @@ use crate::catalog::state::Catalog;
 /// Replaces a node in a client agent's cache, including its services and checks, or removes it if
 /// `after` is `None`.
 ///
-/// `revision` is the agent's own counter and must increase with every call. The servers' revision
-/// is unsuitable because one change can arrive in several responses, from different servers. Nodes,
-/// services and checks keep the revisions assigned by the servers.
+/// `revision` is a counter local to the agent and must increase with every call. The servers'
+/// revision would not always increase, because one change can arrive in several responses, from
+/// different servers. The cached nodes, services and checks still keep the create and modify
+/// revisions that the servers assigned.
 pub fn update_cached_node(
     catalog: &mut Catalog,
     revision: Revision,
@@ -40,7 +41,8 @@ pub fn update_cached_node(
     changes
 }
 
-/// Replaces the cached grants of a token. `None` means that no token has this secret.
+/// Stores a token's permissions in a client agent's cache. `None` removes them, because no token
+/// has this secret.
 pub fn update_cached_token_grants(
     catalog: &mut Catalog,
     revision: Revision,
@@ -56,8 +58,8 @@ pub fn update_cached_token_grants(
     Changes { topics: [Topic::Acl].into(), ..Changes::default() }
 }
 
-/// Advances the revision without changing any data, so that readers that compare revisions read the
-/// catalog again.
+/// Advances the last applied revision of a client agent's cache without changing any data. Readers
+/// then discard the results that they derived from the previous revision.
 pub fn advance_cache_revision(catalog: &mut Catalog, revision: Revision) {
     catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
 }
@@ -129,8 +131,8 @@ fn upsert_node_attributes(
     record_service_changes(catalog, &node.name, None, changes);
 }
 
-/// Returns whether the catalog has a newer entry for the same node ID under another name, which
-/// means that `node` comes from an outdated server response.
+/// Returns whether the cache has a newer entry for the same node ID under another name. If so, the
+/// node was renamed, and `node` comes from a server response that predates the rename.
 fn was_node_renamed_since(catalog: &Catalog, node: &Node) -> bool {
     other_node_with_id(catalog, node)
         .is_some_and(|other| node.modify_revision < other.modify_revision)

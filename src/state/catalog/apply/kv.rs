@@ -170,9 +170,10 @@ pub(super) fn delete_key(
 
 /// Deletes all keys with a given prefix.
 ///
-/// As in Consul, only one tombstone is left, at the prefix itself. A query for a longer prefix
-/// finds no tombstone and therefore returns the index of the whole key/value store. Deleting the
-/// empty prefix leaves no tombstone, since it is not a valid key.
+/// As in Consul, one tombstone is stored for the prefix instead of one per key. After `a/` is
+/// deleted, a blocking query for `a/b/` finds no tombstone under its prefix, and so returns the
+/// index of the whole key/value store. Deleting the empty prefix stores no tombstone, since it is
+/// not a valid key.
 pub(super) fn delete_tree(
     catalog: &mut Catalog,
     revision: Revision,
@@ -198,14 +199,16 @@ pub(super) fn delete_tree(
         changes.rows.insert(RowKey::Tombstone(key));
     }
     catalog.table_revisions.kv = revision;
-    // Record only the prefix: listing up to a million keys would cost more than deleting them.
+    // Record only the prefix in `changes`. Recording each of up to a million deleted keys would
+    // take longer than deleting them.
     changes.deleted_trees.insert(tree.prefix.clone());
     changes.topics.insert(Topic::KeyTree(tree.prefix.clone()));
     Reply::Done(revision)
 }
 
-/// Removes old tombstones. To keep indexes monotonic, every missing key is then treated as deleted
-/// at the revision of the newest removed tombstone.
+/// Removes the tombstones of keys that were deleted up to `reap.revision`. So that blocking-query
+/// indexes never decrease, every missing key then counts as deleted at the revision of the newest
+/// removed tombstone.
 pub(super) fn reap_tombstones(
     catalog: &mut Catalog,
     revision: Revision,
@@ -219,7 +222,8 @@ pub(super) fn reap_tombstones(
         .map(|(key, deleted_at)| (key.clone(), *deleted_at))
         .collect();
     for (key, deleted_at) in old {
-        catalog.table_revisions.tombstones_reaped = catalog.table_revisions.tombstones_reaped.max(deleted_at);
+        catalog.table_revisions.tombstones_reaped =
+            catalog.table_revisions.tombstones_reaped.max(deleted_at);
         catalog.tombstones.remove(&key);
         changes.rows.insert(RowKey::Tombstone(key));
     }

@@ -1,4 +1,5 @@
-//! Generates the `Command` enum and its per-variant methods from the list in `apply/mod.rs`.
+//! Defines the `commands!` macro, which generates the `Command` enum and its dispatch methods from
+//! the list of commands in `apply/mod.rs`.
 
 macro_rules! commands {
     (|$it:ident| $(
@@ -15,7 +16,8 @@ macro_rules! commands {
         #[serde(tag = "op", rename_all = "snake_case")]
         pub enum Command {
             $($(#[$doc])* $name($payload),)+
-            /// A command from a newer version. The state machine stops instead of applying it.
+            /// A command from a newer lictor version. The Raft state machine stops at it, because
+            /// skipping it would make this replica diverge.
             #[serde(other)]
             Unknown,
         }
@@ -38,8 +40,8 @@ macro_rules! commands {
                 }
             }
 
-            /// Returns a short description of the command. Values are omitted because they may be
-            /// secret.
+            /// Returns a short description of the command for operators. It omits data that may be
+            /// secret, such as the value of a key.
             #[must_use]
             pub fn describe(&self) -> String {
                 match self {
@@ -55,12 +57,13 @@ pub(super) use commands;
 
 #[derive(Clone, Copy)]
 pub struct CommandMetricNames {
-    /// Name of the metric for the time from proposing the command until it is applied. `None` if
-    /// Consul has no RPC endpoint for the command.
+    /// Name of the timer metric that measures from proposing the command until it is applied, such
+    /// as `consul.kvs.apply`. `None` if Consul has no such metric for this command.
     pub propose_timer: Option<&'static str>,
     /// Name of the metric for the time taken to apply the command to the catalog.
     pub apply_timer: &'static str,
-    /// The operation's name, which distinguishes commands that share a metric.
+    /// Distinguishes the commands that share a metric name, such as the key/value commands under
+    /// `consul.fsm.kvs`. May be empty.
     pub operation: &'static str,
 }
 

@@ -37,7 +37,7 @@ use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::ZoneUpdate;
 
 pub use self::autopilot::AutopilotSet;
-pub use self::excerpt::{advance_cache_revision, update_cached_token_grants, update_cached_node};
+pub use self::excerpt::{advance_cache_revision, update_cached_node, update_cached_token_grants};
 pub use self::macros::CommandMetricNames;
 use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
 use self::serial::DnsTables;
@@ -76,8 +76,8 @@ pub fn apply(
     for entry in &mut changes.history {
         (entry.revision, entry.time) = (revision, now);
     }
-    // A restore can raise the catalog's revision above the one derived from the log position, so
-    // never lower it.
+    // Restoring a backup can set the catalog's revision higher than `revision`, which is derived
+    // from the Raft log index. Keep the higher of the two.
     catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
@@ -93,8 +93,8 @@ commands! {
         metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
-    /// Like `Register`, but keeps the attributes of an existing node, so that the caller cannot
-    /// overwrite what the node's own agent registered.
+    /// Like `Register`, but if the node already exists, its address and other attributes are left
+    /// unchanged. This avoids overwriting what the node's own agent registered.
     Welcome(Box<Registration>) {
         handler: registration::register_keeping_node(it),
         metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
@@ -175,7 +175,8 @@ commands! {
         metrics: None,
         description: "a part of a restore",
     }
-    /// Replaces the entire state with the backup that was uploaded with `StagePart` commands.
+    /// Replaces the entire catalog with the backup whose chunks were uploaded by earlier
+    /// `StagePart` commands.
     Restore(CommitRestore) {
         handler: restore::restore(it),
         metrics: fsm_metric_names("consul.raft.fsm.restore", ""),

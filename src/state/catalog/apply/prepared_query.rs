@@ -66,8 +66,9 @@ pub(super) fn delete_for_session(
     }
 }
 
-/// Checks that the query's session exists and that its name does not clash with another query's
-/// name or ID. Lookups accept both names and IDs, so each must be unambiguous.
+/// Checks that the session that the query is bound to exists, and that the query's name is neither
+/// the name nor the ID of another query. Clients execute a query by either, so a clash would be
+/// ambiguous.
 fn validate_query(catalog: &Catalog, query: &PreparedQuery) -> Result<(), Rejection> {
     let name = query.folded_name();
     let is_another = |other: Option<&PreparedQueryId>| other.is_some_and(|id| *id != query.id);

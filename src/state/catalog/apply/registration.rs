@@ -188,7 +188,8 @@ fn upsert_service(
     changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
     catalog.table_revisions.services = revision;
-    // Renaming the instance may have left the old service without instances.
+    // If the instance was re-registered under another service name, the old service may have lost
+    // its last instance.
     if name_before.is_some_and(|name| !catalog.services.contains_key(&name)) {
         catalog.table_revisions.service_extinction = revision;
     }
@@ -203,7 +204,8 @@ fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> O
     Some(catalog.nodes.get(node)?.services.get(id)?.name.clone())
 }
 
-/// Updates the copies of a service's name and tags in its checks.
+/// Each check stores the name and tags of its service. Updates them in all checks of the service
+/// instance `id`.
 fn copy_service_fields_to_checks(
     catalog: &mut Catalog,
     revision: Revision,
@@ -259,9 +261,9 @@ fn register_check(
         } else {
             changes.history.push(HistoryEntry::for_check(&after));
         }
-        // Skip an unchanged check only if its node runs an agent. Nodes without one are monitored
-        // by programs such as consul-esm, which wait for each of their updates to advance the
-        // index.
+        // On a node with an agent, re-registering an identical check is a no-op. On a node without
+        // one, it still advances the revision: such nodes are monitored by programs like
+        // consul-esm, which wait for the index to rise after each update.
         if after == *before && find_serf_health_check(entry).is_some() {
             return;
         }
@@ -286,7 +288,13 @@ pub(super) fn store_check(
     record_node_change(catalog, &check.node, changes);
     record_services_affected_by_check(catalog, &check.node, check, changes);
     if check.status == HealthStatus::Critical {
-        session::invalidate_sessions_using_check(catalog, revision, &check.node, &check.id, changes);
+        session::invalidate_sessions_using_check(
+            catalog,
+            revision,
+            &check.node,
+            &check.id,
+            changes,
+        );
     }
 }
 

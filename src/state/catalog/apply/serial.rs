@@ -17,11 +17,13 @@ use crate::catalog::reply::{Changes, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 
-/// Reports that a server's DNS settings have changed. The settings themselves are not in the
-/// catalog.
+/// Payload of the command that advances the SOA serial after a server's DNS configuration changed.
+/// The configuration affects answers but is not in the catalog, so `apply` cannot detect the change
+/// itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsSettingsChanged {
-    /// Hash of the settings. A server compares it at startup to detect a change.
+    /// Hash of the server's DNS configuration. At startup, a server compares its own hash with the
+    /// stored one to detect a change.
     pub digest: u64,
 }
 
@@ -43,8 +45,8 @@ impl DnsTables {
         };
         let is_visible = |row: &RowKey| match row {
             RowKey::Service(node, id) => differs(node, id),
-            // Inspect both states: the check may have been added, deleted or moved to another
-            // service.
+            // Look up the check both before and after the command, since it may have been added,
+            // deleted or moved to another service.
             RowKey::Check(node, id) => {
                 [self, after].iter().filter_map(|side| side.nodes.get(node)).any(|entry| {
                     entry.checks.get(id).is_some_and(|check| match &check.service {
@@ -80,10 +82,13 @@ impl Catalog {
     /// command has set a serial, as on a client agent.
     #[must_use]
     pub fn dns_serial(&self) -> u32 {
-        self.table_revisions.dns_serial.unwrap_or_else(|| low_32_bits(self.table_revisions.applied.0))
+        self.table_revisions
+            .dns_serial
+            .unwrap_or_else(|| low_32_bits(self.table_revisions.applied.0))
     }
 
-    /// Returns the serial that follows `serial`, using RFC 1982 arithmetic.
+    /// Returns the next SOA serial: the time of the current command in Unix seconds if that is
+    /// greater than `serial` (RFC 1982), and otherwise `serial + 1`.
     pub(super) fn next_soa_serial(&self, serial: u32) -> u32 {
         let seconds = low_32_bits(self.table_revisions.clock.0 / 1_000);
         if is_newer_serial(seconds, serial) { seconds } else { serial.wrapping_add(1) }

@@ -338,8 +338,8 @@ fn unknown_command_is_a_no_op() {
     assert_eq!((reply, changes.topics.len()), (Reply::Done(Revision(9)), 0));
 }
 
-/// Returns a random time in a range of three times the maximum lock delay. Successive times may
-/// decrease, to simulate clock skew.
+/// Returns a random time within a window three times as long as the maximum lock delay. A later
+/// call may return an earlier time, which simulates clock skew.
 fn random_now(rng: &mut Rng) -> Now {
     Now(rng.u64(0..180_000))
 }
@@ -368,8 +368,8 @@ fn replicas_stay_byte_identical_under_random_commands() {
     }
 }
 
-/// Only the rows listed in `Changes` are written to the on-disk copy of the catalog, so every
-/// changed row must be listed.
+/// A command must list every row that it changes in `Changes`, because only those rows are written
+/// to disk.
 #[test]
 fn changes_list_every_changed_row() {
     for seed in 100..140 {
@@ -384,7 +384,9 @@ fn changes_list_every_changed_row() {
                 mirror = catalog.rows().map(|(key, value)| (key.to_bytes(), value)).collect();
             }
             for prefix in changes.deleted_trees.iter().flat_map(kv_and_tombstone_row_prefixes) {
-                mirror.retain(|key, _| !key.starts_with(&prefix) || catalog.has_kv_or_tombstone_row(key));
+                mirror.retain(|key, _| {
+                    !key.starts_with(&prefix) || catalog.has_kv_or_tombstone_row(key)
+                });
             }
             for key in &changes.rows {
                 match catalog.row(key) {

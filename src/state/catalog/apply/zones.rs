@@ -30,9 +30,10 @@ pub(super) fn update_zone(
     if let Some(outcome) = catalog.previous_update_outcome(update.receipt) {
         return Reply::Updated(outcome);
     }
-    // A receipt prevents the replay of a signed update. Expire it only if it is outdated by both
-    // the leader's clock and this update's signing time. Otherwise a leader with a fast clock would
-    // drop receipts for signatures that other servers still accept.
+    // `update_receipts` remembers each signed update until its TSIG signature expires, so that a
+    // replay is not applied twice. Judge expiry by the earlier of the leader's clock and this
+    // update's signing time. Otherwise a leader with a fast clock would forget updates whose
+    // signatures other servers still accept.
     let now = catalog.table_revisions.clock.min(update.receipt.earliest_signing_time());
     while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
@@ -91,8 +92,9 @@ fn apply_zone_update_atomically(
     if DYNAMIC_ZONE_RECORDS_MAX < after.record_count || DYNAMIC_ZONE_BYTES_MAX < after.rdata_bytes {
         return UpdateOutcome::ZoneFull;
     }
-    // A change that only affects letter case must neither create a zone nor advance its serial,
-    // because older servers ignore such a change and replicas would diverge.
+    // Older lictor servers ignore an update that only changes the letter case of names. So that
+    // replicas do not diverge, such an update must neither create the zone nor advance its SOA
+    // serial.
     let is_changed = names
         .iter()
         .any(|name| !is_same_ignoring_case(before.records_at(name), after.records_at(name)));
@@ -115,8 +117,12 @@ fn apply_zone_update_atomically(
     outcome
 }
 
-/// Advances each zone's serial past both its restored value and its value before the restore.
-pub(super) fn advance_zone_serials_after_restore(catalog: &mut Catalog, before: &OrdMap<String, DynamicZone>) {
+/// After a backup is restored, sets each dynamic zone's SOA serial higher than both its serial in
+/// the backup and its serial in `before`, so that secondary DNS servers transfer the zone again.
+pub(super) fn advance_zone_serials_after_restore(
+    catalog: &mut Catalog,
+    before: &OrdMap<String, DynamicZone>,
+) {
     for (apex, mut zone) in catalog.zones.clone() {
         let restored_serial = soa_serial(zone.records_at(&apex));
         let newer = before
@@ -126,8 +132,9 @@ pub(super) fn advance_zone_serials_after_restore(catalog: &mut Catalog, before: 
         set_soa_serial(&mut zone, &apex, catalog.next_soa_serial(newer.unwrap_or(restored_serial)));
         catalog.zones.insert(apex, zone);
     }
-    // A zone missing from the backup is now empty. Keep its SOA and NS with a new serial so that
-    // secondaries notice.
+    // A zone that existed before the restore but is not in the backup loses its records. Keep its
+    // SOA and NS records and advance the serial, so that secondary DNS servers transfer the emptied
+    // zone.
     for (apex, old) in before.clone().relative_complement(catalog.zones.clone()) {
         let mut zone = DynamicZone::new(
             &apex,
@@ -137,7 +144,11 @@ pub(super) fn advance_zone_serials_after_restore(catalog: &mut Catalog, before: 
                 .cloned()
                 .collect(),
         );
-        set_soa_serial(&mut zone, &apex, catalog.next_soa_serial(soa_serial(old.records_at(&apex))));
+        set_soa_serial(
+            &mut zone,
+            &apex,
+            catalog.next_soa_serial(soa_serial(old.records_at(&apex))),
+        );
         zone.is_reset = true;
         catalog.zones.insert(apex, zone);
     }

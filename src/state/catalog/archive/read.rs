@@ -44,7 +44,8 @@ pub enum ArchiveError {
          again, or save a new one"
     )]
     Hash(&'static str),
-    /// The checksum trailer is missing or invalid.
+    /// The file does not end in a valid checksum trailer: the empty gzip member that carries the
+    /// SHA-256 of all preceding bytes.
     #[error(
         "failed to read snapshot file: it was truncated, modified, or repacked by another program"
     )]
@@ -91,7 +92,8 @@ fn check_gzip_header(head: &[u8]) -> Result<(), ArchiveError> {
     }
 }
 
-/// The files of a snapshot, before they are checked against each other.
+/// The files unpacked from a snapshot's tar archive, before their checksums and sizes have been
+/// verified.
 #[derive(Default)]
 struct SnapshotFiles {
     meta: Option<Vec<u8>>,
@@ -101,7 +103,8 @@ struct SnapshotFiles {
 }
 
 struct StateFile {
-    /// The decoded state. A decoding error is only reported after the checksums have been verified.
+    /// The catalog decoded from `state.bin`, or the decoding error. The error is reported only if
+    /// the checksums match, since a checksum mismatch explains corruption better.
     content: Result<(Catalog, ArchiveProvenance), String>,
     size: u64,
     checksum: String,
@@ -160,7 +163,8 @@ fn read_state_file(entry: &mut impl Read, rule_parser: AclRuleParser) -> io::Res
     } else {
         records::load(&mut reader, rule_parser)
     };
-    // Report a read failure as an I/O error of the archive, not as invalid state.
+    // If reading the archive failed, report that I/O error instead of the decoding error that it
+    // caused.
     if let Some(error) = hashing.error.take() {
         return Err(io::Error::other(error));
     }
@@ -197,8 +201,8 @@ impl SnapshotFiles {
             let text = format!("{META_FILE} does not describe {STATE_FILE}");
             return Err(ArchiveError::Content(text));
         }
-        // Use the index from `meta.json`, which can exceed the one in `state.bin` because Consul
-        // also counts log entries that changed no table.
+        // Use the Raft index from `meta.json` as the catalog's revision. In Consul's snapshots it
+        // can exceed the index in `state.bin`, which ignores log entries that changed no table.
         catalog.table_revisions.applied = Revision(meta.index);
         match catalog.audit().first() {
             None => Ok(Archive { meta, catalog, provenance }),
@@ -227,5 +231,6 @@ impl<R: Read> Read for HashingReader<R> {
     }
 }
 
-/// Limit on a snapshot's index. Revisions continue from that index and must not overflow.
+/// Highest Raft index accepted in a snapshot file. After a restore, revisions count up from that
+/// index, so it must leave headroom in a `u64`.
 const INDEX_MAX: u64 = 1 << 63;

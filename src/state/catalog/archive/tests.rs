@@ -33,7 +33,8 @@ fn seeded_catalog(seed: u64, commands: u64) -> Catalog {
     let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();
     for revision in (1..=commands).map(Revision) {
-        // Exclude restores, which would make the revision jump to that of their backup.
+        // Leave out restore commands, which would make the catalog's revision jump to that of the
+        // restored backup.
         let commands = std::iter::repeat_with(|| random_command(&mut rng));
         let mut others = commands.filter(|command| !matches!(command, Command::Restore(_)));
         apply(&mut catalog, revision, Now(revision.0 * 1000), &others.next().unwrap());
@@ -89,7 +90,8 @@ fn pack_with_checksums(meta: &[u8], state: &[u8]) -> Vec<u8> {
     pack_files(&[("meta.json", meta), ("state.bin", state), ("SHA256SUMS", sums.as_bytes())])
 }
 
-/// A stub parser. It returns the built-in policy's rules, which all random policies share.
+/// A stub ACL rule parser that always returns the rules of the `global-management` policy. That
+/// suffices because every randomly generated policy has those rules.
 pub(super) const RULE_PARSER: AclRuleParser = AclRuleParser {
     policy: |text| {
         if text == "bad" {
@@ -280,7 +282,7 @@ fn unpacked_size_is_limited() {
         gzip.write_all(content).unwrap();
         gzip.finish().unwrap()
     };
-    // The size in the tar header is enough to reject the file.
+    // The file needs no contents: the reader rejects it from the size in its tar header alone.
     let mut header = tar::Header::new_ustar();
     header.set_path("state.bin").unwrap();
     header.set_size(SNAPSHOT_STATE_BYTES_MAX + 1);

@@ -37,8 +37,8 @@ impl<W: Write> Write for TrailerWriter<W> {
     }
 }
 
-/// A reader that yields the bytes before the checksum trailer. The source's length is unknown, so
-/// the last `TRAILER_BYTES` are held back.
+/// A reader that yields a snapshot file without its checksum trailer. It cannot know where the file
+/// ends, so it always withholds the last `TRAILER_BYTES` that it has read.
 pub(super) struct TrailerReader<R> {
     source: R,
     /// Hash of the bytes returned so far.
@@ -61,14 +61,16 @@ impl<R: Read> TrailerReader<R> {
         Ok(self.buffer.get(..GZIP_HEADER_BYTES).unwrap_or(&self.buffer))
     }
 
-    /// Returns whether the remaining input is exactly the trailer for the bytes returned so far.
+    /// Returns whether the unread input is exactly one checksum trailer, whose SHA-256 matches the
+    /// bytes read so far.
     pub(super) fn verify_trailer(mut self) -> io::Result<bool> {
         let rest = io::copy(&mut self, &mut io::sink())?;
         Ok(rest == 0 && self.buffer == build_trailer(self.hash))
     }
 
     /// Returns how many buffered bytes may be passed to the caller: all but the last
-    /// `TRAILER_BYTES`. At EOF, those are included too if they cannot be a trailer.
+    /// `TRAILER_BYTES`, which may be the checksum trailer. At EOF, if those do not look like a
+    /// trailer, they are passed on too.
     fn buffered_len_before_trailer(&self) -> usize {
         let readable = self.buffer.len().saturating_sub(TRAILER_BYTES);
         let may_be_trailer =

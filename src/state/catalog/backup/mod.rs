@@ -77,9 +77,9 @@ pub struct BackupDecoder {
     checksum: crc32fast::Hasher,
     bytes_read: u64,
     next_section: BackupSection,
-    /// Whether to decode the chunks of a restore in progress, which form a backup nested in this
-    /// one. Backups restored by users never contain them, and unbounded nesting would overflow the
-    /// stack.
+    /// Whether to decode a second backup that was being uploaded for a restore when this one was
+    /// taken. Only transfers between servers need that. It is off for backups from users, whose
+    /// unbounded nesting could overflow the stack.
     includes_staged: bool,
 }
 
@@ -95,8 +95,8 @@ enum BackupSection {
 }
 
 impl BackupDecoder {
-    /// Creates a decoder that also decodes the chunks of a restore in progress, for state transfers
-    /// between servers.
+    /// Creates a decoder for a Raft snapshot from another server. It also decodes the backup chunks
+    /// that were uploaded for an unfinished restore, so that this server can complete that restore.
     #[must_use]
     pub fn including_unfinished_restore() -> Self {
         Self { includes_staged: true, ..Self::default() }
@@ -132,8 +132,8 @@ impl BackupDecoder {
         }
     }
 
-    /// Decodes the next section. Returns the number of bytes consumed, or `None` if more input is
-    /// needed.
+    /// Decodes the next element of the backup: the magic bytes, one row, or the checksum. Returns
+    /// the number of bytes consumed, or `None` if more input is needed.
     fn decode_section(&mut self, bytes: &[u8]) -> Result<Option<usize>, BackupError> {
         match self.next_section {
             BackupSection::Magic => {
@@ -149,7 +149,9 @@ impl BackupDecoder {
                 let Some((value_bytes, rest)) = split_length_prefix(rest) else { return Ok(None) };
                 if key_bytes == 0 {
                     self.next_section = BackupSection::Checksum;
-                    return Ok(Some(self.add_to_checksum_and_length(bytes.get(..8).unwrap_or_default())));
+                    return Ok(Some(
+                        self.add_to_checksum_and_length(bytes.get(..8).unwrap_or_default()),
+                    ));
                 }
                 let value_end = key_bytes.saturating_add(value_bytes);
                 let (Some(key), Some(value)) =
@@ -160,7 +162,9 @@ impl BackupDecoder {
                 if self.includes_staged || !is_uploaded_backup_chunk_row(key) {
                     self.catalog.load_row(key, value)?;
                 }
-                Ok(Some(self.add_to_checksum_and_length(bytes.get(..8 + value_end).unwrap_or_default())))
+                Ok(Some(
+                    self.add_to_checksum_and_length(bytes.get(..8 + value_end).unwrap_or_default()),
+                ))
             }
             BackupSection::Checksum => {
                 let Some((expected, _)) = bytes.split_first_chunk() else { return Ok(None) };
@@ -194,7 +198,8 @@ pub struct BackupEncoder<R> {
     rows: R,
     /// Running checksum of the encoded bytes.
     checksum: crc32fast::Hasher,
-    /// The most recently encoded section.
+    /// The encoded bytes that are currently being read: the magic bytes, one row, or the end marker
+    /// and checksum.
     buffer: Vec<u8>,
     /// Read offset into `buffer`.
     position: usize,
@@ -253,7 +258,8 @@ impl<R: Iterator<Item = (RowKey, Vec<u8>)>> Read for BackupEncoder<R> {
 }
 
 fn length_prefix(bytes: &[u8]) -> [u8; 4] {
-    // Keys and values are bounded by `limits`, far below 4 GiB.
+    // The length always fits in a `u32`, since the size limits for keys and values are far below 4
+    // GiB.
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes()
 }
 

@@ -37,7 +37,8 @@ impl NodeCoordinates {
     }
 }
 
-/// The request context needed to resolve a `near` parameter.
+/// The request details needed to resolve the special values `_agent` and `_ip` of the `near`
+/// parameter, which sorts results by distance from a node.
 #[derive(Clone, Copy, Debug)]
 pub struct NearContext<'s> {
     /// The agent that handles the request, used for `near=_agent`.
@@ -69,7 +70,11 @@ impl Catalog {
     /// Resolves a `near` parameter to a node name. Returns `None` for an invalid name, or for `_ip`
     /// if no node has the client's address.
     #[must_use]
-    pub fn resolve_near_parameter(&self, near: &str, context: &NearContext<'_>) -> Option<NodeName> {
+    pub fn resolve_near_parameter(
+        &self,
+        near: &str,
+        context: &NearContext<'_>,
+    ) -> Option<NodeName> {
         match near {
             NEAR_AGENT => Some(context.agent.clone()),
             NEAR_CLIENT => {
@@ -80,8 +85,8 @@ impl Catalog {
         }
     }
 
-    /// Returns a sorter that measures from the given node, or `None` if the node has no
-    /// coordinates.
+    /// Returns a sorter that orders items by estimated round-trip time from the given node, or
+    /// `None` if that node has no network coordinates.
     #[must_use]
     pub fn rtt_sorter_from_node(&self, folded_node: &str) -> Option<RttSorter<'_>> {
         let from = self.coordinates.get(folded_node)?;
@@ -101,8 +106,9 @@ impl Catalog {
         })
     }
 
-    /// Returns the revision at which a node's coordinates last changed. If it has none, returns the
-    /// revision of the last node deletion.
+    /// Returns the revision at which a node's network coordinates last changed. If it has none,
+    /// returns the revision at which any node was last deleted, so that a blocking query notices
+    /// the removal.
     #[must_use]
     pub fn node_coordinates_revision(&self, folded_node: &str) -> Revision {
         let coordinates = self.node_coordinates(folded_node);

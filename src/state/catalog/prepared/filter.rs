@@ -8,12 +8,13 @@ use lictor_base::model::prepared_query::ServiceQuery;
 
 use crate::catalog::state::Instance;
 
-/// The criteria of a service query, case-folded in advance so that matching only needs comparisons.
+/// The conditions that a prepared query places on service instances. Names and tags are lowercased
+/// once here, instead of for every instance that is matched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstanceFilter {
     /// The case-folded service name.
     pub service: String,
-    /// Whether instances in the warning state are excluded too.
+    /// Whether to exclude instances in the warning state, in addition to critical ones.
     only_passing: bool,
     /// Case-folded IDs of the checks to ignore.
     ignored_checks: Vec<String>,
@@ -33,9 +34,10 @@ pub struct InstanceFilter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilterVerdict {
     Included,
-    /// A check that is not ignored is critical.
+    /// The instance has a critical check that is not in the query's `IgnoreCheckIDs`.
     Critical,
-    /// A check that is not ignored is in the warning state, and `OnlyPassing` is set.
+    /// The query sets `OnlyPassing`, and the instance has a check in the warning state that is not
+    /// in `IgnoreCheckIDs`.
     Warning,
     /// The node lacks required metadata.
     NodeMeta,
@@ -105,7 +107,8 @@ impl InstanceFilter {
         )
     }
 
-    /// Returns `false` if the query ignores this check.
+    /// Returns whether a check counts toward an instance's health, which it does unless the query
+    /// lists it in `IgnoreCheckIDs`.
     #[must_use]
     pub fn is_check_included(&self, check: &Check) -> bool {
         !self.ignored_checks.iter().any(|id| check.id.folded() == id)

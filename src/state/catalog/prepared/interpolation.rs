@@ -49,9 +49,11 @@ pub(in crate::catalog::prepared) enum InterpolationExpr {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) enum InterpolationVariable {
     Full,
-    /// `name.prefix`: the name of the template.
+    /// `name.prefix`: the name of the prepared query template, which matched the start of the
+    /// requested name.
     Prefix,
-    /// `name.suffix`: the requested name without the template's name.
+    /// `name.suffix`: the rest of the requested name after the template's name. For the template
+    /// `geo-` and the request `geo-db`, it is `db`.
     Suffix,
     /// `agent.segment`: always empty, since network segments are not supported.
     Segment,
@@ -173,8 +175,9 @@ impl InterpolationExpr {
                 InterpolationValue::Text(scope.variable_value(*variable).to_owned())
             }
             Self::Match(group) => {
-                // A missing capture group is empty, so that a name that does not match the regexp
-                // selects no instances.
+                // `match(n)` yields an empty string if there is no such capture group. A requested
+                // name that does not match the regexp therefore finds no instances instead of
+                // causing an error.
                 let group = usize::try_from(group.evaluate(scope)?.into_number()?).ok();
                 let found = group.and_then(|group| scope.captures.as_ref()?.get(group));
                 InterpolationValue::Text(
@@ -234,14 +237,19 @@ impl InterpolationScope<'_> {
         match variable {
             InterpolationVariable::Full => self.full_name,
             InterpolationVariable::Prefix => self.prefix,
-            InterpolationVariable::Suffix => strip_template_name_prefix(self.full_name, self.prefix),
+            InterpolationVariable::Suffix => {
+                strip_template_name_prefix(self.full_name, self.prefix)
+            }
             InterpolationVariable::Segment => "",
         }
     }
 }
 
-/// Strips `prefix` from `full`. As in Consul, returns `full` unchanged if the prefix differs in
-/// case.
-pub(in crate::catalog::prepared) fn strip_template_name_prefix<'n>(full: &'n str, prefix: &str) -> &'n str {
+/// Computes `name.suffix` by removing the template's name `prefix` from the requested name `full`.
+/// As in Consul, this is case-sensitive: if the case differs, `full` is returned unchanged.
+pub(in crate::catalog::prepared) fn strip_template_name_prefix<'n>(
+    full: &'n str,
+    prefix: &str,
+) -> &'n str {
     full.strip_prefix(prefix).unwrap_or(full)
 }

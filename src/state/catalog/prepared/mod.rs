@@ -45,11 +45,13 @@ pub(in crate::catalog) struct CompiledQuery {
 #[derive(Clone, Debug)]
 enum QueryForm {
     Plain(Arc<InstanceFilter>),
-    /// A template, rendered for each requested name. `None` if this version cannot compile it.
+    /// A prepared query template, which is rendered for each requested name. `None` if another
+    /// lictor version stored it and this one cannot compile it.
     Template(Option<Box<CompiledTemplate>>),
 }
 
-/// A prepared query resolved for a specific name.
+/// A prepared query that is ready to execute: looked up by ID or name and, if it is a template,
+/// rendered for that name.
 #[derive(Clone, Debug)]
 pub struct ResolvedQuery {
     /// The stored query, or the rendered query for a template.
@@ -65,23 +67,24 @@ impl ResolvedQuery {
     #[must_use]
     pub fn from_remote_datacenter(query: PreparedQuery) -> Self {
         let filter = Arc::new(InstanceFilter::new(&query.service));
-        // The other datacenter resolved the name, so assume that any number of names may produce
-        // this result.
+        // The other datacenter has already rendered any template, so it is unknown how many names
+        // map to this query. `Unbounded` is the safe assumption.
         Self { query: Arc::new(query), filter, origin: QueryOrigin::Unbounded }
     }
 }
 
-/// Indicates whether a resolved query came from a template and, if so, whether unlimited numbers of
-/// requested names can produce the same result.
+/// Indicates how many different requested names can resolve to a query's result. DNS does not cache
+/// the answer if there is no limit, since arbitrary names could then fill the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryOrigin {
     /// A stored query that is not a template.
     Stored,
-    /// A template whose rendered service name contains the variable part of the requested name
-    /// (`name.suffix`). The number of names that return instances is therefore bounded by the
-    /// existing services.
+    /// A template that puts the rest of the requested name (`name.suffix`) into the service name. A
+    /// requested name finds instances only if that service exists, so the number of such names is
+    /// limited.
     Bounded,
-    /// A template for which any number of names may produce the same result.
+    /// A template that may return the same instances for any number of requested names, for example
+    /// because its service name is fixed.
     Unbounded,
 }
 
@@ -117,7 +120,8 @@ impl CompiledQuery {
             QueryForm::Template(template) => template.as_ref().ok_or(TemplateError::Uncompiled)?,
         };
         let service = template.render(&query, name)?;
-        let name_suffix = interpolation::strip_template_name_prefix(name, &query.name).to_lowercase();
+        let name_suffix =
+            interpolation::strip_template_name_prefix(name, &query.name).to_lowercase();
         let is_bounded = service.service.to_lowercase().contains(&name_suffix);
         let filter = Arc::new(InstanceFilter::new(&service));
         let query = Arc::new(PreparedQuery { service, ..(*query).clone() });
@@ -157,14 +161,18 @@ impl Catalog {
             return if is_template { Err(TemplateError::ById) } else { found() };
         }
         let folded = id_or_name.to_lowercase();
-        let id = self.prepared_names.get(&folded).or_else(|| self.find_template_by_longest_prefix(&folded));
+        let id = self
+            .prepared_names
+            .get(&folded)
+            .or_else(|| self.find_template_by_longest_prefix(&folded));
         let Some(prepared) = id.and_then(|id| self.prepared_queries.get(id)) else {
             return Ok(None);
         };
         prepared.resolve(id_or_name).map(Some)
     }
 
-    /// Returns the template whose name is the longest prefix of `folded`.
+    /// Returns the ID of the prepared query template whose name is the longest prefix of the
+    /// lowercase name `folded`.
     fn find_template_by_longest_prefix(&self, folded: &str) -> Option<&PreparedQueryId> {
         let mut candidate = folded.to_owned();
         loop {
@@ -172,14 +180,16 @@ impl Catalog {
             if folded.starts_with(prefix.as_str()) {
                 return Some(id);
             }
-            // Any match must be a prefix of both strings, so continue the search from their common
-            // prefix.
+            // The closest preceding template name is not a prefix of `folded`. Any template that
+            // matches must be a prefix of both strings, so search again from the part that they
+            // share.
             let common = prefix.chars().zip(folded.chars()).take_while(|(a, b)| a == b);
             candidate.truncate(common.map(|(ch, _)| ch.len_utf8()).sum());
         }
     }
 
-    /// Returns whether the name of any prepared query is a subdomain of `folded`.
+    /// Returns whether any prepared query has a name below the lowercase DNS name `folded`, as
+    /// `db.eu` is below `eu`.
     #[must_use]
     pub fn has_prepared_query_below_name(&self, folded: &str) -> bool {
         let below = reverse_labels(folded) + ".";
@@ -294,7 +304,7 @@ fn reverse_labels(name: &str) -> String {
     name.rsplit('.').collect::<Vec<&str>>().join(".")
 }
 
-/// Sorts before every other query ID.
+/// The lowest possible prepared query ID, used as the start of a range scan.
 const ID_LOWER_BOUND: &str = "00000000-0000-0000-0000-000000000000";
 
 #[cfg(test)]

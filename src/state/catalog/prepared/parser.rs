@@ -14,8 +14,8 @@ pub(in crate::catalog::prepared) struct InterpolationParser<'t> {
     rest: &'t str,
     /// Current nesting depth of strings, parentheses and calls.
     depth: usize,
-    /// The first semantic error, such as an unknown variable. It is deferred because syntax errors
-    /// take precedence.
+    /// The first semantic error found, such as an unknown variable. Parsing continues after it,
+    /// because a syntax error later in the input is reported in preference to it.
     deferred_error: Option<InterpolationError>,
 }
 
@@ -47,8 +47,9 @@ impl<'t> InterpolationParser<'t> {
                 if !literal.is_empty() {
                     segments.push(InterpolationSegment::Literal(std::mem::take(&mut literal)));
                 }
-                segments
-                    .push(InterpolationSegment::Interpolated(self.parse_with_depth_limit(Self::parse_sum)?));
+                segments.push(InterpolationSegment::Interpolated(
+                    self.parse_with_depth_limit(Self::parse_sum)?,
+                ));
                 self.expect("}")?;
             } else if ch == '"' && delimiter == StringDelimiter::Quotes {
                 break;
@@ -119,7 +120,8 @@ impl<'t> InterpolationParser<'t> {
             return Ok(inner);
         }
         if self.consume_if_next("\"") {
-            let text = self.parse_with_depth_limit(|parser| parser.parse_string(StringDelimiter::Quotes))?;
+            let text =
+                self.parse_with_depth_limit(|parser| parser.parse_string(StringDelimiter::Quotes))?;
             return if self.consume_if_next("\"") {
                 Ok(InterpolationExpr::Quoted(text))
             } else {
@@ -240,7 +242,8 @@ impl<'t> InterpolationParser<'t> {
 /// The delimiter that ends the string being parsed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StringDelimiter {
-    /// No delimiter: the string is an entire field of a prepared query.
+    /// The string ends at the end of the input, because it is a whole field of a prepared query and
+    /// not a quoted string inside `${…}`.
     Bare,
     Quotes,
 }

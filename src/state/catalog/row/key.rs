@@ -57,8 +57,8 @@ pub(super) const fn is_strictly_ascending(prefixes: &[u8]) -> bool {
     }
 }
 
-/// Returns the row key prefixes of the key/value pairs and tombstones under `prefix`, for deleting
-/// a key tree.
+/// Returns the two storage key prefixes to scan when all keys under `prefix` are deleted: one in
+/// the key/value table and one in the tombstone table.
 #[must_use]
 pub fn kv_and_tombstone_row_prefixes(prefix: &KvPrefix) -> [Vec<u8>; 2] {
     [KV_TABLE, TOMBSTONE_TABLE].map(|table| [&[table], prefix.as_bytes()].concat())

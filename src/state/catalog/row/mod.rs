@@ -25,7 +25,8 @@ macro_rules! tables {
         }
 
         impl RowKey {
-            /// Encodes the key. Encoded keys sort in the order in which rows must be loaded.
+            /// Encodes the row key for storage. Encoded keys sort in the order in which rows must
+            /// be loaded, such as nodes before their services.
             #[must_use]
             pub fn to_bytes(&self) -> Vec<u8> {
                 match self {
@@ -43,8 +44,8 @@ macro_rules! tables {
         }
 
         impl Catalog {
-            /// Returns the keys of all rows in loading order. It may include keys for which `row`
-            /// returns `None`, such as an unset autopilot configuration.
+            /// Returns the keys of all rows in the order in which they must be loaded. Some keys
+            /// may have no row, such as that of an autopilot configuration that was never set.
             pub(in crate::catalog) fn row_keys(&self) -> impl Iterator<Item = RowKey> + Send + '_ {
                 let $catalog = self;
                 let tables: [Box<dyn Iterator<Item = RowKey> + Send>; _] =
@@ -107,7 +108,8 @@ pub enum RowError {
 }
 
 impl Catalog {
-    /// Returns whether the encoded row key `row` refers to an existing key/value pair or tombstone.
+    /// Returns whether the catalog still contains the key/value pair or tombstone that is stored
+    /// under the encoded row key `row`.
     #[must_use]
     pub fn has_kv_or_tombstone_row(&self, row: &[u8]) -> bool {
         match row.split_first() {
@@ -149,7 +151,8 @@ fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
     }
 }
 
-/// Decodes a row's value and passes it to `put`, which returns `None` if the row's node is missing.
+/// Deserializes a stored row and calls `put` to insert it into the catalog. `put` returns `None` if
+/// the row belongs to a node that does not exist, which is an error.
 fn load<'a, T: Deserialize<'a>>(
     key: &[u8],
     value: &'a [u8],

@@ -102,7 +102,8 @@ tables! {
             zone.set_records(&name, records);
         },
     }
-    /// The outcome of a recent dynamic DNS update.
+    /// The outcome of a recent signed DNS update, kept so that a replay gets the same response and
+    /// is not applied again.
     Receipt(receipt: UpdateReceipt) {
         prefix: b'I',
         label: None,
@@ -180,8 +181,8 @@ tables! {
         load: |ServiceRevisionRow { name, revision }| {
             let name = ServiceName::new(&name).ok()?;
             let entry = Arc::make_mut(catalog.services.get_mut(&name)?);
-            // Also restore the name's letter case, which may differ from that of the loaded
-            // instances.
+            // The service's name has the letter case of its most recently registered instance.
+            // Instances are loaded in key order instead, so restore the name from this row.
             (entry.name, entry.revision) = (name, revision);
         },
     }
@@ -239,8 +240,8 @@ struct ZoneNameRow {
     zone: String,
     name: String,
     records: Vec<ZoneRecord>,
-    /// Whether the zone was emptied by restoring a snapshot that lacked it
-    /// (`DynamicZone::is_reset`). Such a zone has only one row, for its apex.
+    /// Whether a restore emptied the zone because the backup did not contain it
+    /// (`DynamicZone::is_reset`). Such a zone has only the row with its apex records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_reset: bool,
 }

@@ -23,8 +23,8 @@ struct WaiterRegistry {
     next_id: u64,
     /// Waiters by topic and ID. The map is ordered so that keys under the same prefix are adjacent.
     topics: BTreeMap<Topic, BTreeMap<u64, Arc<Notify>>>,
-    /// Number of waiters on key prefixes, by prefix length. When a key changes, only its prefixes
-    /// of these lengths need to be looked up.
+    /// For each prefix length, the number of waiters that watch a key prefix of that length. When a
+    /// key changes, only these lengths of its prefixes need to be looked up in `topics`.
     prefix_lengths: BTreeMap<usize, usize>,
     count: usize,
 }
@@ -87,19 +87,22 @@ impl TopicWaiters {
         }
     }
 
-    /// Wakes the waiters for all keys and prefixes under `prefix`, and for its parent prefixes.
+    /// Wakes the waiters affected by deleting all keys under `prefix`. For `a/b/`, those watch a
+    /// key or prefix below it, such as `a/b/c`, or a shorter prefix, such as `a/`.
     fn wake_for_deleted_prefix(&self, prefix: &KvPrefix) {
         self.lock().wake_prefix_watchers_for_key(prefix.as_bytes());
-        // An empty prefix is not a valid key but covers all keys, so start at the first key topic,
-        // which sorts right after `Topic::Checks`.
+        // Find where the `Topic::Key` entries under `prefix` start in the sorted map. An empty
+        // prefix cannot be converted to a key, so start after `Topic::Checks`, the variant that
+        // sorts just before `Topic::Key`.
         let keys = KvKey::new(prefix)
             .map_or(Bound::Excluded(Topic::Checks), |key| Bound::Included(Topic::Key(key)));
         let prefixes = Bound::Included(Topic::KeyPrefix(prefix.clone()));
         for start in [keys, prefixes] {
             let mut next = Some(start);
             while let Some(start) = next {
-                // Release the lock between batches so that new waiters can register. They need no
-                // wakeup, because the new view is already published.
+                // Unlock the registry between batches, so that new waiters can register. Missing
+                // one of them is harmless, because it already reads the view in which the keys are
+                // deleted.
                 next = self.lock().wake_batch_under_prefix(prefix.as_bytes(), start);
             }
         }
@@ -107,7 +110,8 @@ impl TopicWaiters {
 
     pub(in crate::publish) fn wake_all(&self) {
         for notify in self.lock().topics.values().flat_map(BTreeMap::values) {
-            // `notify_one` stores a permit if the waiter is not currently awaiting.
+            // A task that is not awaiting right now is woken too: `notify_one` stores a permit for
+            // its next wait.
             notify.notify_one();
         }
     }
@@ -160,8 +164,8 @@ impl WaiterRegistry {
         }
     }
 
-    /// Wakes up to [`WAKE_BATCH_MAX`] waiters for keys and prefixes that start with `prefix`, and
-    /// returns the start of the next batch.
+    /// Wakes about `WAKE_BATCH_MAX` waiters for keys and prefixes under `prefix`, beginning at the
+    /// topic `start`. Returns where to continue, or `None` if all have been woken.
     fn wake_batch_under_prefix(&self, prefix: &[u8], start: Bound<Topic>) -> Option<Bound<Topic>> {
         let below =
             self.topics.range((start, Bound::Unbounded)).take_while(|(topic, _)| match topic {
@@ -206,8 +210,8 @@ impl WaiterRegistry {
     }
 }
 
-/// Number of waiters to wake before releasing the lock. A batch may be larger, since one topic's
-/// waiters are never split.
+/// Number of waiters after which a recursive key deletion briefly unlocks the waiter registry. All
+/// waiters of one topic are woken together, so a batch may be larger.
 const WAKE_BATCH_MAX: usize = 256;
 
 #[cfg(test)]

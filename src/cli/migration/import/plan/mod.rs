@@ -19,8 +19,9 @@ use crate::cli::migration::str_field;
 pub(super) struct CopyPlan {
     pub(super) registrations: Vec<Value>,
     pub(super) removals: Vec<Value>,
-    /// Kind and name of each node and service that `removals` assumes was deleted from the old
-    /// cluster.
+    /// The nodes and services that are planned for removal because the old cluster no longer lists
+    /// them, as ACL resources such as `("node", "n1")`. The caller verifies that ACLs are not
+    /// merely hiding them.
     pub(super) missing: Vec<(&'static str, String)>,
     pub(super) warnings: Vec<String>,
 }
@@ -48,8 +49,9 @@ pub(super) fn plan_import_writes(
     let mut plan = CopyPlan::default();
     for (key, node) in source.0.iter().filter(|(_, node)| !node.is_copy && !is_migrated(node)) {
         match target.0.get(key) {
-            // Update a node that was imported earlier. A node with identical attributes, such as
-            // one restored from a snapshot, is treated as imported too.
+            // Update the new cluster's node if an earlier import created it. Also do so if its
+            // name, ID and addresses equal the old cluster's, as after restoring that cluster's
+            // snapshot.
             Some(existing) if existing.is_copy || existing.attributes == node.attributes => {
                 plan.plan_node_update(&to_imported_node(node), existing);
             }

@@ -38,7 +38,12 @@ pub(in crate::raft) struct DirtyRows {
 
 impl DirtyRows {
     /// Marks the rows in `changes` as dirty. `state` is the result of those changes.
-    pub(in crate::raft) fn mark_changed_rows(&mut self, changes: Changes, state: &Replica, health: &DiskHealth) {
+    pub(in crate::raft) fn mark_changed_rows(
+        &mut self,
+        changes: Changes,
+        state: &Replica,
+        health: &DiskHealth,
+    ) {
         self.is_all_dirty |= changes.is_full_reset;
         self.rows.extend(changes.rows);
         self.deleted_prefixes.extend(changes.deleted_trees);
@@ -48,9 +53,9 @@ impl DirtyRows {
     }
 }
 
-/// Returns whether to rewrite the database instead of updating `rows` rows individually. A rewrite
-/// costs no more once a quarter of all rows have changed, but it needs disk space for a second
-/// copy.
+/// Returns whether to write a new database instead of updating `rows` rows individually. Once a
+/// quarter of all rows have changed, a new database is no slower, but it needs disk space for a
+/// second copy of the catalog.
 fn should_rewrite_database(rows: usize, state: &Replica, health: &DiskHealth) -> bool {
     REWRITE_ROWS_MIN.max(state.catalog.object_count() / 4) < rows
         && health.has_free_space(state.catalog.estimated_bytes())
@@ -138,7 +143,8 @@ impl CatalogMirror {
                 if state.catalog.has_kv_or_tombstone_row(&key) {
                     continue;
                 }
-                // Copy the key, because fjall's slice keeps its whole block in memory.
+                // Copy the key, because fjall's slice would keep the whole database block that
+                // contains it in memory.
                 deleted.insert(key.to_vec());
                 if deleted.len() % REWRITE_ROWS_MIN == 0
                     && should_rewrite_database(deleted.len() + 1, state, health)
@@ -177,8 +183,8 @@ impl CatalogMirror {
         if !is_bloated(state.catalog.estimated_bytes()) {
             return Ok(self);
         }
-        // The estimate indicates bloat, so confirm it with the exact size, which requires encoding
-        // every row.
+        // The estimated catalog size suggests that the files are mostly garbage. Confirm that with
+        // the exact size, which is expensive because it encodes every row.
         let rows = state.catalog.rows().map(|(key, value)| key.to_bytes().len() + value.len());
         let needed = u64::try_from(rows.sum::<usize>()).unwrap_or(u64::MAX);
         if is_bloated(needed) && health.has_free_space(needed) {
@@ -209,7 +215,8 @@ const CACHE_BYTES: u64 = 256 * 1024;
 /// database.
 const REWRITE_ROWS_MIN: usize = 100_000;
 
-/// The disk usage tolerated before compaction, in addition to twice the size of the live rows.
+/// The catalog database is compacted once its files exceed twice the size of the live rows plus
+/// this many bytes.
 const BLOAT_BYTES: u64 = 24 * 1024 * 1024;
 
 #[cfg(test)]

@@ -34,7 +34,8 @@ impl MirrorFixture {
     }
 
     fn apply(&mut self, command: &Command) {
-        let revision = self.state.position.revision_at(self.state.catalog.table_revisions().applied.0);
+        let revision =
+            self.state.position.revision_at(self.state.catalog.table_revisions().applied.0);
         let (_, changes) = apply(&mut self.state.catalog, revision, Now(0), command);
         self.mark_dirty(changes);
     }

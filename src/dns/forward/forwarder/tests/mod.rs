@@ -29,10 +29,12 @@ use crate::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
 mod order;
 
-/// A recursor's scripted actions for each successive UDP query and TCP query.
+/// The behavior of a mock recursor: one list of actions for each UDP query that it receives, and
+/// one for each TCP query.
 type RecursorScript = (&'static [&'static [ScriptedAction]], &'static [&'static [ScriptedAction]]);
 
-/// Longer than any loopback response takes, even on a busy machine.
+/// Timeout for tests whose recursors respond. It is longer than any loopback response takes, even
+/// on a busy machine.
 const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for tests with recursors that do not respond.
@@ -139,8 +141,14 @@ async fn answer_is_accepted_after_wrong_replies() {
         let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
         let mut text = String::new();
         for _ in 0..2 {
-            writeln!(text, "{}", format_fetched(&forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await))
-                .unwrap();
+            writeln!(
+                text,
+                "{}",
+                format_fetched(
+                    &forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await
+                )
+            )
+            .unwrap();
             advance_clock(&forwarder, Duration::from_secs(120));
         }
         writeln!(text, "asked: {}", recursors[0].format_received_transports()).unwrap();
@@ -289,7 +297,9 @@ async fn cached_answer_is_served_until_stale_limit() {
         advance_clock(&forwarder, Duration::from_secs(seconds));
         let cached = forwarder.lookup_cached(&a_query("WWW.example."));
         let cached = cached.as_ref().map_or("asks".to_owned(), format_fetched);
-        let fetched = format_fetched(&forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await);
+        let fetched = format_fetched(
+            &forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await,
+        );
         writeln!(
             text,
             "{seconds}: {cached}; {fetched}; {}",
@@ -353,14 +363,18 @@ async fn identical_queries_are_coalesced() {
     let recursors = start_recursors(&[(&[&[Answer]], &[&[Silence]])]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
     let names = ["www.example.", "WWW.EXAMPLE.", "wWw.eXaMpLe."];
-    let fetches = (0..200).map(|number| forwarder.answer_from_cache_or_recursors(a_query(names[number % 3])));
+    let fetches =
+        (0..200).map(|number| forwarder.answer_from_cache_or_recursors(a_query(names[number % 3])));
     for fetched in join_all(fetches).await {
         assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
     }
     assert_eq!(recursors[0].format_received_transports(), "udp");
     let other = UpstreamQuery { dnssec_ok: true, ..a_query("www.example.") };
     let third = UpstreamQuery { checking_disabled: true, ..a_query("www.example.") };
-    let _ = (forwarder.answer_from_cache_or_recursors(other).await, forwarder.answer_from_cache_or_recursors(third).await);
+    let _ = (
+        forwarder.answer_from_cache_or_recursors(other).await,
+        forwarder.answer_from_cache_or_recursors(third).await,
+    );
     assert_eq!(recursors[0].format_received_transports(), "udp udp udp");
 }
 
@@ -383,7 +397,13 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
     forwarder.answer_from_cache_or_recursors(a_query("known.example.")).await;
     advance_clock(&forwarder, Duration::from_secs(61));
     let (a, b, c) = (a_query("a.example."), a_query("b.example."), a_query("c.example."));
-    let waits = async { join_all([forwarder.answer_from_cache_or_recursors(a.clone()), forwarder.answer_from_cache_or_recursors(b)]).await };
+    let waits = async {
+        join_all([
+            forwarder.answer_from_cache_or_recursors(a.clone()),
+            forwarder.answer_from_cache_or_recursors(b),
+        ])
+        .await
+    };
     let others = async {
         while forwarder.stats().in_flight < 2 {
             tokio::task::yield_now().await;
@@ -420,8 +440,10 @@ async fn looped_query_joins_its_own_fetch() {
             if query.queries[0].query_type() == RecordType::A {
                 count.fetch_add(1, Ordering::Relaxed);
                 let back = Arc::clone(&back);
-                fetches
-                    .spawn(async move { back.answer_from_cache_or_recursors(UpstreamQuery { name, ..a_query(".") }).await });
+                fetches.spawn(async move {
+                    back.answer_from_cache_or_recursors(UpstreamQuery { name, ..a_query(".") })
+                        .await
+                });
             }
         }
     });
@@ -446,7 +468,8 @@ async fn query_looped_by_recursor_triggers_probe() {
         is_suspected()
     };
     assert!(!triggers_probe(Ipv4Addr::LOCALHOST, "www.example."), "no query is in flight");
-    let mut fetch = std::pin::pin!(forwarder.answer_from_cache_or_recursors(a_query("www.example.")));
+    let mut fetch =
+        std::pin::pin!(forwarder.answer_from_cache_or_recursors(a_query("www.example.")));
     assert!(futures_util::poll!(&mut fetch).is_pending());
     assert!(
         !triggers_probe(Ipv4Addr::new(127, 0, 0, 2), "www.example."),

@@ -23,8 +23,8 @@ use crate::forward::{ForwardError, RecursorStatus, prober};
 
 #[tokio::test]
 async fn error_fails_over_to_next_recursor() {
-    // An error response may be specific to the name or transient, so the first recursor keeps its
-    // position.
+    // An error rcode may be transient or specific to one name, so the recursor that returned it is
+    // still queried first the next time.
     check(
         LONG_TIMEOUT,
         &[(&[&[Code(ResponseCode::ServFail)]], &[&[Silence]]), (&[&[Answer]], &[&[Silence]])],
@@ -58,8 +58,9 @@ async fn error_fails_over_to_next_recursor() {
 
 #[tokio::test]
 async fn timeout_fails_over_to_next_recursor() {
-    // Each unresponsive recursor sees the query twice because of the retransmission. The late
-    // answer arrives at a closed port.
+    // An unresponsive recursor receives each UDP query twice, because the forwarder retransmits
+    // once. A late answer has no effect, because the forwarder has closed the query's socket by
+    // then.
     check(
         SHORT_TIMEOUT,
         &[

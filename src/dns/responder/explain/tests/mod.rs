@@ -37,8 +37,8 @@ mod prepared;
 /// Registers an instance from a line of the form `NODE ADDRESS [KEY=VALUE ...]`.
 ///
 /// `id=`, `name=`, `tags=` and `own=` (the service address) describe the service. `node=STATUS` and
-/// `service=STATUS` add checks. `awaited=TIME` makes the node check wait for the node's agent until
-/// that time.
+/// `service=STATUS` add checks. `awaited=TIME` simulates a node restored from a snapshot, whose
+/// agent has until that time to rejoin.
 fn register(catalog: &mut Catalog, line: &str) {
     let words: Vec<&str> = line.split(' ').collect();
     if words[0] == "query" {

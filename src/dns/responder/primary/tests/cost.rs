@@ -37,14 +37,16 @@ fn update_cost_is_independent_of_zone_count() {
             // As a server does, keep a reference to the currently served zones while the next
             // version is built.
             let _published = primary.served.zones().clone();
-            let change =
-                primary.served.sync_with_catalog(&View::new(primary.catalog.clone()), &primary.config);
+            let change = primary
+                .served
+                .sync_with_catalog(&View::new(primary.catalog.clone()), &primary.config);
             assert_eq!(change, ServedZonesChange::Updated(vec!["z.".to_owned()]));
         };
         (1..4).for_each(&mut update);
         allocation_counter::measure(|| update(4))
     });
-    // Allow a factor of two, because the catalog's trees grow by a level or two.
+    // Allow twice the allocations, because the catalog's persistent maps are a level or two deeper
+    // with more zones.
     assert!(many.count_total < 2 * few.count_total, "{few:?} {many:?}");
     assert!(many.bytes_total < 2 * few.bytes_total, "{few:?} {many:?}");
 }
@@ -56,8 +58,8 @@ fn query_cost_is_independent_of_zone_count() {
         let view = View::new(primary.catalog.clone());
         primary.served.sync_with_catalog(&view, &primary.config);
         let zones = Arc::new(primary.served.zones().clone());
-        // Without loaded zones, as on a client agent, a lookup only searches the index of the zone
-        // names in `dns_zones`.
+        // Also test a context without zone records, as on a client agent. There a lookup only
+        // matches the query name against the zone names in `dns_zones`.
         let unloaded = query_context(&view, &primary.config);
         [QueryContext { zones: &zones, ..unloaded }, unloaded].map(|context| {
             ["z1.test", "none.z1.test", "web.service.consul"].map(|name| {

@@ -69,8 +69,9 @@ fn unsupported_or_oversized_file_is_not_imported() {
 
 #[test]
 fn largest_import_fits_into_one_command() {
-    // Uppercase data and a large TTL give the longest encoding. Each owner name takes 8 bytes, and
-    // the 3 bytes of data are stored twice (lowercase and original).
+    // Build the largest allowed import. Uppercase RDATA and a large TTL maximize the size of the
+    // serialized command. Each record counts 8 bytes for its owner, and twice 3 bytes for its RDATA
+    // (in lowercase and in the original case).
     let count = IMPORT_BYTES_MAX / (8 + 2 * 3 + IMPORT_RECORD_OVERHEAD_BYTES) - 10;
     let lines = format!("$GENERATE 10000-{} $ 99999 CNAME A.", 9_999 + count);
     let command = Command::ZoneUpdate(Box::new(import_update(&lines, 1)));

@@ -116,7 +116,9 @@ impl TestPrimary {
     /// Formats the records that are served for the zone `z.`.
     fn format_served_records(&mut self) -> String {
         self.served.sync_with_catalog(&View::new(self.catalog.clone()), &self.config);
-        fixture::format_zone(self.served.zones().find_enclosing_zone(&parse_zone_name("z").unwrap()).unwrap())
+        fixture::format_zone(
+            self.served.zones().find_enclosing_zone(&parse_zone_name("z").unwrap()).unwrap(),
+        )
     }
 }
 

@@ -83,13 +83,16 @@ struct DnsConnection<S, F, R: IntoIterator> {
     replies: BytesMut,
     /// Answers that were not ready immediately.
     in_flight: FuturesUnordered<F>,
-    /// The remaining messages of a zone transfer. They are written before anything else is read.
+    /// The zone transfer messages that have not been written yet. No further query is answered
+    /// until they are.
     transfer: Option<Peekable<R::IntoIter>>,
     /// Whether a message has been partially received.
     is_mid_message: bool,
-    /// When the connection opened or a message last started, completed or was answered.
+    /// When the connection last made progress: it opened, the first or last byte of a message
+    /// arrived, or an answer completed. Read and idle timeouts count from here.
     last_activity: Instant,
-    /// Once set, nothing more is read, and the connection closes after the in-flight answers.
+    /// Why the connection is closing. Once set, no more queries are read, and the connection closes
+    /// when the in-flight answers have been written.
     close_reason: Option<CloseReason>,
 }
 
@@ -135,8 +138,8 @@ where
             return Err(CloseReason::Overloaded);
         }
         if !self.replies.is_empty() {
-            // Return after writing instead of waiting: more messages may be buffered that did not
-            // fit in the reply queue.
+            // Return to the caller's loop instead of waiting for input. Queries that were already
+            // received may still be unanswered, because the reply queue was full.
             return self.write_replies_and_transfer().await;
         }
         if self.in_flight.is_empty()
@@ -166,7 +169,8 @@ where
                 Some(replies) => self.queue_replies(replies)?,
                 None => self.in_flight.push(answer),
             }
-            // Yield to other tasks, however many messages arrived at once.
+            // Let other tasks run, so that a client that sends many queries at once cannot
+            // monopolize the thread.
             consume_budget().await;
         }
         if !self.is_mid_message {
@@ -255,9 +259,14 @@ where
         }
     }
 
-    /// Returns the client's deadline and the kind of timeout. There is no idle deadline while
-    /// answers are in flight, because they have their own timeouts.
-    fn next_read_deadline(&self, slot: &ConnectionSlot, is_reading: bool) -> (Option<Instant>, TimeoutKind) {
+    /// Returns the time by which the client must finish its current message or start a new one, and
+    /// which of the two timeouts that is. There is no idle deadline while answers are in flight,
+    /// because they have their own timeouts.
+    fn next_read_deadline(
+        &self,
+        slot: &ConnectionSlot,
+        is_reading: bool,
+    ) -> (Option<Instant>, TimeoutKind) {
         if self.is_mid_message && is_reading {
             (Some(self.last_activity + DNS_TCP_MESSAGE_TIMEOUT), TimeoutKind::PartialMessage)
         } else if self.in_flight.is_empty() {

@@ -38,17 +38,19 @@ pub(super) struct ConnectionSlots {
     evicting_max: usize,
     /// The length of `table.slots`, readable without the lock.
     count: AtomicUsize,
-    /// A counter that orders connections by when they became idle.
+    /// Source of increasing sequence numbers. A connection takes one when it becomes idle, so the
+    /// lowest number marks the connection that has been idle longest.
     idle_sequence: AtomicU64,
-    /// Total bytes buffered by all connections, excluding those with small buffers.
+    /// Total bytes buffered by all connections. A connection that buffers at most
+    /// `DNS_TCP_BUFFER_EXEMPT_BYTES` counts as 0.
     buffered_bytes: AtomicUsize,
     table: Mutex<SlotTable>,
 }
 
-/// The slots that are in use.
+/// The open DNS connections, each of which occupies one slot under the connection limits.
 #[derive(Default)]
 struct SlotTable {
-    /// Keyed by slot ID, so the oldest comes first.
+    /// The open connections by slot ID. IDs increase, so the oldest connection comes first.
     slots: BTreeMap<u64, Arc<SlotState>>,
     /// The slot IDs of each client.
     clients: HashMap<ClientNetwork, BTreeSet<u64>>,
@@ -142,7 +144,7 @@ impl ConnectionSlots {
             _ => return true,
         };
         let Some(victim) = victim else { return false };
-        // Mark the victim as busy, so that it is not chosen again.
+        // Mark the evicted connection as busy, so that it is not chosen again while it is closing.
         victim.idle_since.store(0, Ordering::Relaxed);
         victim.eviction.notify_one();
         metrics::counter!("lictor.dns.tcp.gave_way").increment(1);
@@ -154,7 +156,8 @@ impl ConnectionSlots {
     }
 }
 
-/// Returns the longest-idle connection among the first `EVICTION_SCAN_MAX`.
+/// Returns the connection that has been idle longest. Only the first `EVICTION_SCAN_MAX` of `slots`
+/// are examined.
 fn find_longest_idle_connection<'a>(
     slots: impl Iterator<Item = &'a Arc<SlotState>>,
 ) -> Option<&'a Arc<SlotState>> {
@@ -198,7 +201,8 @@ impl ConnectionSlot {
             || self.slots.buffered_bytes.load(Ordering::Relaxed) <= DNS_TCP_BUFFERED_BYTES_MAX
     }
 
-    /// Returns the idle timeout, which is shorter once three quarters of the slots are in use.
+    /// Returns how long the connection may stay idle. The timeout is shorter once three quarters of
+    /// the connection limit are in use.
     pub(super) fn idle_timeout(&self) -> Duration {
         let high_watermark = self.slots.max - self.slots.max / 4;
         if self.slots.count.load(Ordering::Relaxed) < high_watermark {

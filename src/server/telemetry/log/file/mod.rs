@@ -24,7 +24,8 @@ pub(in crate::server) struct RotatingLogFile {
     file: File,
     opened_at: Now,
     size_bytes: u64,
-    /// The timestamp in the latest file name. It strictly increases, which keeps the names unique.
+    /// The timestamp used in the name of the newest log file. Each new file gets a greater one,
+    /// which keeps the names unique.
     last_timestamp_ns: u64,
 }
 
@@ -68,7 +69,8 @@ impl RotatingLogFile {
             let rotated = self.rotate(now);
             (self.opened_at, self.size_bytes) = (now, 0);
             if let Err(error) = rotated {
-                // Keep using the current file, which is also the only place to report the failure.
+                // Rotation failed, so keep writing to the current file. Report the failure there
+                // too, because this code is the logger and cannot log it.
                 writeln!(self.file, "==> cannot rotate the log file: {error}")?;
             }
         }
@@ -89,7 +91,7 @@ impl RotatingLogFile {
             Some(named) => {
                 self.last_timestamp_ns = unix_nanos(self.opened_at).max(self.last_timestamp_ns + 1);
                 match fs::rename(named, timestamped_path(&self.path, self.last_timestamp_ns)) {
-                    // Another program has already moved the file.
+                    // Another program, such as logrotate, has already moved the log file away.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     renamed => renamed?,
                 }
@@ -154,8 +156,8 @@ fn open_for_append(path: &PathBuf) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }
 
-/// Removes the permissions of other users from an existing file. Errors are ignored, because only
-/// the owner can do this.
+/// Clears the "other" permission bits of an existing log file. Errors are ignored, because only the
+/// file's owner can change its mode.
 fn remove_world_access(path: &Path) {
     let mode = fs::symlink_metadata(path)
         .ok()

@@ -52,7 +52,8 @@ struct LossReportingWriter<W> {
 }
 
 impl<W: Write> LossReportingWriter<W> {
-    /// Writes a line, preceded by notices about any dropped or failed lines.
+    /// Writes a line. If earlier lines were dropped or could not be written, first writes a message
+    /// with their number.
     fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
         let dropped = self.dropped.get().map_or(0, ErrorCounter::dropped_lines);
         let missing = dropped.saturating_sub(self.reported);
@@ -79,8 +80,8 @@ impl<W: Write> Write for LossReportingWriter<W> {
             let count = self.failed.take().map_or(0, |(count, _)| count);
             self.failed = Some((count.saturating_add(1), error));
         }
-        // Always report success, because the queue passes complete lines and expects each to be
-        // consumed in full.
+        // Report the whole line as written even after a failure. The failure has been counted, and
+        // is reported before the next line that can be written.
         Ok(line.len())
     }
 

@@ -38,8 +38,8 @@ pub(super) fn put_token(
     Reply::Done(revision)
 }
 
-/// Stores the initial management token. A repeated ACL bootstrap is rejected unless
-/// `bootstrap.after` equals the revision of the previous one.
+/// Bootstraps ACLs by storing the first management token. If ACLs were bootstrapped before, the
+/// command is rejected unless `bootstrap.after` is the revision of that bootstrap.
 pub(super) fn bootstrap(
     catalog: &mut Catalog,
     revision: Revision,
@@ -143,7 +143,8 @@ pub(super) fn delete_role(
     Reply::Done(revision)
 }
 
-/// Removes `id` from every token's policies or roles, as selected by `list`.
+/// Removes the policy or role `id` from every token that links to it. `list` returns either a
+/// token's policy IDs or its role IDs.
 fn remove_link_from_tokens(
     catalog: &mut Catalog,
     revision: Revision,

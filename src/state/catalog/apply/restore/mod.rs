@@ -35,10 +35,11 @@ pub(super) fn stage_part(
     Reply::Done(revision)
 }
 
-/// Replaces the entire state with the backup whose chunks have been uploaded.
+/// Replaces the entire catalog with the backup whose chunks have been uploaded.
 ///
-/// The new revision exceeds the revisions of both the old catalog and the backup, so a blocking
-/// query sees its index increase whichever of the two it last read.
+/// The new revision is higher than that of both the old catalog and the backup. A blocking query
+/// therefore sees its index increase, whether it got that index from this cluster or from the one
+/// that made the backup.
 pub(super) fn restore(
     catalog: &mut Catalog,
     revision: Revision,
@@ -68,8 +69,8 @@ pub(super) fn restore(
     let (last, now) = (restored.table_revisions.applied, catalog.table_revisions.clock);
     let revision = revision.max(Revision(last.0.saturating_add(1)));
     let acl_bootstrapped = restored.table_revisions.acl_bootstrapped;
-    // Secondary DNS servers may have transferred the zone from the old catalog or from the backup's
-    // cluster, so continue from the higher SOA serial.
+    // A secondary DNS server may have the SOA serial of this cluster or of the cluster that made
+    // the backup. Continue from the higher one, so that it transfers the zone again in both cases.
     let dns_serial = catalog.table_revisions.dns_serial.max(restored.table_revisions.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
@@ -96,7 +97,8 @@ pub(super) fn restore(
         dns_settings: None,
     };
     zones::advance_zone_serials_after_restore(catalog, &zones_before);
-    // Tombstones are unnecessary, since every missing key is treated as deleted by the restore.
+    // Drop the backup's tombstones. With `tombstones_reaped` set above, every missing key already
+    // counts as deleted at the revision of the restore.
     catalog.tombstones = OrdMap::new();
     *changes = Changes { is_full_reset: true, ..Changes::default() };
     Reply::Done(revision)
@@ -146,8 +148,8 @@ impl Catalog {
         Some(())
     }
 
-    /// Returns a clone of the catalog without the backup chunks of a restore in progress, which
-    /// snapshot files must not contain.
+    /// Returns a clone of the catalog without the backup chunks that were uploaded for an
+    /// unfinished restore. Use it to write a snapshot file, which must not contain them.
     #[must_use]
     pub fn without_pending_restore(&self) -> Self {
         Self { staged: None, ..self.clone() }

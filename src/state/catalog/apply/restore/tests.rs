@@ -1,15 +1,17 @@
-//! Tests restores: multiple parts, out-of-order parts, corrupt data, and the resulting revisions.
+//! Tests restoring a backup that is uploaded in chunks: multiple chunks, out-of-order chunks,
+//! corrupt data, and the resulting revisions.
 
 use lictor_base::model::number::Revision;
 
 use crate::catalog::backup::encode;
 use crate::catalog::command::{AbortRestore, Command};
 use crate::catalog::fixture::restore::{
-    apply_and_audit, catalog_at_revision, commit_restore_command, kv_delete, kv_set, upload_backup_chunk_command,
+    apply_and_audit, catalog_at_revision, commit_restore_command, kv_delete, kv_set,
+    upload_backup_chunk_command,
 };
 use crate::catalog::{Catalog, Rejection, Reply};
 
-/// Splits a backup into `parts` parts and restores it.
+/// Splits a backup into `parts` chunks, uploads them and commits the restore.
 fn restore_in_parts(catalog: &mut Catalog, bytes: &[u8], parts: u32) -> Reply {
     let size = bytes.len().div_ceil(parts as usize);
     for (number, bytes) in (0..).zip(bytes.chunks(size)) {
@@ -41,8 +43,8 @@ fn restore_replaces_state_with_the_backup() {
     }
 }
 
-/// Every revision increases after a restore, even if the backup comes from a longer log than the
-/// current one.
+/// Every revision increases after a restore, even if the backup's revision is higher than the
+/// current catalog's.
 #[test]
 fn restore_advances_every_revision() {
     for last in [5, 1_000] {
@@ -91,14 +93,20 @@ fn mismatched_parts_are_rejected() {
         lost(),
         "one is missing between"
     );
-    assert_eq!(apply_and_audit(&mut catalog, &upload_backup_chunk_command("other", 1, last)), lost());
+    assert_eq!(
+        apply_and_audit(&mut catalog, &upload_backup_chunk_command("other", 1, last)),
+        lost()
+    );
     assert_eq!(apply_and_audit(&mut catalog, &commit_restore_command("r", 2)), lost());
     assert_eq!(apply_and_audit(&mut catalog, &commit_restore_command("other", 1)), lost());
     apply_and_audit(
         &mut catalog,
         &Command::DropStaged(AbortRestore { restore: "other".to_owned() }),
     );
-    assert!(catalog.restore_in_progress().is_some(), "aborting another restore does not abort this one");
+    assert!(
+        catalog.restore_in_progress().is_some(),
+        "aborting another restore does not abort this one"
+    );
     apply_and_audit(&mut catalog, &upload_backup_chunk_command("other", 0, first));
     assert_eq!(
         apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 1, last)),
@@ -137,20 +145,30 @@ fn staged_parts_are_included_in_backups() {
     let mut other = crate::catalog::backup::decode(&encode(&one)).unwrap();
     for catalog in [&mut one, &mut other] {
         apply_and_audit(catalog, &upload_backup_chunk_command("r", 1, last));
-        assert!(matches!(apply_and_audit(catalog, &commit_restore_command("r", 2)), Reply::Done(_)));
+        assert!(matches!(
+            apply_and_audit(catalog, &commit_restore_command("r", 2)),
+            Reply::Done(_)
+        ));
     }
     assert_eq!(encode(&one), encode(&other));
 }
 
-/// Decoding nested backups would let a client with restore permission overflow the stack.
+/// A backup can contain the uploaded chunks of another backup. Decoding those recursively would let
+/// a client with restore permission overflow the stack.
 #[test]
 fn nested_staged_backup_is_skipped() {
     let mut inner = catalog_at_revision(9);
-    apply_and_audit(&mut inner, &upload_backup_chunk_command("inner", 0, &encode(&catalog_at_revision(9))));
+    apply_and_audit(
+        &mut inner,
+        &upload_backup_chunk_command("inner", 0, &encode(&catalog_at_revision(9))),
+    );
     let mut catalog = Catalog::default();
     apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 0, &encode(&inner)));
     let decoded = catalog.restore_in_progress().unwrap().decoder.clone().unwrap().finish().unwrap();
     assert!(decoded.restore_in_progress().is_none());
-    assert!(matches!(apply_and_audit(&mut catalog, &commit_restore_command("r", 1)), Reply::Done(_)));
+    assert!(matches!(
+        apply_and_audit(&mut catalog, &commit_restore_command("r", 1)),
+        Reply::Done(_)
+    ));
     assert_eq!(catalog.kv_pair("a").unwrap().value, "old");
 }

@@ -88,8 +88,8 @@ pub(super) fn invalidate_sessions_using_check(
     }
 }
 
-/// Removes expired lock delays. Also removes delays that end more than `LOCK_DELAY_MAX` in the
-/// future: they were set by a skewed clock and would block the lock for too long.
+/// Removes the lock delays that have expired, so that their keys can be locked again. Also removes
+/// those that end more than `LOCK_DELAY_MAX` in the future, which only a skewed clock can have set.
 pub(super) fn remove_expired_lock_delays(catalog: &mut Catalog, changes: &mut Changes) {
     let now = catalog.table_revisions.clock;
     let latest = now.after(LOCK_DELAY_MAX);

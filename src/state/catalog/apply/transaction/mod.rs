@@ -46,7 +46,12 @@ impl Catalog {
         &self,
         operations: &[TxnOperation],
     ) -> Result<Vec<TxnOutcome>, Vec<TxnFailure>> {
-        run_operations(&mut self.clone(), self.table_revisions.applied, operations, &mut Changes::default())
+        run_operations(
+            &mut self.clone(),
+            self.table_revisions.applied,
+            operations,
+            &mut Changes::default(),
+        )
     }
 }
 
@@ -185,7 +190,10 @@ fn run_register_operation(
     if cas.is_some_and(|cas| cas != modified) {
         return Err(stale());
     }
-    reply_to_operation_result(registration::register(catalog, revision, registration, changes), stale)?;
+    reply_to_operation_result(
+        registration::register(catalog, revision, registration, changes),
+        stale,
+    )?;
     Ok(find_node_service_or_check(catalog, subject).into_iter().collect())
 }
 
@@ -196,7 +204,8 @@ fn run_deregister_operation(
     cas: Option<Revision>,
     changes: &mut Changes,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
-    // Unlike for keys, a check-and-set delete fails if the object does not exist.
+    // A check-and-set delete of a missing node, service or check fails, whereas that of a missing
+    // key succeeds.
     let modified =
         find_node_service_or_check(catalog, subject).map(|found| found.modify_revision());
     if cas.is_some() && cas != modified {
@@ -223,7 +232,7 @@ fn get_kv_pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
     catalog.kv.get(key).map(|pair| (**pair).clone())
 }
 
-/// Returns a key/value pair as an operation result, with the value omitted. Only get operations
+/// Returns the transaction result for `key`: its metadata without its value. Only get operations
 /// return values.
 fn key_result_without_value(catalog: &Catalog, key: &KvKey) -> Vec<TxnOutcome> {
     let pair = get_kv_pair(catalog, key);

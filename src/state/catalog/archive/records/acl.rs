@@ -101,16 +101,18 @@ record!(BindingRule {
 /// Links to policies or roles. Only IDs are written; Consul resolves the names itself.
 struct LinkedIds(Vec<UuidText>);
 
-/// Consul writes nil or the zero time for a token that does not expire.
+/// A token's expiration time, or `None` if it never expires. Consul encodes the latter as nil or as
+/// Go's zero time.
 struct TokenExpiry(Option<Now>);
 
 /// The `Type` and `Rules` fields, which only legacy tokens (before Consul 1.4) have.
 struct LegacyTokenFields(Option<LegacyRules>);
 
-/// `true` for a legacy management token.
+/// A legacy token's `Type` field: `true` for `management`, `false` for `client`.
 struct LegacyTokenType(bool);
 
-/// Placeholder for parsed rules, which are not stored. The loader parses them from the rule text.
+/// Leaves parsed ACL rules out of the snapshot: encodes as nil and decodes as an empty list. The
+/// loader then parses them from the stored rule text.
 struct UnparsedRules(Vec<AclRule>);
 
 struct TemplateVariables(String);

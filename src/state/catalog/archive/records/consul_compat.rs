@@ -1,7 +1,7 @@
-//! Predicts which values Consul accepts when it restores a snapshot.
+//! Predicts which values Consul accepts when it restores a snapshot written by lictor.
 //!
-//! Consul panics on an invalid value, so values that only lictor accepts are written to fields that
-//! Consul ignores. The predicates are conservative: in doubt, they return `false`.
+//! Consul panics on a value that it considers invalid, so such a value is written to a field with
+//! the prefix `Lictor`, which Consul ignores. The `accepts_…` functions return `false` if in doubt.
 
 use std::sync::LazyLock;
 
@@ -15,8 +15,8 @@ use serde_json::Value as Json;
 
 use crate::catalog::archive::records::packed::{ConsulCodec, field, map, map_entry};
 
-/// Packs `value` into a single-entry map. The key is `name` if Consul accepts the value, and
-/// `Lictor{name}` otherwise.
+/// Encodes `value` as a single-entry map. The key is `name` if Consul accepts the value. Otherwise
+/// it is `Lictor{name}`, which Consul ignores.
 pub(super) fn pack_hiding_if_rejected(
     name: &str,
     value: &impl ConsulCodec,
@@ -41,20 +41,22 @@ pub(super) fn accepts_service_meta(meta: &Meta) -> bool {
     meta::parse(meta.clone()).is_ok()
 }
 
-/// Returns whether Consul can restore a proxy's settings, which requires every `Config` in them to
-/// be a JSON object. The other keys were type-checked at registration.
+/// Returns whether Consul can restore a service's `Proxy` settings: the `Config` of the proxy and
+/// of each upstream must be a JSON object. The other fields were type-checked at registration.
 pub(super) fn accepts_proxy(settings: &Json) -> bool {
     let mut upstreams = settings.get("Upstreams").and_then(Json::as_array).into_iter().flatten();
     settings.get("Config").is_none_or(Json::is_object) && upstreams.all(accepts_proxy)
 }
 
-/// Returns whether Consul can compile the query's template. Its strings may only use variables and
-/// `match`, and its regular expression only the syntax common to Go and Rust.
+/// Returns whether Consul can compile a prepared query's template. That is assumed only if every
+/// `${…}` is a plain variable or `match(n)`, and the regular expression uses only syntax common to
+/// Go and Rust.
 pub(super) fn accepts_prepared_query(query: &PreparedQuery) -> bool {
     let [variable, unportable, count] = &*PATTERNS;
     let service_json = serde_json::to_string(&query.service).unwrap_or_default();
     let regexp = &query.template.regexp;
-    // Go's regexp parser limits the product of nested repetition counts.
+    // Go rejects a regular expression if its nested repetition counts multiply to more than
+    // `GO_REPEATS_MAX`. To be safe, multiply all counts, nested or not.
     let counts = count.captures_iter(regexp).filter_map(|found| found.get(1));
     let counts = counts.map(|digits| digits.as_str().parse().unwrap_or(u64::MAX).max(1));
     !query.is_template()

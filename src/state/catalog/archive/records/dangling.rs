@@ -50,7 +50,8 @@ pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut Ar
         let mut token = AclToken::clone(token);
         token.policies.retain(|id| before.acl_policy(id).is_some());
         token.roles.retain(|id| before.acl_role(id).is_some());
-        // A global token may refer to an auth method that exists only in the primary datacenter.
+        // The auth method that issued a global token may exist only in the primary datacenter. Keep
+        // such a token, and remove only its link to the method.
         if token.method.take_if(|name| before.auth_method(name).is_none()).is_some() {
             let reason =
                 "the method is not in the snapshot; the tokens are kept, but cannot log out";

@@ -25,8 +25,8 @@ use crate::catalog::archive::records::{
 use crate::catalog::row::is_uploaded_backup_chunk_row;
 use crate::catalog::state::Catalog;
 
-/// Parsers for ACL rule text. The caller supplies them because the rule language is defined in a
-/// higher layer.
+/// Functions that parse the text of ACL rules. The caller supplies them because the parser is in a
+/// crate that this one does not depend on.
 #[derive(Clone, Copy)]
 pub struct AclRuleParser {
     pub policy: fn(&str) -> Result<Vec<AclRule>, String>,
@@ -68,7 +68,8 @@ pub(in crate::catalog::archive) fn load(
 }
 
 fn read_msgpack_value(source: &mut dyn BufRead) -> io::Result<Value> {
-    // `rmpv` would decode the reserved byte as nil instead of failing.
+    // The byte 0xc1 is invalid in MessagePack, but `rmpv` would decode it as nil instead of
+    // failing.
     if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
         return Err(io::Error::other("invalid first byte"));
     }
@@ -102,8 +103,8 @@ impl RecordLoader {
             ));
         }
         let name = || field::<String>(subject, name_field).unwrap_or_default();
-        if let Some((reason, tenant)) =
-            find_peer_partition_or_namespace(record).or_else(|| find_peer_partition_or_namespace(subject))
+        if let Some((reason, tenant)) = find_peer_partition_or_namespace(record)
+            .or_else(|| find_peer_partition_or_namespace(subject))
         {
             self.provenance.is_enterprise |= reason == REASON_ENTERPRISE;
             self.provenance.count_skipped_record(
@@ -198,11 +199,13 @@ impl RecordLoader {
 
     fn load_registration(&mut self, record: &Value) -> Result<(), String> {
         let Self { catalog, provenance, .. } = self;
-        let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.table_revisions.applied);
+        let (name, last_index): (NodeName, _) =
+            (field(record, "Node")?, catalog.table_revisions.applied);
         if !catalog.nodes.contains_key(&name) {
             let mut node = Node::unpack(record)?;
             if node.modify_revision == Revision(0) {
-                // Consul 1.7 does not save the indexes of nodes.
+                // Consul 1.7 saves no `CreateIndex` or `ModifyIndex` for nodes, so use the
+                // snapshot's last index.
                 (node.create_revision, node.modify_revision) = (last_index, last_index);
             }
             catalog.put_node(
@@ -211,8 +214,9 @@ impl RecordLoader {
             );
             provenance.datacenter = provenance.datacenter.take().or(field(record, "Datacenter")?);
         }
-        // Consul's snapshots have no per-service revision, so use the snapshot's index. In lictor's
-        // snapshots, a separate row sets that revision, and 0 leaves it unchanged.
+        // Choose the revision at which the service last changed. Consul's snapshots lack it, so use
+        // the snapshot's last index. lictor's snapshots store it in a separate record, so pass 0,
+        // which leaves it unchanged.
         let revision = if provenance.is_from_consul { last_index } else { Revision(0) };
         if let Some(mut service) = field::<Option<Service>>(record, "Service")? {
             if provenance.is_from_consul && service.id.folded() == CONSUL_SERVICE {
@@ -253,8 +257,8 @@ impl RecordLoader {
 
     fn load_token(&mut self, mut record: Value) -> Result<(), String> {
         if is_go_zero(map_entry(&record, "AccessorID")) {
-            // Tokens had no accessor ID before Consul 1.4. A predictable one is safe, since it
-            // grants no access.
+            // Tokens had no accessor ID before Consul 1.4, so generate one. It may be predictable,
+            // since only the secret grants access.
             let accessor = match map_entry(&record, "SecretID").as_str() {
                 Some(ANONYMOUS_SECRET) => ANONYMOUS_ACCESSOR.to_owned(),
                 _ => format!("00000000-0000-4000-8000-{:012x}", self.catalog.acl.tokens.len()),
@@ -265,8 +269,8 @@ impl RecordLoader {
         if let Some(legacy) = &mut token.legacy {
             legacy.rules = (self.rule_parser.legacy)(&legacy.text)?;
             let tables = &mut self.catalog.table_revisions;
-            // The oldest Consul versions do not record the ACL bootstrap, so infer it from a
-            // management token.
+            // The oldest Consul versions do not record that ACLs were bootstrapped. Assume that
+            // they were if a management token exists.
             if self.provenance.is_from_consul
                 && legacy.is_management
                 && tables.acl_bootstrapped.0 == 0
@@ -283,8 +287,9 @@ fn decode_into_arc<T: ConsulCodec>(record: &Value) -> Result<Arc<T>, String> {
     T::unpack(record).map(Arc::new)
 }
 
-/// Returns a record's display label, the name of a non-secret field that identifies it, and the map
-/// that contains that field. Returns `None` for unsupported record types.
+/// Returns what messages need to identify a snapshot record: a label such as `services`, the name
+/// of a non-secret identifying field such as `ID`, and the map that contains that field. Returns
+/// `None` for unsupported record types.
 fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static str, &Value)> {
     let part = |name| Some(map_entry(record, name)).filter(|part| part.is_map());
     Some(match kind {

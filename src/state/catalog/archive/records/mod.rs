@@ -49,15 +49,17 @@ mod record_type {
     pub(super) const AUTOPILOT: u8 = 9;
     /// Records whether ACL bootstrap is still allowed. Used before Consul 1.4.
     pub(super) const LEGACY_BOOTSTRAP: u8 = 11;
-    /// The last-modified index of a table. lictor also uses this type for rows that Consul has no
-    /// table for.
+    /// The type of a record that holds a table's last-modified index. lictor also embeds its own
+    /// data, such as dynamic zones, in records of this type, because Consul ignores the extra
+    /// fields.
     pub(super) const INDEX: u8 = 16;
     pub(super) const TOKEN: u8 = 17;
     pub(super) const POLICY: u8 = 19;
     pub(super) const ROLE: u8 = 23;
     pub(super) const BINDING_RULE: u8 = 25;
     pub(super) const AUTH_METHOD: u8 = 27;
-    /// Chunks of large writes that were still in progress.
+    /// The type of the record in which Consul saves partly received writes that it had split across
+    /// several Raft log entries.
     pub(super) const CHUNKS: u8 = 29;
 }
 

@@ -83,13 +83,15 @@ pub(super) fn is_go_zero(value: &Value) -> bool {
     }
 }
 
-/// Returns `read` if it is `Some`, the default if `value` is nil, and a type error otherwise.
+/// Returns `read`, the result of decoding `value`, if decoding succeeded. Otherwise returns the
+/// type's default if `value` is nil, or else an error that names the `expected` type.
 fn default_if_nil<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {
     read.or_else(|| value.is_nil().then(T::default))
         .ok_or_else(|| format!("it is not a {expected}"))
 }
 
-/// Implements [`ConsulCodec`] from a pack expression and an unpack expression for each type.
+/// Implements `ConsulCodec` for each listed type, from one expression that encodes it and one that
+/// decodes it.
 macro_rules! packed {
     ($($type:ty: |$it:ident| $pack:expr, |$value:ident| $unpack:expr;)+) => {$(
         impl ConsulCodec for $type {
@@ -226,8 +228,8 @@ impl ConsulCodec for Json {
         Ok(match value {
             Value::Nil => Self::Null,
             Value::Boolean(flag) => (*flag).into(),
-            // Go parses every JSON number as a float, but prints whole numbers without a fraction.
-            // Do the same.
+            // Go stores every JSON number as a float but prints `1.0` as `1`. Convert whole numbers
+            // to integers, so that the JSON matches Consul's.
             Value::Integer(_) | Value::F32(_) | Value::F64(_) => {
                 value.to_string().parse().unwrap_or_default()
             }

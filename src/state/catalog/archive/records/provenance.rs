@@ -22,7 +22,8 @@ pub struct SkippedRecords {
     pub kind: String,
     pub count: usize,
     pub reason: &'static str,
-    /// Names of the first few records, if they have non-secret names.
+    /// Names of the first few skipped records, as examples for the user. Records without a
+    /// non-secret name are not listed.
     pub names: Vec<String>,
 }
 
@@ -52,8 +53,8 @@ impl ArchiveProvenance {
         }
     }
 
-    /// Counts a record of an unsupported type. Its contents are never inspected, since they may
-    /// include private keys or tokens.
+    /// Counts a snapshot record that was skipped because lictor does not support its type. Its
+    /// contents are never inspected, since they may include private keys or tokens.
     pub(super) fn count_unsupported_record(&mut self, kind: u8) {
         self.is_enterprise |= matches!(kind, 65 | 69);
         let unknown = format!("records of type {kind}");

@@ -30,7 +30,8 @@ pub(in crate::catalog::archive) fn state_file_reader(
     let built_in = (!catalog.acl.tokens.is_empty())
         .then(|| (record_type::POLICY, AclPolicy::global_management().pack()));
     let rows = catalog.row_keys().filter_map(|key| {
-        to_consul_record(catalog, datacenter, &key).or_else(|| embed_row_in_index_record(catalog, &key))
+        to_consul_record(catalog, datacenter, &key)
+            .or_else(|| embed_row_in_index_record(catalog, &key))
     });
     let records = built_in.into_iter().chain(rows).chain(bootstrap);
     let records = records.map(|(kind, value)| encode_record(&[kind], &value));
@@ -101,13 +102,15 @@ fn to_consul_record(
         RowKey::BindingRule(id) => {
             (record_type::BINDING_RULE, catalog.acl.bindings.get(id)?.pack())
         }
-        // All other tables, including future ones, are written by `lictor_record`.
+        // Consul has no record type for the remaining tables, so `to_lictor_record` writes their
+        // rows.
         _ => return None,
     })
 }
 
-/// Wraps a catalog row that Consul has no record type for in a table-index record. Consul reads
-/// that as the index of a table named `lictor` and ignores the embedded row.
+/// Embeds a catalog row that Consul has no record type for in an `INDEX` record, which normally
+/// holds a table's last-modified index. Consul sees only the index of a table named `lictor`, and
+/// ignores the fields with the row.
 fn embed_row_in_index_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
     Some((
@@ -128,8 +131,8 @@ fn encode_record(prefix: &[u8], value: &Value) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Writes MessagePack, encoding binary data as strings like Consul does. Consul panics on a key of
-/// the newer `bin` type.
+/// Writes MessagePack, encoding binary data with the `str` type as Consul does. Consul panics if a
+/// key/value key is encoded with MessagePack's newer `bin` type.
 fn write_msgpack(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
     let count = |items| u32::try_from(items).map_err(io::Error::other);
     match value {

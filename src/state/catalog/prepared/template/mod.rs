@@ -12,8 +12,8 @@ use crate::catalog::prepared::interpolation::{
 
 #[derive(Clone, Debug)]
 pub(in crate::catalog::prepared) struct CompiledTemplate {
-    /// The parsed string fields of the service query, in the order of
-    /// [`ServiceQuery::visit_strings`].
+    /// Each string in the prepared query's `Service` definition, parsed for `${…}` interpolations,
+    /// in the order in which `ServiceQuery::visit_strings` visits them.
     strings: Vec<InterpolatedString>,
     /// Matched against the requested name to provide the groups for `match(n)`.
     regexp: Option<Regex>,
@@ -56,8 +56,8 @@ impl fmt::Display for TemplateError {
 impl std::error::Error for TemplateError {}
 
 impl CompiledTemplate {
-    /// Compiles a template and test-renders it with its own name, which is the shortest name that
-    /// it matches.
+    /// Compiles a prepared query template. To find evaluation errors early, also renders it once,
+    /// as if a client had requested exactly the template's name.
     pub(in crate::catalog::prepared) fn compile(
         query: &PreparedQuery,
     ) -> Result<Self, TemplateError> {
@@ -120,7 +120,8 @@ fn compile_regexp(text: &str) -> Result<Regex, TemplateError> {
     builder.dfa_size_limit(QUERY_REGEXP_COMPILED_BYTES_MAX);
     builder.build().map_err(|error| {
         let message = error.to_string();
-        // Keep only the last line of the error. The earlier lines are a diagram of its position.
+        // The `regex` crate's message starts with a multi-line diagram of the error's position.
+        // Keep only the last line, which has the reason.
         let last = message.lines().last().unwrap_or_default();
         TemplateError::Regexp(format!("{}: `{text}`", last.trim_start_matches("error: ")))
     })
