@@ -284,7 +284,7 @@ pub(crate) fn read_space_separated<T: PartialEq>(
                 report_error_at_key(diagnostics, object, key, &reason);
             }
             Err(reason) => {
-                report_error_at_key(diagnostics, object, key, &format!("`{label}`: {reason}"))
+                report_error_at_key(diagnostics, object, key, &format!("`{label}`: {reason}"));
             }
         }
         if ADDRESSES_MAX < addrs.len() {

@@ -112,7 +112,7 @@ impl AgentTask {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
                 Some(until) => {
-                    self.tracker.resume_ttl_after_restart(id, Some(until.since(wall)), now)
+                    self.tracker.resume_ttl_after_restart(id, Some(until.since(wall)), now);
                 }
                 // The TTL had already expired before the shutdown. Do not start its timer, or the
                 // expiry would be reported twice.

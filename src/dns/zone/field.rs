@@ -280,7 +280,7 @@ fn encode_field(
         }
         RdataField::Salt => dnssec_fields::encode_salt(tokens.expect_next_token("a salt")?, wire)?,
         RdataField::Hash => {
-            dnssec_fields::encode_nsec3_hash(tokens.expect_next_token("a hash")?, wire)?
+            dnssec_fields::encode_nsec3_hash(tokens.expect_next_token("a hash")?, wire)?;
         }
     }
     Ok(())

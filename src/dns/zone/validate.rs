@@ -149,7 +149,7 @@ fn validate_subtree(
     let is_wildcard = path.last().is_some_and(|label| label == b"*");
     match occlusion {
         Occlusion::Cut => {
-            drop_rrsets_hidden_by_delegation(&mut node.value, path, &[], context, diagnostics)
+            drop_rrsets_hidden_by_delegation(&mut node.value, path, &[], context, diagnostics);
         }
         // At a delegation, keep only NS, DS, RRSIG and glue. A CNAME is kept too, so that
         // `find_cname_or_dname_conflict` reports it as an error instead of it being dropped with a

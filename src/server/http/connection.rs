@@ -69,7 +69,7 @@ pub(super) async fn serve_connection(
     // This also drops the handler of a request that is still in progress.
     let stream = connection.into_parts().io.into_inner();
     // `TimeoutStream` hides the client's EOF while a request must run to completion. Turn that off,
-    // because `lingering_close` below waits for the EOF.
+    // because `shutdown_and_discard_input` below waits for the EOF.
     phase.set_complete_despite_disconnect(false);
     shutdown_and_discard_input(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
     if let Err(error) = result {

@@ -165,7 +165,7 @@ async fn serve(
     };
     match result {
         Ok(()) => {
-            shutdown_and_discard_input(stream, LINGER_TIMEOUT, &CancellationToken::new()).await
+            shutdown_and_discard_input(stream, LINGER_TIMEOUT, &CancellationToken::new()).await;
         }
         Err(error) => {
             tracing::debug!(%peer, error = %error, "a connection for forwarded HTTP requests failed");

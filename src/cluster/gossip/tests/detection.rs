@@ -19,7 +19,7 @@ fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) 
         if is_probed {
             let name = network.agents[1].name.clone();
             network.with_membership(0, |membership, now| {
-                membership.check_member_liveness_now(&name, now)
+                membership.check_member_liveness_now(&name, now);
             });
         }
         let failed =
@@ -59,7 +59,7 @@ fn member_stopped_for_three_seconds_stays_alive() {
         if seed % 2 == 0 {
             let name = network.agents[1].name.clone();
             network.with_membership(0, |membership, now| {
-                membership.check_member_liveness_now(&name, now)
+                membership.check_member_liveness_now(&name, now);
             });
         }
         network.run_for(Duration::from_secs(3));

@@ -102,7 +102,7 @@ fn to_consul_record(
         RowKey::BindingRule(id) => {
             (record_type::BINDING_RULE, catalog.acl.bindings.get(id)?.pack())
         }
-        // Consul has no record type for the remaining tables, so `to_lictor_record` writes their
+        // Consul has no record type for the remaining tables, so `embed_row_in_index_record` writes their
         // rows.
         _ => return None,
     })
