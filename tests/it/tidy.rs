@@ -94,7 +94,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
 const RESTRICTED_IMPORTS: &[(&str, &str)] = &[
     ("forward", "responder::upstream"),
     ("cli", "catalog::archive"),
-    ("cli", "forward::name_servers"),
+    ("cli", "forward::parse_name_servers"),
 ];
 
 /// The crates and paths that each module must not use.

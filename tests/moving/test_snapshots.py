@@ -148,7 +148,7 @@ class Snapshots(Site):
         self.assertIn("the same cluster", self.new.run("import", "-from", self.new.http, code=1))
         self.assertEqual(sample.answers(self.new), before)
         abroad = self.server(LICTOR, 3, 'datacenter = "dc2"')
-        self.assertIn('of the datacenter "dc1"', abroad.run("import", "-from", self.old.http, code=1))
+        self.assertIn('from the datacenter "dc1"', abroad.run("import", "-from", self.old.http, code=1))
         self.assertEqual(abroad.ask("GET", "kv/plain")[0], 404)
         self.new.run("import", "-from", self.old.http, "-force")
         self.assertEqual(self.new.ask("GET", "kv/live")[0], 404)

@@ -13,7 +13,7 @@ use crate::probe::url::{NormalizedUrl, decode_zoned_host};
 pub(super) struct ProbeRequest {
     method: Method,
     url: Url,
-    build_headers: HeaderMap,
+    headers: HeaderMap,
     body: String,
 }
 
@@ -37,7 +37,7 @@ impl ProbeRequest {
                 .entry(header::AUTHORIZATION)
                 .or_insert(parse_header_value(&format!("Basic {login}"))?);
         }
-        Ok(Self { method, url, build_headers: headers, body: probe.body.to_owned() })
+        Ok(Self { method, url, headers, body: probe.body.to_owned() })
     }
 
     pub(super) fn is_https(&self) -> bool {
@@ -63,7 +63,7 @@ impl ProbeRequest {
         let port = self.url.port().map(|port| format!(":{port}")).unwrap_or_default();
         let host =
             parse_header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
-        message.headers_mut().clone_from(&self.build_headers);
+        message.headers_mut().clone_from(&self.headers);
         message.headers_mut().entry(header::HOST).or_insert(host);
         Ok(message)
     }
@@ -103,14 +103,14 @@ impl ProbeRequest {
                 &(previous.origin().ascii_serialization() + &path_and_query(&previous)),
             )
         {
-            self.build_headers.insert(header::REFERER, referer);
+            self.headers.insert(header::REFERER, referer);
         }
         true
     }
 
     fn remove_headers(&mut self, names: &[&str]) {
         for name in names {
-            self.build_headers.remove(*name);
+            self.headers.remove(*name);
         }
     }
 }

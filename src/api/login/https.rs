@@ -16,7 +16,7 @@ pub(in crate::login) struct HttpsClient {
     ca_certs: Vec<CertificateDer<'static>>,
     redirects_max: usize,
     /// Built lazily, because loading the system roots is slow.
-    get_or_build_client: OnceCell<Client>,
+    client: OnceCell<Client>,
 }
 
 pub(in crate::login) struct JsonRequest<'a> {
@@ -52,7 +52,7 @@ impl HttpsClient {
         let ca_certs = CertificateDer::pem_slice_iter(pem.as_bytes());
         let ca_certs = ca_certs.collect::<Result<Vec<_>, _>>().ok()?;
         let is_valid = pem.trim().is_empty() || !ca_certs.is_empty();
-        is_valid.then(|| Self { ca_certs, redirects_max, get_or_build_client: OnceCell::new() })
+        is_valid.then(|| Self { ca_certs, redirects_max, client: OnceCell::new() })
     }
 
     /// Sends the request and parses the JSON response.
@@ -105,7 +105,7 @@ impl HttpsClient {
                 tokio::task::spawn_blocking(move || build_client(ca_certs, redirects_max)).await;
             built.map_err(|error| error.to_string())?
         };
-        self.get_or_build_client.get_or_try_init(init).await
+        self.client.get_or_try_init(init).await
     }
 }
 

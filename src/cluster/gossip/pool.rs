@@ -60,7 +60,7 @@ pub struct GossipPool {
     requests: mpsc::Sender<PoolRequest>,
     members: watch::Receiver<Arc<Vec<Member>>>,
     coordinates: watch::Receiver<PoolCoordinates>,
-    watch_blocked_udp: watch::Receiver<Option<BlockedUdp>>,
+    blocked_udp: watch::Receiver<Option<BlockedUdp>>,
     events: Arc<Mutex<mpsc::Receiver<WireUserEvent>>>,
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
@@ -147,7 +147,7 @@ impl GossipPool {
             requests,
             members,
             coordinates,
-            watch_blocked_udp: blocked_udp,
+            blocked_udp,
             events,
             keyring,
             dialer,
@@ -165,7 +165,7 @@ impl GossipPool {
     /// Returns a watch on the members to which UDP is blocked, if any.
     #[must_use]
     pub fn watch_blocked_udp(&self) -> watch::Receiver<Option<BlockedUdp>> {
-        self.watch_blocked_udp.clone()
+        self.blocked_udp.clone()
     }
 
     /// Returns this agent's current network coordinate.

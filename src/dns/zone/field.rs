@@ -33,7 +33,7 @@ impl<'w, 't> TokenCursor<'w, 't> {
     }
 
     /// Returns the next token, or an error that names the missing field.
-    pub(super) fn expect_next_token(
+    pub(super) fn expect_token(
         &mut self,
         field_name: &str,
     ) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
@@ -163,7 +163,7 @@ fn encode_generic_rdata(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let length = tokens.expect_next_token("a number of bytes")?;
+    let length = tokens.expect_token("a number of bytes")?;
     let bytes = token::parse_number(length, "length", u32::from(u16::MAX))?;
     if tokens.peek().is_some() {
         encode_remaining_hex_tokens(tokens, wire)?;
@@ -184,106 +184,103 @@ fn encode_field(
 ) -> Result<(), ZoneSyntaxError> {
     match field {
         RdataField::Name => {
-            wire.extend(token::encode_name(tokens.expect_next_token("a name")?, origin)?);
+            wire.extend(token::encode_name(tokens.expect_token("a name")?, origin)?);
         }
         RdataField::Ipv4 => {
             let address: Ipv4Addr =
-                parse_token(tokens.expect_next_token("an IPv4 address")?, "IPv4 address")?;
+                parse_token(tokens.expect_token("an IPv4 address")?, "IPv4 address")?;
             wire.extend(address.octets());
         }
         RdataField::Ipv6 => {
             let address: Ipv6Addr =
-                parse_token(tokens.expect_next_token("an IPv6 address")?, "IPv6 address")?;
+                parse_token(tokens.expect_token("an IPv6 address")?, "IPv6 address")?;
             wire.extend(address.octets());
         }
         RdataField::U8(field_name) => {
-            encode_u8(tokens.expect_next_token(field_name)?, field_name, wire)?;
+            encode_u8(tokens.expect_token(field_name)?, field_name, wire)?;
         }
         RdataField::U16(field_name) => {
-            let number = token::parse_number(
-                tokens.expect_next_token(field_name)?,
-                field_name,
-                u32::from(u16::MAX),
-            )?;
-            wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
+            let token = tokens.expect_token(field_name)?;
+            encode_u16(token::parse_number(token, field_name, u32::from(u16::MAX))?, wire);
         }
         RdataField::U32(field_name) => {
-            wire.extend(
-                token::parse_number(tokens.expect_next_token(field_name)?, field_name, u32::MAX)?
-                    .to_be_bytes(),
-            );
+            let token = tokens.expect_token(field_name)?;
+            wire.extend(token::parse_number(token, field_name, u32::MAX)?.to_be_bytes());
         }
         RdataField::Seconds(field_name) => {
-            wire.extend(
-                token::parse_seconds(tokens.expect_next_token(field_name)?, field_name, u32::MAX)?
-                    .to_be_bytes(),
-            );
+            let token = tokens.expect_token(field_name)?;
+            wire.extend(token::parse_seconds(token, field_name, u32::MAX)?.to_be_bytes());
         }
         RdataField::Algorithm => {
-            encode_u8_or_mnemonic(
-                tokens.expect_next_token("an algorithm")?,
-                "algorithm",
-                ALGORITHMS,
-                wire,
-            )?;
+            let token = tokens.expect_token("an algorithm")?;
+            encode_u8_or_mnemonic(token, "algorithm", ALGORITHMS, wire)?;
         }
-        RdataField::CertType => {
-            let token = tokens.expect_next_token("a certificate type")?;
-            let entry = CERT_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw));
-            let number = match entry {
-                Some((_, number)) => u32::from(*number),
-                None => token::parse_number(token, "certificate type", u32::from(u16::MAX))?,
-            };
-            wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
-        }
-        RdataField::String => encode_character_string(tokens.expect_next_token("a string")?, wire)?,
+        RdataField::CertType => encode_cert_type(tokens, wire)?,
+        RdataField::String => encode_character_string(tokens.expect_token("a string")?, wire)?,
         RdataField::Strings => {
-            encode_txt_token(tokens.expect_next_token("a string")?, wire)?;
+            encode_txt_token(tokens.expect_token("a string")?, wire)?;
             while let Some(token) = tokens.next() {
                 encode_txt_token(token, wire)?;
             }
         }
-        RdataField::CaaTag => encode_caa_tag(tokens.expect_next_token("a tag")?, wire)?,
+        RdataField::CaaTag => encode_caa_tag(tokens.expect_token("a tag")?, wire)?,
         RdataField::Text => {
-            wire.extend(token::parse_string(
-                tokens.expect_next_token("a string")?,
-                usize::from(u16::MAX),
-            )?);
+            let token = tokens.expect_token("a string")?;
+            wire.extend(token::parse_string(token, usize::from(u16::MAX))?);
         }
         RdataField::Hex => {
-            tokens.peek().map_or_else(
-                || tokens.expect_next_token("hexadecimal data").map(|_| ()),
-                |_| Ok(()),
-            )?;
+            if tokens.peek().is_none() {
+                tokens.expect_token("hexadecimal data")?;
+            }
             encode_remaining_hex_tokens(tokens, wire)?;
         }
         RdataField::Base64 => encode_remaining_base64_tokens(tokens, wire)?,
-        RdataField::Eui(bytes) => encode_eui(tokens.expect_next_token("an EUI")?, bytes, wire)?,
+        RdataField::Eui(bytes) => encode_eui(tokens.expect_token("an EUI")?, bytes, wire)?,
         RdataField::TypeBitmap => dnssec_fields::encode_type_bitmap(tokens, wire)?,
         RdataField::Location => loc::encode_loc(tokens, wire)?,
         RdataField::SvcParams => svc_params::encode_svc_params(tokens, wire)?,
         RdataField::AplPrefixes => rare_fields::encode_apl_prefixes(tokens, wire)?,
         RdataField::IpsecGateway => rare_fields::encode_ipsec_gateway(tokens, origin, wire)?,
         RdataField::Locator => {
-            rare_fields::encode_locator(tokens.expect_next_token("a locator")?, wire)?;
+            rare_fields::encode_locator(tokens.expect_token("a locator")?, wire)?;
         }
         RdataField::Nsap => {
-            rare_fields::encode_nsap(tokens.expect_next_token("an OSI address")?, wire)?;
+            rare_fields::encode_nsap(tokens.expect_token("an OSI address")?, wire)?;
         }
         RdataField::WksServices => rare_fields::encode_wks_services(tokens, wire)?,
         RdataField::NxtBitmap => rare_fields::encode_nxt_bitmap(tokens, wire)?,
         RdataField::Type => {
-            dnssec_fields::encode_record_type(tokens.expect_next_token("a type")?, wire)?;
+            dnssec_fields::encode_record_type(tokens.expect_token("a type")?, wire)?;
         }
         RdataField::Timestamp => {
-            dnssec_fields::encode_timestamp(tokens.expect_next_token("a timestamp")?, wire)?;
+            dnssec_fields::encode_timestamp(tokens.expect_token("a timestamp")?, wire)?;
         }
-        RdataField::Salt => dnssec_fields::encode_salt(tokens.expect_next_token("a salt")?, wire)?,
+        RdataField::Salt => dnssec_fields::encode_salt(tokens.expect_token("a salt")?, wire)?,
         RdataField::Hash => {
-            dnssec_fields::encode_nsec3_hash(tokens.expect_next_token("a hash")?, wire)?;
+            dnssec_fields::encode_nsec3_hash(tokens.expect_token("a hash")?, wire)?;
         }
     }
     Ok(())
+}
+
+/// Parses the type of a CERT record, as a mnemonic or a number (RFC 4398 §2.2).
+fn encode_cert_type(
+    tokens: &mut TokenCursor<'_, '_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
+    let token = tokens.expect_token("a certificate type")?;
+    let entry = CERT_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw));
+    let number = match entry {
+        Some((_, number)) => u32::from(*number),
+        None => token::parse_number(token, "certificate type", u32::from(u16::MAX))?,
+    };
+    encode_u16(number, wire);
+    Ok(())
+}
+
+/// Appends a number that the caller has checked to fit into 16 bits.
+fn encode_u16(number: u32, wire: &mut Vec<u8>) {
+    wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
 }
 
 fn parse_token<T: std::str::FromStr>(
@@ -388,7 +385,7 @@ pub(super) fn encode_remaining_base64_tokens(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let first = tokens.expect_next_token("base 64 data")?;
+    let first = tokens.expect_token("base 64 data")?;
     let mut text = first.raw.to_owned();
     while let Some(token) = tokens.next() {
         text.push_str(token.raw);

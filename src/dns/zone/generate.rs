@@ -23,7 +23,7 @@ pub(super) fn expand_generate_directive(
     at: u32,
     mut tokens: TokenCursor<'_, '_>,
 ) -> Result<(), ZoneSyntaxError> {
-    let range = GenerateRange::parse(tokens.expect_next_token("a range")?)?;
+    let range = GenerateRange::parse(tokens.expect_token("a range")?)?;
     let segments = parse_template(&read_generate_record_template(&mut tokens)?, at)?;
     let mut step = range.first;
     let mut line = String::new();
@@ -86,16 +86,16 @@ fn read_generate_record_template(
     tokens: &mut TokenCursor<'_, '_>,
 ) -> Result<String, ZoneSyntaxError> {
     let at = tokens.offset();
-    let mut line = token_with_quotes(tokens.expect_next_token("an owner")?);
+    let mut line = token_with_quotes(tokens.expect_token("an owner")?);
     let mnemonic = loop {
-        let token = tokens.expect_next_token("a type")?;
+        let token = tokens.expect_token("a type")?;
         let _ = write!(line, " {}", token_with_quotes(token));
         let is_ttl = token.raw.starts_with(|ch: char| ch.is_ascii_digit());
         if !is_ttl && !is_class(token.raw) {
             break token.raw;
         }
     };
-    let first = tokens.expect_next_token("data")?;
+    let first = tokens.expect_token("data")?;
     // BIND accepts all data fields inside one pair of quotes, as in `MX "10 mail$"`. Remove those
     // quotes, unless the type's data starts with a string, as for TXT.
     let is_string = layout::find_by_mnemonic(mnemonic)

@@ -11,7 +11,7 @@ pub(super) fn encode_loc(
 ) -> Result<(), ZoneSyntaxError> {
     let latitude = parse_angle(tokens, "latitude", 90, ["N", "S"])?;
     let longitude = parse_angle(tokens, "longitude", 180, ["E", "W"])?;
-    let altitude = parse_altitude(tokens.expect_next_token("an altitude")?)?;
+    let altitude = parse_altitude(tokens.expect_token("an altitude")?)?;
     // RFC 1876 §3: size, horizontal precision and vertical precision default to 1 m, 10,000 m and
     // 10 m.
     let mut sizes = [0x12, 0x16, 0x13];
@@ -74,11 +74,11 @@ fn parse_angle(
     degrees_max: u32,
     [positive, negative]: [&str; 2],
 ) -> Result<u32, ZoneSyntaxError> {
-    let first = tokens.expect_next_token(field_name)?;
+    let first = tokens.expect_token(field_name)?;
     let mut total = token::parse_number(first, field_name, degrees_max)? * DEGREE;
     let mut unit = 60_000;
     loop {
-        let token = tokens.expect_next_token("a direction")?;
+        let token = tokens.expect_token("a direction")?;
         if token.raw.eq_ignore_ascii_case(positive) || token.raw.eq_ignore_ascii_case(negative) {
             if degrees_max * DEGREE < total {
                 return Err(ZoneSyntaxError::new(

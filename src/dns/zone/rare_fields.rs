@@ -78,15 +78,12 @@ pub(super) fn encode_ipsec_gateway(
     origin: Option<&Name>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let gateway_type = tokens.expect_next_token("a gateway type")?;
+    let gateway_type = tokens.expect_token("a gateway type")?;
     let number = token::parse_number(gateway_type, "gateway type", 3)?;
-    let algorithm = token::parse_number(
-        tokens.expect_next_token("an algorithm")?,
-        "algorithm",
-        u32::from(u8::MAX),
-    )?;
+    let algorithm =
+        token::parse_number(tokens.expect_token("an algorithm")?, "algorithm", u32::from(u8::MAX))?;
     wire.extend([number, algorithm].map(|number| u8::try_from(number).unwrap_or(u8::MAX)));
-    let gateway = tokens.expect_next_token("a gateway")?;
+    let gateway = tokens.expect_token("a gateway")?;
     let invalid = || {
         let text = format!(
             "`{}` is not a valid gateway of type {number}",
@@ -183,12 +180,8 @@ pub(super) fn encode_wks_services(
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     wire.push(
-        u8::try_from(parse_number_or_mnemonic(
-            tokens.expect_next_token("a protocol")?,
-            PROTOCOLS,
-            255,
-        )?)
-        .unwrap_or(0),
+        u8::try_from(parse_number_or_mnemonic(tokens.expect_token("a protocol")?, PROTOCOLS, 255)?)
+            .unwrap_or(0),
     );
     let mut ports = BTreeSet::new();
     while let Some(token) = tokens.next() {

@@ -102,19 +102,18 @@ impl<'f> ZoneReader<'f> {
             None => self.read_record(context, entry, None),
             Some(directive) => {
                 let mut tokens = TokenCursor::new(entry);
-                let token = tokens.expect_next_token("a directive")?;
+                let token = tokens.expect_token("a directive")?;
                 match directive.to_ascii_uppercase().as_str() {
                     "ORIGIN" => {
                         let origin = token::parse_name(
-                            tokens.expect_next_token("a name")?,
+                            tokens.expect_token("a name")?,
                             context.origin.as_ref(),
                         )?;
                         context.origin = Some(origin);
                         tokens.expect_end()
                     }
                     "TTL" => {
-                        self.default_ttl =
-                            Some(token::parse_ttl(tokens.expect_next_token("a TTL")?)?);
+                        self.default_ttl = Some(token::parse_ttl(tokens.expect_token("a TTL")?)?);
                         tokens.expect_end()
                     }
                     "INCLUDE" => self.read_include(context, token, tokens),
@@ -141,7 +140,7 @@ impl<'f> ZoneReader<'f> {
         directive: ZoneToken<'_>,
         mut tokens: TokenCursor<'_, '_>,
     ) -> Result<(), ZoneSyntaxError> {
-        let path = tokens.expect_next_token("a file")?;
+        let path = tokens.expect_token("a file")?;
         let origin = match tokens.next() {
             Some(token) => Some(token::parse_name(token, context.origin.as_ref())?),
             None => context.origin.clone(),
@@ -182,7 +181,7 @@ impl<'f> ZoneReader<'f> {
         let offset = directive_offset.unwrap_or(tokens.offset());
         if !entry.is_indented {
             let owner =
-                token::parse_name(tokens.expect_next_token("an owner")?, context.origin.as_ref());
+                token::parse_name(tokens.expect_token("an owner")?, context.origin.as_ref());
             context.owner = owner
                 .as_ref()
                 .map_or(PreviousOwner::Invalid, |owner| PreviousOwner::Valid(owner.clone()));
@@ -245,7 +244,7 @@ struct RecordHeader {
 fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader, ZoneSyntaxError> {
     let (mut ttl, mut has_class) = (None, false);
     loop {
-        let token = tokens.expect_next_token("a type")?;
+        let token = tokens.expect_token("a type")?;
         if is_class(token.raw) {
             require_single_in_class(token, has_class)?;
             has_class = true;

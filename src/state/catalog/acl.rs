@@ -84,9 +84,7 @@ impl Catalog {
     /// it is not authoritative.
     #[must_use]
     pub fn is_restored_global_token(&self, token: &AclToken) -> bool {
-        !token.is_local
-            && !token.is_anonymous()
-            && token.create_revision < self.table_revisions.restored
+        !token.is_local && !token.is_anonymous() && token.create_revision < self.tables.restored
     }
 
     /// Returns the built-in policy, followed by the stored policies ordered by ID.

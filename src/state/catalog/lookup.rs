@@ -51,7 +51,7 @@ impl Catalog {
     #[must_use]
     pub fn node_revision(&self, folded_name: &str) -> Revision {
         let found = self.node(folded_name).map(|entry| entry.revision);
-        found.unwrap_or(self.table_revisions.node_extinction).max(self.table_revisions.restored)
+        found.unwrap_or(self.tables.node_extinction).max(self.tables.restored)
     }
 
     #[must_use]
@@ -69,7 +69,7 @@ impl Catalog {
     #[must_use]
     pub fn service_revision(&self, folded_name: &str) -> Revision {
         let found = self.service(folded_name).map(|entry| entry.revision);
-        found.unwrap_or(self.table_revisions.service_extinction).max(self.table_revisions.restored)
+        found.unwrap_or(self.tables.service_extinction).max(self.tables.restored)
     }
 
     /// Returns the `X-Consul-Index` for a query about one service, which is normally the revision
@@ -80,7 +80,7 @@ impl Catalog {
     /// index that they got from a different query.
     #[must_use]
     pub fn service_blocking_query_index(&self, folded_name: &str) -> Revision {
-        let tables = &self.table_revisions;
+        let tables = &self.tables;
         if self.services.contains_key(folded_name) || Revision(0) < tables.service_extinction {
             return self.service_revision(folded_name);
         }
@@ -95,7 +95,7 @@ impl Catalog {
         if self.nodes.contains_key(folded_name) {
             revision
         } else {
-            revision.max(self.table_revisions.checks)
+            revision.max(self.tables.checks)
         }
     }
 
@@ -173,7 +173,7 @@ impl Catalog {
     #[must_use]
     pub fn key_revision(&self, key: impl AsRef<[u8]>) -> Revision {
         let found = self.kv_pair(key).map(|entry| entry.modify_revision);
-        found.unwrap_or(self.table_revisions.kv).max(self.table_revisions.restored).max(Revision(1))
+        found.unwrap_or(self.tables.kv).max(self.tables.restored).max(Revision(1))
     }
 
     /// Returns the pairs whose keys start with `prefix`, ordered by key.
@@ -200,8 +200,8 @@ impl Catalog {
         let set = || self.kv_pairs_with_prefix(prefix).map(|entry| entry.modify_revision).max();
         let deleted = || self.tombstones_with_prefix(prefix).map(|(_, revision)| *revision).max();
         let latest = if prefix.is_empty() { None } else { set().max(deleted()) };
-        let revision = latest.map(|latest| latest.max(self.table_revisions.tombstones_reaped));
-        revision.unwrap_or(self.table_revisions.kv).max(Revision(1))
+        let revision = latest.map(|latest| latest.max(self.tables.tombstones_reaped));
+        revision.unwrap_or(self.tables.kv).max(Revision(1))
     }
 
     /// Returns each tombstone under `prefix`: the deleted key or key prefix, and the revision of
@@ -252,7 +252,7 @@ impl Catalog {
     #[must_use]
     pub fn session_revision(&self, id: SessionId) -> Revision {
         let found = self.session(id).map(|found| found.modify_revision);
-        found.unwrap_or(self.table_revisions.sessions).max(self.table_revisions.restored)
+        found.unwrap_or(self.tables.sessions).max(self.tables.restored)
     }
 
     /// Returns the blocking-query index for a node's sessions: the last revision at which a session
@@ -260,7 +260,7 @@ impl Catalog {
     #[must_use]
     pub fn node_session_revision(&self, node: &NodeName) -> Revision {
         let created = self.sessions_on_node(node).map(|session| session.modify_revision).max();
-        created.unwrap_or_default().max(self.table_revisions.session_extinction)
+        created.unwrap_or_default().max(self.tables.session_extinction)
     }
 
     /// Returns the stored autopilot configuration, or the defaults if none is stored.

@@ -78,7 +78,7 @@ pub struct Catalog {
     /// Outcomes of the dynamic updates whose signatures are still valid, so that a replay is not
     /// applied twice.
     pub(in crate::catalog) update_receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
-    pub(in crate::catalog) table_revisions: TableRevisions,
+    pub(in crate::catalog) tables: TableRevisions,
 }
 
 /// The revision at which each table last changed, and other catalog-wide metadata.
@@ -231,6 +231,6 @@ impl Catalog {
     /// Returns the revision at which each table last changed.
     #[must_use]
     pub fn table_revisions(&self) -> TableRevisions {
-        self.table_revisions
+        self.tables
     }
 }

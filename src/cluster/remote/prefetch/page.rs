@@ -45,8 +45,7 @@ pub(in crate::remote) struct PrefetchPage {
     pub(super) all: Option<Vec<ServiceName>>,
     /// A hash of the revisions of all services that the request's ACL rules can read. The agent
     /// compares it with its own copy, and fetches all services again on a mismatch.
-    #[serde(rename = "checksum")]
-    pub(super) hash_service_revisions: u64,
+    pub(super) checksum: u64,
 }
 
 /// The changes to one service. A large service is split across several pages.
@@ -99,8 +98,7 @@ pub(in crate::remote) fn build_changed_services_page(
     };
     let revision_of =
         |service: &ServiceEntry| service.revision.max(view.table_revisions().restored);
-    page.hash_service_revisions =
-        hash_service_revisions(visible.iter().map(|service| revision_of(service)));
+    page.checksum = hash_service_revisions(visible.iter().map(|service| revision_of(service)));
     let (known, after) = (request.known, request.after.as_ref());
     let mut bytes = 0;
     for service in visible.iter().filter(|service| known < revision_of(service)) {

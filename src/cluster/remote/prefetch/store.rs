@@ -102,8 +102,7 @@ impl PrefetchStore {
             None => self.known = pass_revision,
         }
         !is_only_page
-            || hash_service_revisions(self.services.values().map(|it| it.revision))
-                == page.hash_service_revisions
+            || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.checksum
     }
 
     /// Returns a revision up to which the stored data of a service includes every change, or `None`

@@ -349,20 +349,15 @@ struct GlueBuilder<'i> {
     ttl: Ttl,
     sets: Vec<AdditionalSet>,
     /// Maps an SRV target to the index of its address records in `sets`.
-    add_address_glue: SmallIndexMap<SrvTargetKey<'i>>,
+    address_glue: SmallIndexMap<SrvTargetKey<'i>>,
     /// Maps a lowercase node name to the index of its TXT records in `sets`.
-    add_txt_glue: SmallIndexMap<&'i str>,
+    txt_glue: SmallIndexMap<&'i str>,
 }
 
 impl<'i> GlueBuilder<'i> {
     fn new(count: usize, ttl: Ttl) -> Self {
         let sets = Vec::with_capacity(count);
-        Self {
-            ttl,
-            sets,
-            add_address_glue: SmallIndexMap::new(),
-            add_txt_glue: SmallIndexMap::new(),
-        }
+        Self { ttl, sets, address_glue: SmallIndexMap::new(), txt_glue: SmallIndexMap::new() }
     }
 
     /// Adds the address records of an SRV target if necessary, and returns a link to them. Returns
@@ -371,8 +366,8 @@ impl<'i> GlueBuilder<'i> {
         if resolved.ips.is_empty() {
             return None;
         }
-        let set = self.add_address_glue.get(resolved.key).unwrap_or_else(|| {
-            self.add_address_glue.insert(resolved.key, self.sets.len());
+        let set = self.address_glue.get(resolved.key).unwrap_or_else(|| {
+            self.address_glue.insert(resolved.key, self.sets.len());
             let records = resolved.ips.iter().map(|ip| (self.ttl, RecordData::Address(ip)));
             push_additional_set(&mut self.sets, resolved.name, records)
         });
@@ -381,8 +376,8 @@ impl<'i> GlueBuilder<'i> {
 
     /// Adds the TXT records for a node's metadata if necessary, and returns a link to them.
     fn add_txt_glue(&mut self, node: &'i Node, name: WireName, is_for_target: bool) -> Glue {
-        let set = self.add_txt_glue.get(node.name.folded()).unwrap_or_else(|| {
-            self.add_txt_glue.insert(node.name.folded(), self.sets.len());
+        let set = self.txt_glue.get(node.name.folded()).unwrap_or_else(|| {
+            self.txt_glue.insert(node.name.folded(), self.sets.len());
             let records = meta_to_txt(&node.meta).map(|data| (self.ttl, data.into()));
             push_additional_set(&mut self.sets, name, records)
         });

@@ -59,7 +59,7 @@ impl PacketInfo {
 pub(in crate::server::dns::udp) struct QueryBatch {
     buffers: Box<[[u8; DATAGRAM_BYTES_MAX]; BATCH_SIZE]>,
     /// Per-datagram headers, filled in by the kernel.
-    allocate_receive_headers: MultiHeaders<SockaddrStorage>,
+    headers: MultiHeaders<SockaddrStorage>,
 }
 
 impl QueryBatch {
@@ -69,7 +69,7 @@ impl QueryBatch {
             reason = "128 KiB, once per thread, and moved to the heap"
         )]
         let buffers = Box::new([[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE]);
-        Self { buffers, allocate_receive_headers: allocate_receive_headers() }
+        Self { buffers, headers: allocate_receive_headers() }
     }
 
     /// Blocks until at least one datagram has arrived, then passes the batch to `handle`.
@@ -84,8 +84,7 @@ impl QueryBatch {
             // Block for the first datagram only, then take any others that are already queued.
             let flags = MsgFlags::MSG_WAITFORONE;
             let fd = socket.as_raw_fd();
-            let received =
-                recvmmsg(fd, &mut self.allocate_receive_headers, slices.iter_mut(), flags, None)?;
+            let received = recvmmsg(fd, &mut self.headers, slices.iter_mut(), flags, None)?;
             let mut datagrams = received.filter_map(|message| {
                 is_control_lost |= message.flags.contains(MsgFlags::MSG_CTRUNC);
                 parse_datagram(&message)
@@ -96,7 +95,7 @@ impl QueryBatch {
             // A control message was truncated (`MSG_CTRUNC`). The kernel reduces each header's
             // control buffer length to the bytes that it used, and nix does not restore it for the
             // next call, so allocate new headers.
-            self.allocate_receive_headers = allocate_receive_headers();
+            self.headers = allocate_receive_headers();
         }
         Ok(())
     }
@@ -143,7 +142,7 @@ pub(in crate::server::dns::udp) struct ReplyBatch {
     /// address.
     local: Option<PacketInfo>,
     /// Message headers for `sendmmsg`, without control messages.
-    allocate_receive_headers: MultiHeaders<SockaddrStorage>,
+    headers: MultiHeaders<SockaddrStorage>,
     /// Message headers for `sendmmsg`, with space for the source address control message.
     headers_with_source: MultiHeaders<SockaddrStorage>,
 }
@@ -155,7 +154,7 @@ impl ReplyBatch {
             replies: Box::new([const { Vec::new() }; BATCH_SIZE]),
             addresses: Vec::with_capacity(BATCH_SIZE),
             local: None,
-            allocate_receive_headers: MultiHeaders::preallocate(BATCH_SIZE, None),
+            headers: MultiHeaders::preallocate(BATCH_SIZE, None),
             headers_with_source: allocate_receive_headers(),
         }
     }
@@ -200,7 +199,7 @@ impl ReplyBatch {
             let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
             let count = match &self.local {
                 None => {
-                    let headers = &mut self.allocate_receive_headers;
+                    let headers = &mut self.headers;
                     sendmmsg(fd, headers, slices, addresses, NO_CONTROL, flags).map(Iterator::count)
                 }
                 Some(local) => {

@@ -57,7 +57,7 @@ fn record_coordinate_change(
     node: &NodeName,
     changes: &mut Changes,
 ) {
-    catalog.table_revisions.coordinates = revision;
+    catalog.tables.coordinates = revision;
     changes.rows.insert(RowKey::Coordinates(node.clone()));
     changes.topics.insert(Topic::Coordinates);
     changes.topics.insert(Topic::NodeCoordinates(node.clone()));

@@ -37,7 +37,7 @@ pub fn update_cached_node(
         Some(after) => replace_cached_node(catalog, revision, after, &mut changes),
         None => remove_node(catalog, revision, name, &mut changes),
     }
-    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
+    catalog.tables.applied = catalog.tables.applied.max(revision);
     changes
 }
 
@@ -53,15 +53,15 @@ pub fn update_cached_token_grants(
         Some(grants) => catalog.acl.cached_grants.insert(secret, Arc::clone(grants)),
         None => catalog.acl.cached_grants.remove(&secret),
     };
-    catalog.table_revisions.acl = revision;
-    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
+    catalog.tables.acl = revision;
+    catalog.tables.applied = catalog.tables.applied.max(revision);
     Changes { topics: [Topic::Acl].into(), ..Changes::default() }
 }
 
 /// Advances the last applied revision of a client agent's cache without changing any data. Readers
 /// then discard the results that they derived from the previous revision.
 pub fn advance_cache_revision(catalog: &mut Catalog, revision: Revision) {
-    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
+    catalog.tables.applied = catalog.tables.applied.max(revision);
 }
 
 fn replace_cached_node(
@@ -125,7 +125,7 @@ fn upsert_node_attributes(
         remove_node(catalog, revision, &old, changes);
     }
     catalog.put_node(node, revision);
-    catalog.table_revisions.nodes = revision;
+    catalog.tables.nodes = revision;
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, &node.name, changes);
     record_service_changes(catalog, &node.name, None, changes);
@@ -156,7 +156,7 @@ fn upsert_cached_service(
         return;
     }
     catalog.put_service(node, service, revision);
-    catalog.table_revisions.services = revision;
+    catalog.tables.services = revision;
     changes.topics.insert(Topic::Services);
     record_node_change(catalog, node, changes);
     record_service_changes(catalog, node, Some(&service.id), changes);

@@ -198,7 +198,7 @@ pub(super) fn delete_tree(
         catalog.tombstones.insert(key.clone(), revision);
         changes.rows.insert(RowKey::Tombstone(key));
     }
-    catalog.table_revisions.kv = revision;
+    catalog.tables.kv = revision;
     // Record only the prefix in `changes`. Recording each of up to a million deleted keys would
     // take longer than deleting them.
     changes.deleted_trees.insert(tree.prefix.clone());
@@ -222,8 +222,7 @@ pub(super) fn reap_tombstones(
         .map(|(key, deleted_at)| (key.clone(), *deleted_at))
         .collect();
     for (key, deleted_at) in old {
-        catalog.table_revisions.tombstones_reaped =
-            catalog.table_revisions.tombstones_reaped.max(deleted_at);
+        catalog.tables.tombstones_reaped = catalog.tables.tombstones_reaped.max(deleted_at);
         catalog.tombstones.remove(&key);
         changes.rows.insert(RowKey::Tombstone(key));
     }
@@ -236,6 +235,6 @@ fn record_key_change(
     key: &KvKey,
     changes: &mut Changes,
 ) {
-    catalog.table_revisions.kv = revision;
+    catalog.tables.kv = revision;
     changes.rows.insert(RowKey::Key(key.clone()));
 }

@@ -66,7 +66,7 @@ pub fn apply(
     command: &Command,
 ) -> (Reply, Changes) {
     let mut changes = Changes::default();
-    catalog.table_revisions.clock = now;
+    catalog.tables.clock = now;
     session::remove_expired_lock_delays(catalog, &mut changes);
     let before = DnsTables::from_catalog(catalog);
     let reply = command.execute(catalog, revision, &mut changes);
@@ -78,7 +78,7 @@ pub fn apply(
     }
     // Restoring a backup can set the catalog's revision higher than `revision`, which is derived
     // from the Raft log index. Keep the higher of the two.
-    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
+    catalog.tables.applied = catalog.tables.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
 }

@@ -112,7 +112,7 @@ fn record_query_change(
     id: &PreparedQueryId,
     changes: &mut Changes,
 ) {
-    catalog.table_revisions.prepared_queries = revision;
+    catalog.tables.prepared_queries = revision;
     changes.rows.insert(RowKey::PreparedQuery(id.clone()));
     changes.topics.insert(Topic::PreparedQueries);
     changes.topics.insert(Topic::PreparedQuery(id.clone()));

@@ -153,7 +153,7 @@ fn upsert_node(
         changes.history.push(HistoryEntry::for_node(name, "registered"));
     }
     catalog.put_node(&Arc::new(after), revision);
-    catalog.table_revisions.nodes = revision;
+    catalog.tables.nodes = revision;
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, name, changes);
     record_service_changes(catalog, name, None, changes);
@@ -187,11 +187,11 @@ fn upsert_service(
     let state = if name_before.is_some() { "changed" } else { "registered" };
     changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
-    catalog.table_revisions.services = revision;
+    catalog.tables.services = revision;
     // If the instance was re-registered under another service name, the old service may have lost
     // its last instance.
     if name_before.is_some_and(|name| !catalog.services.contains_key(&name)) {
-        catalog.table_revisions.service_extinction = revision;
+        catalog.tables.service_extinction = revision;
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.topics.insert(Topic::Services);
@@ -249,7 +249,7 @@ fn register_check(
         }),
         kind: state.kind.clone(),
         definition: state.definition.clone(),
-        status_since: catalog.table_revisions.clock,
+        status_since: catalog.tables.clock,
         create_revision: revision,
         modify_revision: revision,
     };
@@ -282,7 +282,7 @@ pub(super) fn store_check(
     changes: &mut Changes,
 ) {
     catalog.put_check(check, revision);
-    catalog.table_revisions.checks = revision;
+    catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
     changes.topics.insert(Topic::Checks);
     record_node_change(catalog, &check.node, changes);
@@ -315,8 +315,8 @@ pub(super) fn remove_node(
     coordinates::remove_coordinates(catalog, revision, node, changes);
     catalog.remove_node_without_services(node);
     changes.history.push(HistoryEntry::for_node(node, "deregistered"));
-    catalog.table_revisions.nodes = revision;
-    catalog.table_revisions.node_extinction = revision;
+    catalog.tables.nodes = revision;
+    catalog.tables.node_extinction = revision;
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, node, changes);
 }
@@ -335,9 +335,9 @@ pub(super) fn remove_service(
     }
     catalog.remove_service(node, id, revision);
     changes.history.push(HistoryEntry::for_service(node, service, "deregistered"));
-    catalog.table_revisions.services = revision;
+    catalog.tables.services = revision;
     if !catalog.services.contains_key(&service.name) {
-        catalog.table_revisions.service_extinction = revision;
+        catalog.tables.service_extinction = revision;
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.rows.insert(RowKey::ServiceRevision(service.name.clone()));
@@ -361,7 +361,7 @@ pub(super) fn remove_check(
     if check.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&check, "back from maintenance"));
     }
-    catalog.table_revisions.checks = revision;
+    catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);
     record_node_change(catalog, node, changes);

@@ -82,21 +82,19 @@ impl Catalog {
     /// command has set a serial, as on a client agent.
     #[must_use]
     pub fn dns_serial(&self) -> u32 {
-        self.table_revisions
-            .dns_serial
-            .unwrap_or_else(|| low_32_bits(self.table_revisions.applied.0))
+        self.tables.dns_serial.unwrap_or_else(|| low_32_bits(self.tables.applied.0))
     }
 
     /// Returns the next SOA serial: the time of the current command in Unix seconds if that is
     /// greater than `serial` (RFC 1982), and otherwise `serial + 1`.
     pub(super) fn next_soa_serial(&self, serial: u32) -> u32 {
-        let seconds = low_32_bits(self.table_revisions.clock.0 / 1_000);
+        let seconds = low_32_bits(self.tables.clock.0 / 1_000);
         if is_newer_serial(seconds, serial) { seconds } else { serial.wrapping_add(1) }
     }
 }
 
 pub(super) fn advance_discovery_soa_serial(catalog: &mut Catalog) {
-    catalog.table_revisions.dns_serial = Some(catalog.next_soa_serial(catalog.dns_serial()));
+    catalog.tables.dns_serial = Some(catalog.next_soa_serial(catalog.dns_serial()));
 }
 
 pub(super) fn record_dns_settings(
@@ -105,7 +103,7 @@ pub(super) fn record_dns_settings(
     digest: u64,
     _: &mut Changes,
 ) -> Reply {
-    catalog.table_revisions.dns_settings = Some(digest);
+    catalog.tables.dns_settings = Some(digest);
     advance_discovery_soa_serial(catalog);
     Reply::Done(revision)
 }

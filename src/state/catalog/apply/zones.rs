@@ -34,7 +34,7 @@ pub(super) fn update_zone(
     // replay is not applied twice. Judge expiry by the earlier of the leader's clock and this
     // update's signing time. Otherwise a leader with a fast clock would forget updates whose
     // signatures other servers still accept.
-    let now = catalog.table_revisions.clock.min(update.receipt.earliest_signing_time());
+    let now = catalog.tables.clock.min(update.receipt.earliest_signing_time());
     while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
     {

@@ -196,14 +196,14 @@ impl SnapshotFiles {
             ArchiveError::Content(format!("failed to decode {META_FILE}: {error}"))
         })?;
         let (mut catalog, provenance) = content.map_err(ArchiveError::State)?;
-        let indexes = catalog.table_revisions.applied.0..INDEX_MAX;
+        let indexes = catalog.tables.applied.0..INDEX_MAX;
         if meta.size != size || !indexes.contains(&meta.index) {
             let text = format!("{META_FILE} does not describe {STATE_FILE}");
             return Err(ArchiveError::Content(text));
         }
         // Use the Raft index from `meta.json` as the catalog's revision. In Consul's snapshots it
         // can exceed the index in `state.bin`, which ignores log entries that changed no table.
-        catalog.table_revisions.applied = Revision(meta.index);
+        catalog.tables.applied = Revision(meta.index);
         match catalog.audit().first() {
             None => Ok(Archive { meta, catalog, provenance }),
             Some(violation) => Err(ArchiveError::State(violation.clone())),

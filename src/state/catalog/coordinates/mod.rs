@@ -113,8 +113,8 @@ impl Catalog {
     pub fn node_coordinates_revision(&self, folded_node: &str) -> Revision {
         let coordinates = self.node_coordinates(folded_node);
         coordinates
-            .map_or(self.table_revisions.node_extinction, |coordinates| coordinates.revision)
-            .max(self.table_revisions.restored)
+            .map_or(self.tables.node_extinction, |coordinates| coordinates.revision)
+            .max(self.tables.restored)
     }
 }
 

@@ -37,8 +37,8 @@ tables! {
         prefix: b'A',
         label: None,
         keys: [RowKey::Tables],
-        value: catalog.table_revisions,
-        load: |tables| catalog.table_revisions = tables,
+        value: catalog.tables,
+        load: |tables| catalog.tables = tables,
     }
     /// The autopilot configuration.
     Autopilot {

@@ -46,13 +46,13 @@ pub(super) fn bootstrap(
     bootstrap: &AclBootstrap,
     changes: &mut Changes,
 ) -> Reply {
-    let last = catalog.table_revisions.acl_bootstrapped;
+    let last = catalog.tables.acl_bootstrapped;
     if last != bootstrap.after {
         return Reply::Rejected(Rejection::AclBootstrapped(last));
     }
     let reply = put_token(catalog, revision, &bootstrap.token, changes);
     if matches!(reply, Reply::Done(_)) {
-        catalog.table_revisions.acl_bootstrapped = revision;
+        catalog.tables.acl_bootstrapped = revision;
     }
     reply
 }
@@ -168,7 +168,7 @@ fn record_acl_change(
     row: RowKey,
     changes: &mut Changes,
 ) {
-    catalog.table_revisions.acl = revision;
+    catalog.tables.acl = revision;
     changes.rows.insert(row);
     changes.topics.insert(Topic::Acl);
 }

@@ -66,15 +66,15 @@ pub(super) fn restore(
             return Reply::Rejected(Rejection::RestoreDamaged(reason));
         }
     };
-    let (last, now) = (restored.table_revisions.applied, catalog.table_revisions.clock);
+    let (last, now) = (restored.tables.applied, catalog.tables.clock);
     let revision = revision.max(Revision(last.0.saturating_add(1)));
-    let acl_bootstrapped = restored.table_revisions.acl_bootstrapped;
+    let acl_bootstrapped = restored.tables.acl_bootstrapped;
     // A secondary DNS server may have the SOA serial of this cluster or of the cluster that made
     // the backup. Continue from the higher one, so that it transfers the zone again in both cases.
-    let dns_serial = catalog.table_revisions.dns_serial.max(restored.table_revisions.dns_serial);
+    let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
-    catalog.table_revisions = TableRevisions {
+    catalog.tables = TableRevisions {
         applied: revision,
         clock: now,
         nodes: revision,

@@ -91,7 +91,7 @@ pub(super) fn invalidate_sessions_using_check(
 /// Removes the lock delays that have expired, so that their keys can be locked again. Also removes
 /// those that end more than `LOCK_DELAY_MAX` in the future, which only a skewed clock can have set.
 pub(super) fn remove_expired_lock_delays(catalog: &mut Catalog, changes: &mut Changes) {
-    let now = catalog.table_revisions.clock;
+    let now = catalog.tables.clock;
     let latest = now.after(LOCK_DELAY_MAX);
     let mut expire = |catalog: &mut Catalog, key: KvKey| {
         catalog.clear_lock_delay(&key);
@@ -130,9 +130,9 @@ fn invalidate_session(
 ) {
     let Some(session) = catalog.remove_session(id) else { return };
     record_session_change(catalog, revision, &session, changes);
-    catalog.table_revisions.session_extinction = revision;
+    catalog.tables.session_extinction = revision;
     let delay = Duration::from_nanos(session.lock_delay_ns).min(LOCK_DELAY_MAX);
-    let until = catalog.table_revisions.clock.after(delay);
+    let until = catalog.tables.clock.after(delay);
     let locks = catalog.keys_locked_by(id);
     if !locks.is_empty() {
         let (session, locks) = (Arc::clone(&session), locks.clone());
@@ -143,7 +143,7 @@ fn invalidate_session(
             SessionBehavior::Release => kv::force_unlock(catalog, revision, &key, changes),
             SessionBehavior::Delete => kv::remove_key(catalog, revision, &key, changes),
         }
-        if catalog.table_revisions.clock < until {
+        if catalog.tables.clock < until {
             catalog.set_lock_delay(&key, until);
             changes.rows.insert(RowKey::LockDelay(key));
         }
@@ -157,7 +157,7 @@ fn record_session_change(
     session: &Session,
     changes: &mut Changes,
 ) {
-    catalog.table_revisions.sessions = revision;
+    catalog.tables.sessions = revision;
     changes.rows.insert(RowKey::Session(session.id));
     changes.topics.insert(Topic::Sessions);
     changes.topics.insert(Topic::NodeSessions(session.node.clone()));

@@ -46,12 +46,7 @@ impl Catalog {
         &self,
         operations: &[TxnOperation],
     ) -> Result<Vec<TxnOutcome>, Vec<TxnFailure>> {
-        run_operations(
-            &mut self.clone(),
-            self.table_revisions.applied,
-            operations,
-            &mut Changes::default(),
-        )
+        run_operations(&mut self.clone(), self.tables.applied, operations, &mut Changes::default())
     }
 }
 

@@ -51,7 +51,7 @@ pub(in crate::catalog::archive) fn load(
         ..ArchiveProvenance::default()
     };
     let mut loader = RecordLoader { catalog: Catalog::default(), provenance, rule_parser: rules };
-    loader.catalog.table_revisions.applied = last_index;
+    loader.catalog.tables.applied = last_index;
     for number in 1_u64.. {
         let Some(kind) = (&mut *source).bytes().next() else { break };
         let kind = kind.map_err(|error| error.to_string())?;
@@ -178,12 +178,12 @@ impl RecordLoader {
                 catalog.put_binding_rule(&rule);
             }
             record_type::LEGACY_BOOTSTRAP if !field::<bool>(record, "AllowBootstrap")? => {
-                catalog.table_revisions.acl_bootstrapped = catalog.table_revisions.applied;
+                catalog.tables.acl_bootstrapped = catalog.tables.applied;
             }
             record_type::INDEX
                 if map_entry(record, "Key").as_str() == Some(ACL_BOOTSTRAP_INDEX) =>
             {
-                catalog.table_revisions.acl_bootstrapped = field(record, "Value")?;
+                catalog.tables.acl_bootstrapped = field(record, "Value")?;
             }
             record_type::INDEX => {
                 let (key, row): (Bytes, Bytes) =
@@ -199,8 +199,7 @@ impl RecordLoader {
 
     fn load_registration(&mut self, record: &Value) -> Result<(), String> {
         let Self { catalog, provenance, .. } = self;
-        let (name, last_index): (NodeName, _) =
-            (field(record, "Node")?, catalog.table_revisions.applied);
+        let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.tables.applied);
         if !catalog.nodes.contains_key(&name) {
             let mut node = Node::unpack(record)?;
             if node.modify_revision == Revision(0) {
@@ -268,7 +267,7 @@ impl RecordLoader {
         let mut token = AclToken::unpack(&record)?;
         if let Some(legacy) = &mut token.legacy {
             legacy.rules = (self.rule_parser.legacy)(&legacy.text)?;
-            let tables = &mut self.catalog.table_revisions;
+            let tables = &mut self.catalog.tables;
             // The oldest Consul versions do not record that ACLs were bootstrapped. Assume that
             // they were if a management token exists.
             if self.provenance.is_from_consul

@@ -19,7 +19,7 @@ pub(in crate::catalog::archive) fn state_file_reader(
     catalog: &Catalog,
     datacenter: &Datacenter,
 ) -> impl Read {
-    let tables = catalog.table_revisions;
+    let tables = catalog.tables;
     let header = map([("LastIndex", tables.applied.pack()), ("Lictor", true.into())]);
     let bootstrap = (0 < tables.acl_bootstrapped.0).then(|| {
         (

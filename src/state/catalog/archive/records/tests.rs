@@ -32,9 +32,7 @@ fn load_and_summarize(mut bytes: &[u8]) -> String {
         table_stats(&catalog).iter().map(|kind| format!("{} {}", kind.count, kind.name)).collect();
     lines.extend(provenance.skipped.iter().map(|skipped| format!("left out {skipped}")));
     lines.extend(provenance.is_enterprise.then(|| "Enterprise".to_owned()));
-    lines.extend(
-        (0 < catalog.table_revisions.acl_bootstrapped.0).then(|| "bootstrapped".to_owned()),
-    );
+    lines.extend((0 < catalog.tables.acl_bootstrapped.0).then(|| "bootstrapped".to_owned()));
     lines.join("\n")
 }
 
