@@ -136,12 +136,15 @@ impl Agent {
             (stop.clone(), TaskSupervisor::new("synchronisation", &stop));
         tasks.spawn(async move {
             let (sync, leave) = (&mut syncer, &mut leave_receiver);
-            while component.should_restart_after(sync::task::run(sync, leave, &stop_sync)).await {}
+            while component
+                .run_and_back_off_on_panic(sync::task::run(sync, leave, &stop_sync))
+                .await
+            {}
             syncer.progress.send_replace(SyncProgress::STOPPED);
         });
         let mut component = TaskSupervisor::new("checks", &stop);
         tasks.spawn(async move {
-            while component.should_restart_after(task.run(&mut receiver, &stop)).await {}
+            while component.run_and_back_off_on_panic(task.run(&mut receiver, &stop)).await {}
             task.persist_final_check_states().await;
         });
         tasks.close();

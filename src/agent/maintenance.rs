@@ -16,7 +16,7 @@ pub(crate) fn build_service_maintenance_check(
     Ok(CheckDefinition {
         service_id: Some(id.clone()),
         ..build_check(
-            service_check_id(id)?,
+            service_maintenance_check_id(id)?,
             "Service Maintenance Mode",
             reason,
             DEFAULT_SERVICE_REASON,
@@ -26,14 +26,19 @@ pub(crate) fn build_service_maintenance_check(
 
 /// Builds the maintenance check that marks the whole node as unavailable.
 pub(crate) fn build_node_maintenance_check(reason: &str) -> Result<CheckDefinition, NameError> {
-    Ok(build_check(node_check_id()?, "Node Maintenance Mode", reason, DEFAULT_NODE_REASON))
+    Ok(build_check(
+        node_maintenance_check_id()?,
+        "Node Maintenance Mode",
+        reason,
+        DEFAULT_NODE_REASON,
+    ))
 }
 
-pub(crate) fn service_check_id(id: &ServiceId) -> Result<CheckId, NameError> {
+pub(crate) fn service_maintenance_check_id(id: &ServiceId) -> Result<CheckId, NameError> {
     CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{id}"))
 }
 
-pub(crate) fn node_check_id() -> Result<CheckId, NameError> {
+pub(crate) fn node_maintenance_check_id() -> Result<CheckId, NameError> {
     CheckId::new(NODE_MAINTENANCE)
 }
 

@@ -228,7 +228,7 @@ impl CheckTracker {
     }
 
     /// Records a failure, and returns whether it is the check's first since it was defined.
-    pub(crate) fn record_first_failure(&mut self, id: &CheckId) -> bool {
+    pub(crate) fn record_failure_and_test_if_first(&mut self, id: &CheckId) -> bool {
         let run = self.checks.get_mut(id);
         run.is_some_and(|run| !std::mem::replace(&mut run.has_failed, true))
     }

@@ -20,7 +20,7 @@ use lictor_state::cluster::ReadConsistency;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::relay::{
-    Relay, RelayingAgent, build_forwarded_request_head, describe_agent_for_forwarding,
+    Relay, RelayingAgent, build_forwarded_request_head, local_agent_forwarding_info,
     prepare_cross_datacenter_forward, relay_request,
 };
 use crate::request::call::{ApiCall, require_local_datacenter};
@@ -91,10 +91,10 @@ pub(crate) fn serve_request(
     let accepts_gzip = gzip::client_accepts_gzip(&head.headers);
     let client = caller.client.to_canonical();
     let (body, unread) = unread_body::wrap_body_for_draining(&head.headers, body);
-    let is_relayed = relay_to_servers_if_needed(api, route, &head).is_some();
-    let rejection = check_access_restrictions(&rules, client, &head)
-        .or_else(|| reject_forwarded_agent_request(route, &caller))
-        .or_else(|| reject_cross_site_write(&rules, &head).filter(|_| caller.agent.is_none()));
+    let is_relayed = server_relay_for_request(api, route, &head).is_some();
+    let rejection = access_restriction_error(&rules, client, &head)
+        .or_else(|| forwarded_local_endpoint_error(route, &caller))
+        .or_else(|| cross_site_write_error(&rules, &head).filter(|_| caller.agent.is_none()));
     let preflight = (head.method == Method::OPTIONS).then(|| head.clone());
     let future = match rejection {
         Some(error) => Either::Left(ready(error.into_response())),
@@ -153,10 +153,10 @@ fn forward_or_call_handler(
 ) -> ResponseFuture {
     let immediate = |response| -> ResponseFuture { Box::pin(ready(response)) };
     let Some(handler) = route.methods.handler_for(&head.method) else {
-        return immediate(route.methods.allowed_methods_response(&head.method));
+        return immediate(route.methods.options_or_405_response(&head.method));
     };
-    if let Some(servers) = relay_to_servers_if_needed(api, route, head) {
-        let agent = describe_agent_for_forwarding(api, caller.effective_http_rules(api));
+    if let Some(servers) = server_relay_for_request(api, route, head) {
+        let agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
         let head = build_forwarded_request_head(&agent, caller.client, head);
         let relayed = relay_request(Arc::clone(servers), head, body);
         return Box::pin(relayed.map(IntoResponse::into_response));
@@ -192,7 +192,7 @@ fn forward_or_call_handler(
         Err(ApiError::Token(TokenError::Unknown)) => {
             let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
             Box::pin(async move {
-                match catch_up_and_parse_call(&api, route, &head, caller).await {
+                match await_replication_and_parse_call(&api, route, &head, caller).await {
                     Ok(call) => handler(api.clone(), call, body).await,
                     Err(error) => error.into_response(),
                 }
@@ -205,7 +205,7 @@ fn forward_or_call_handler(
 /// Waits until this server has caught up with the Raft leader, then parses the request and resolves
 /// its token again. Used if the token is unknown, since it may have just been created and not yet
 /// replicated here.
-async fn catch_up_and_parse_call(
+async fn await_replication_and_parse_call(
     api: &Api,
     route: &'static str,
     head: &Parts,
@@ -231,7 +231,7 @@ async fn resolve_token_and_parse_call(
         match lookup.await {
             // On a server, a new token may not have been replicated yet.
             Err(TokenError::Unknown) if api.options.is_server => {
-                let caught_up = catch_up_and_parse_call(api, route, head, caller).await;
+                let caught_up = await_replication_and_parse_call(api, route, head, caller).await;
                 return caught_up.map_err(|_| TokenError::Unknown.into());
             }
             lookup_result => lookup_result?,
@@ -239,7 +239,7 @@ async fn resolve_token_and_parse_call(
     }
     match ApiCall::new(api, route, head, caller.clone()) {
         Err(ApiError::Token(TokenError::Unknown)) => {
-            catch_up_and_parse_call(api, route, head, caller).await
+            await_replication_and_parse_call(api, route, head, caller).await
         }
         result => result,
     }
@@ -295,7 +295,7 @@ async fn serve_blocking_query(
 
 /// Returns the relay to the servers if this is a client agent and it cannot serve the request
 /// itself.
-fn relay_to_servers_if_needed<'a>(
+fn server_relay_for_request<'a>(
     api: &'a Api,
     route: &Route,
     head: &Parts,
@@ -344,7 +344,7 @@ impl HttpCaller {
 }
 
 /// Rejects a forwarded request for an endpoint that only concerns the local agent.
-fn reject_forwarded_agent_request(route: &Route, caller: &HttpCaller) -> Option<ApiError> {
+fn forwarded_local_endpoint_error(route: &Route, caller: &HttpCaller) -> Option<ApiError> {
     // `/v1/event` and `/v1/dns` requests may be forwarded, because `?dc` can direct them to another
     // datacenter.
     let is_local_only = route.is_served_by_every_agent() && !route.accepts_dc_param();
@@ -353,7 +353,7 @@ fn reject_forwarded_agent_request(route: &Route, caller: &HttpCaller) -> Option<
 }
 
 /// Returns an error if the endpoint is blocked or the client's network may not write.
-pub(crate) fn check_access_restrictions(
+pub(crate) fn access_restriction_error(
     rules: &HttpRules,
     client: IpAddr,
     head: &Parts,
@@ -370,7 +370,7 @@ pub(crate) fn check_access_restrictions(
 
 /// Rejects cross-site writes. For a forwarded request, the forwarding agent has already checked
 /// this.
-fn reject_cross_site_write(rules: &HttpRules, head: &Parts) -> Option<ApiError> {
+fn cross_site_write_error(rules: &HttpRules, head: &Parts) -> Option<ApiError> {
     let is_forbidden = !is_read_method(head)
         && cross_site::is_forbidden_cross_site_request(head, &rules.response_headers);
     is_forbidden.then_some(ApiError::Forbidden(CROSS_SITE_MESSAGE))

@@ -48,7 +48,7 @@ pub(super) struct NodeFlags {
     #[arg(long, value_name = "NODE")]
     near: Option<String>,
     /// Only nodes with this metadata; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = validate_key_value_arg)]
     node_meta: Vec<String>,
     /// Only nodes that run this service
     #[arg(long, value_name = "SERVICE")]
@@ -65,7 +65,7 @@ pub(super) struct ServiceFlags {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Only services on nodes with this metadata; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = validate_key_value_arg)]
     node_meta: Vec<String>,
     /// Shows the tags of each service
     #[arg(long)]
@@ -196,7 +196,7 @@ fn with_node_meta_filters<'a>(mut request: ApiRequest<'a>, node_meta: &[String])
 }
 
 /// Validates that an argument has the form `key=value`.
-pub(super) fn parse_key_value(text: &str) -> Result<String, String> {
+pub(super) fn validate_key_value_arg(text: &str) -> Result<String, String> {
     if text.contains('=') {
         return Ok(text.to_owned());
     }

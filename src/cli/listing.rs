@@ -58,7 +58,7 @@ impl ListingFlags {
     ) -> Result<(), CliError> {
         match self.format {
             OutputFormat::Json => output.print_json(&serde_json::json!(result)),
-            OutputFormat::Pretty => output.print_pretty(result, render),
+            OutputFormat::Pretty => output.render_and_print_escaped(result, render),
         }
     }
 

@@ -48,11 +48,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if members.is_empty() {
         return Err(CliError::Silent(2));
     }
-    let render = if flags.detailed { render_detailed } else { render_standard };
+    let render = if flags.detailed { render_detailed } else { render_member_table };
     flags.listing.print(&members, output, |members| render(members))
 }
 
-fn render_standard(members: &[AgentMember]) -> String {
+fn render_member_table(members: &[AgentMember]) -> String {
     let heading =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {

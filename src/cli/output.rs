@@ -2,7 +2,7 @@
 //!
 //! On a terminal, all control characters except newlines and tabs are escaped. Untrusted text from
 //! users or servers must not add lines either, so print it with [`Output::print_lines`] or
-//! [`Output::print_pretty`]. [`Output::print_text`] is for text whose newlines all come from
+//! [`Output::render_and_print_escaped`]. [`Output::print_text`] is for text whose newlines all come from
 //! lictor. Output to a pipe is not modified.
 
 use std::borrow::Cow;
@@ -79,7 +79,7 @@ impl Output {
     ///
     /// On a terminal, control characters in the strings and field names of `data` are escaped
     /// first, so that a newline in a value cannot forge a line of output.
-    pub(super) fn print_pretty<T: Serialize + DeserializeOwned>(
+    pub(super) fn render_and_print_escaped<T: Serialize + DeserializeOwned>(
         &mut self,
         data: &T,
         render: impl FnOnce(&T) -> String,

@@ -104,7 +104,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.diff {
         let mut running: ConfigOutline = AgentClient::new(&flags.client, output)?
             .fetch_json(&reload::config_summary_request())?;
-        running.retain_comparable_items(!sources.paths.is_empty(), zones_dir.is_some());
+        running.retain_settings_or_zones(!sources.paths.is_empty(), zones_dir.is_some());
         reload::print_config_changes(&running, &outline, output)?;
     }
     if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }

@@ -108,7 +108,7 @@ async fn watch_loop(
             }
         };
         failures = 0;
-        let Some(data) = progress.process_response(query, next, value) else { continue };
+        let Some(data) = progress.advance_and_extract_changes(query, next, value) else { continue };
         if flags.child.is_empty() {
             return output.print_json_indented(&data, "    ");
         }

@@ -36,7 +36,7 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, BodyDecodeErr
     let value = decode_body(body, &SERVICE_SCHEMA)?;
     let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
     let definition = service::read_service(&mut diagnostics, &value);
-    definition_or_first_error(diagnostics, definition, "Missing service name")
+    value_or_first_decode_error(diagnostics, definition, "Missing service name")
 }
 
 /// Decodes the body of `/v1/agent/check/register`.
@@ -47,10 +47,10 @@ pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, BodyDecodeError> 
     let value = decode_body(body, &CHECK_SCHEMA)?;
     let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
     let definition = check::read_check(&mut diagnostics, &value, &CheckContext::Standalone);
-    definition_or_first_error(diagnostics, definition, "Missing check name")
+    value_or_first_decode_error(diagnostics, definition, "Missing check name")
 }
 
-fn definition_or_first_error<T>(
+fn value_or_first_decode_error<T>(
     diagnostics: Diagnostics,
     definition: Option<T>,
     missing_message: &str,

@@ -37,7 +37,7 @@ pub(crate) fn read_check(
     value: &ConfigValue,
     context: &CheckContext<'_>,
 ) -> Option<CheckDefinition> {
-    let (name, service_id) = read_name_and_service(diagnostics, value, context)?;
+    let (name, service_id) = read_check_name_and_service_id(diagnostics, value, context)?;
     let initial_status = read_initial_status(diagnostics, value, context);
     let id = read_check_id(diagnostics, value, context, &name);
     let probe = read_probe(diagnostics, value);
@@ -75,7 +75,7 @@ pub(crate) fn read_check(
     })
 }
 
-fn read_name_and_service(
+fn read_check_name_and_service_id(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
     context: &CheckContext<'_>,

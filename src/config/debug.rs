@@ -23,7 +23,7 @@ impl Config {
         let parts = [
             self.settings.to_json(),
             self.cluster_json(),
-            self.join_json(),
+            self.gossip_settings_json(),
             self.tls_json(),
             self.dns_json(),
             self.general_settings_json(),
@@ -83,7 +83,7 @@ impl Config {
     }
 
     /// Returns the join and gossip settings.
-    fn join_json(&self) -> Value {
+    fn gossip_settings_json(&self) -> Value {
         json!({
             "EncryptVerifyIncoming": self.encryption.as_ref().is_none_or(|encryption| encryption.verifies_incoming),
             "EncryptVerifyOutgoing": self.encryption.as_ref().is_none_or(|encryption| encryption.encrypts_outgoing),

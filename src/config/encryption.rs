@@ -22,7 +22,7 @@ pub struct GossipEncryption {
 
 /// Reads the encryption key and its options. Returns `None` if the key is empty or invalid, or if
 /// `run_without_protection` is set.
-pub(crate) fn read_encryption(
+pub(crate) fn read_gossip_encryption(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
 ) -> Option<GossipEncryption> {

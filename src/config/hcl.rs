@@ -55,7 +55,7 @@ impl HclParser {
                 token if token == *close => return Ok(entries),
                 HclToken::Comma if !entries.is_empty() => {}
                 HclToken::Identifier(key) | HclToken::Text(key) => {
-                    let value = self.parse_after_key()?;
+                    let value = self.parse_assignment_or_block()?;
                     entries.push(ConfigField { key, location, value });
                 }
                 HclToken::End => {
@@ -71,14 +71,14 @@ impl HclParser {
     }
 
     /// Parses the tokens after a key: `= value`, `{ … }`, or a label followed by a block.
-    fn parse_after_key(&mut self) -> Result<ConfigValue, ConfigError> {
+    fn parse_assignment_or_block(&mut self) -> Result<ConfigValue, ConfigError> {
         let (token, location) = self.require_token()?;
         match token {
             HclToken::Assign => self.parse_value(),
             HclToken::OpenBrace => self.parse_object(location),
             HclToken::Identifier(label) | HclToken::Text(label) => {
                 self.increase_nesting_depth(&location)?;
-                let value = self.parse_after_label()?;
+                let value = self.parse_block_or_next_label()?;
                 self.depth -= 1;
                 let entry = ConfigField { key: label, location: location.clone(), value };
                 Ok(ConfigValue { kind: ValueKind::Object(vec![entry]), location })
@@ -94,13 +94,13 @@ impl HclParser {
     }
 
     /// Parses the block or further label that follows a label.
-    fn parse_after_label(&mut self) -> Result<ConfigValue, ConfigError> {
+    fn parse_block_or_next_label(&mut self) -> Result<ConfigValue, ConfigError> {
         let next = self.require_token()?;
         if next.0 == HclToken::Assign {
             return Err(ConfigError::at(&next.1, "expected `{` after a label, found `=`"));
         }
         self.peeked = Some(next);
-        self.parse_after_key()
+        self.parse_assignment_or_block()
     }
 
     fn parse_value(&mut self) -> Result<ConfigValue, ConfigError> {

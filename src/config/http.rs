@@ -112,7 +112,7 @@ pub(crate) fn read_http_config(
     if let Some(http) = root.get("http_config") {
         config.http.blocked_endpoints = read_blocked_endpoints(diagnostics, http);
         config.http.response_headers.extend(read_headers(diagnostics, http, "response_headers"));
-        config.http.allow_write_from = read_write_networks(diagnostics, http);
+        config.http.allow_write_from = read_allow_write_http_from(diagnostics, http);
         set_if_some(&mut config.http.use_cache, read::get_bool(http, "use_cache"));
         let bounds = HTTP_HEAD_SETTING_MIN..=HTTP_HEAD_SETTING_MAX;
         let bytes = read::get_integer_in_range(diagnostics, http, "max_header_bytes", bounds);
@@ -123,10 +123,10 @@ pub(crate) fn read_http_config(
     }
     if let Some(sockets) = root.get("unix_sockets") {
         config.unix_sockets = UnixSocketPermissions {
-            user: read_owner_id(diagnostics, sockets, "user", |name| {
+            user: read_socket_uid_or_gid(diagnostics, sockets, "user", |name| {
                 Some(User::from_name(name).ok()??.uid.as_raw())
             }),
-            group: read_owner_id(diagnostics, sockets, "group", |name| {
+            group: read_socket_uid_or_gid(diagnostics, sockets, "group", |name| {
                 Some(Group::from_name(name).ok()??.gid.as_raw())
             }),
             mode: read_socket_mode(diagnostics, sockets),
@@ -174,7 +174,7 @@ fn read_headers(
     headers
 }
 
-fn read_write_networks(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec<IpNet> {
+fn read_allow_write_http_from(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec<IpNet> {
     let texts = read::get_strings(http, "allow_write_http_from");
     if HTTP_WRITE_NETWORKS_MAX < texts.len() {
         let text =
@@ -198,7 +198,7 @@ fn read_write_networks(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec
 }
 
 /// Reads a user or group, given as a numeric ID or as a name that `lookup` resolves.
-fn read_owner_id(
+fn read_socket_uid_or_gid(
     diagnostics: &mut Diagnostics,
     sockets: &ConfigValue,
     key: &str,

@@ -83,7 +83,7 @@ impl ConfigOutline {
     /// Prepares this summary for a diff with one that was built from only some kinds of files.
     /// `has_files` and `has_zones` indicate whether the other summary covers configuration files
     /// and zone files; entries of a kind that it does not cover are removed.
-    pub fn retain_comparable_items(&mut self, has_files: bool, has_zones: bool) {
+    pub fn retain_settings_or_zones(&mut self, has_files: bool, has_zones: bool) {
         // Unless a command-line flag sets `zones_dir`, the configuration files decide which zones
         // exist. Keep the zones then, so that the diff shows that files without `zones_dir` would
         // remove them.
@@ -171,7 +171,7 @@ fn visit_settings_and_definitions(
             }
             SchemaType::Objects(_) => {
                 for definition in read::get_list(object, key.name) {
-                    visit(definition_label(key.name, definition), definition);
+                    visit(format_item_kind_and_id(key.name, definition), definition);
                 }
             }
             _ => visit(format!("{SETTING_PREFIX}{prefix}{}", key.name), &field.value),
@@ -179,7 +179,7 @@ fn visit_settings_and_definitions(
     }
 }
 
-fn definition_label(list: &str, definition: &ConfigValue) -> String {
+fn format_item_kind_and_id(list: &str, definition: &ConfigValue) -> String {
     if list == "watches" {
         return format!("watch {}", watch::watch_name(definition));
     }

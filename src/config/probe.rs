@@ -13,7 +13,7 @@ use lictor_base::model::time::GoDuration;
 use serde_json::{Value as Json, json};
 
 use crate::error::ConfigError;
-use crate::keys::{ignored_key, supported_key};
+use crate::keys::{silently_ignored_key, supported_key};
 use crate::read::{self, Diagnostics};
 use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::value::{ConfigValue, ValueKind};
@@ -26,7 +26,7 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
     let script = read_script_args(value);
     let alias =
         ["alias_node", "alias_service"].iter().any(|key| !read::get_str(value, key).is_empty());
-    let probe_keys = configured_probe_keys(value, &script);
+    let probe_keys = configured_check_type_keys(value, &script);
     let probe_key = probe_keys.first().copied();
 
     if let (Some(_), Some(_)) = (ttl, interval) {
@@ -105,7 +105,7 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
 
 /// Returns the keys of periodic probes, such as `http` or `tcp`, that the check sets, in Consul's
 /// order of precedence.
-fn configured_probe_keys(value: &ConfigValue, script: &[String]) -> Vec<&'static str> {
+fn configured_check_type_keys(value: &ConfigValue, script: &[String]) -> Vec<&'static str> {
     let is_set = |key: &str| match key {
         // In a Docker check, `args` is the command to run in the container, not a script probe.
         "args" => !script.is_empty() && read::get_str(value, "docker_container_id").is_empty(),
@@ -453,11 +453,11 @@ pub(crate) static CHECK_SCHEMA: Schema = Schema {
         supported_key("h2ping", SchemaType::Text),
         supported_key("h2ping_use_tls", SchemaType::Bool),
         supported_key("os_service", SchemaType::Text),
-        ignored_key("namespace"),
-        ignored_key("partition"),
-        ignored_key("proxy_http"),
-        ignored_key("proxy_grpc"),
-        ignored_key("exposed_port"),
+        silently_ignored_key("namespace"),
+        silently_ignored_key("partition"),
+        silently_ignored_key("proxy_http"),
+        silently_ignored_key("proxy_grpc"),
+        silently_ignored_key("exposed_port"),
     ],
 };
 

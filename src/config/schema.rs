@@ -402,7 +402,7 @@ impl SchemaValidator {
         if key.support == KeySupport::Ignored || entry.value.kind == ValueKind::Null {
             return;
         }
-        if key.support == KeySupport::NoEffect && !entry.value.turns_feature_off() {
+        if key.support == KeySupport::NoEffect && !entry.value.is_false_or_negative() {
             let path = self.path.join(".");
             // Do not list a key as having no effect if its enclosing block is already listed.
             let outer =

@@ -15,7 +15,7 @@ use lictor_base::model::service::{TaggedAddress, TagsError, parse_tags};
 
 use crate::check::{self, CheckContext};
 use crate::error::ConfigError;
-use crate::keys::{ignored_key, supported_key};
+use crate::keys::{silently_ignored_key, supported_key};
 use crate::mesh::to_json;
 use crate::network;
 use crate::probe::CHECK_SCHEMA;
@@ -52,10 +52,10 @@ pub(crate) fn read_service(
         address,
         tagged_addresses: read_tagged_addresses(diagnostics, value),
         meta,
-        port: read_port(diagnostics, find_object_with_port(value)),
+        port: read_port(diagnostics, find_default_port_block(value)),
         weights,
         enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),
-        mesh: read_mesh(diagnostics, value, &name),
+        mesh: read_service_mesh_config(diagnostics, value, &name),
         checks: read_service_checks(diagnostics, value, &id, &name),
         token: read::get_str(value, "token").to_owned(),
         id,
@@ -140,7 +140,7 @@ fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceN
 }
 
 fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Address> {
-    let text = render_address(diagnostics, value);
+    let text = render_service_address_template(diagnostics, value);
     match (Address::parse_optional(&text), diagnostics.origin) {
         (Ok(address), _) => address,
         // Like Consul, accept an invalid host name from the API. DNS omits it from answers.
@@ -170,7 +170,10 @@ fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Ad
 
 /// Returns the `address` of a service or tagged address. In a configuration file, an address
 /// template such as `{{ GetPrivateIP }}` is rendered; Consul would treat it as a host name.
-fn render_address<'a>(diagnostics: &mut Diagnostics, value: &'a ConfigValue) -> Cow<'a, str> {
+fn render_service_address_template<'a>(
+    diagnostics: &mut Diagnostics,
+    value: &'a ConfigValue,
+) -> Cow<'a, str> {
     let text = read::get_str(value, "address");
     match diagnostics.origin {
         InputOrigin::Operator => {
@@ -196,7 +199,7 @@ fn read_tagged_addresses(
     };
     let mut addresses = BTreeMap::new();
     for entry in entries {
-        let text = render_address(diagnostics, &entry.value);
+        let text = render_service_address_template(diagnostics, &entry.value);
         if let Err(error) = Address::new(&text)
             && diagnostics.origin == InputOrigin::Operator
         {
@@ -214,7 +217,7 @@ fn read_tagged_addresses(
 
 /// Returns the object whose `port` key is the service's port: the service itself if it sets `port`,
 /// and otherwise the entry of `ports` with `default = true`, or else the first entry.
-fn find_object_with_port(value: &ConfigValue) -> &ConfigValue {
+fn find_default_port_block(value: &ConfigValue) -> &ConfigValue {
     let ports = read::get_list(value, "ports");
     let default = ports.iter().find(|port| read::get_bool(port, "default") == Some(true));
     default.or(ports.first()).filter(|_| value.get("port").is_none()).unwrap_or(value)
@@ -252,7 +255,7 @@ fn read_meta(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceN
     })
 }
 
-fn read_mesh(
+fn read_service_mesh_config(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
     name: &ServiceName,
@@ -358,12 +361,12 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
         supported_key("kind", SchemaType::Text),
         supported_key("proxy", SchemaType::Any),
         supported_key("connect", SchemaType::Any),
-        ignored_key("proxy_destination"),
-        ignored_key("socket_path"),
-        ignored_key("namespace"),
-        ignored_key("partition"),
-        ignored_key("locality"),
-        ignored_key("peer_name"),
+        silently_ignored_key("proxy_destination"),
+        silently_ignored_key("socket_path"),
+        silently_ignored_key("namespace"),
+        silently_ignored_key("partition"),
+        silently_ignored_key("locality"),
+        silently_ignored_key("peer_name"),
     ],
 };
 

@@ -237,7 +237,7 @@ impl MergedSources {
         self.no_effect_keys.extend(validator.no_effect_keys);
         let file = Path::new(&*value.location.source);
         self.permission_warnings.extend(world_readable_secrets_warning(file, &value));
-        self.root.merge(move_definitions_into_lists(value));
+        self.root.merge(pluralize_service_and_check_keys(value));
     }
 
     fn warn_of_duplicates(&mut self, duplicates: &[DuplicateKey]) {
@@ -258,7 +258,7 @@ fn no_effect_keys_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
 
 /// Moves `service` and `check` into the `services` and `checks` lists, so that definitions from
 /// several files accumulate.
-fn move_definitions_into_lists(mut value: ConfigValue) -> ConfigValue {
+fn pluralize_service_and_check_keys(mut value: ConfigValue) -> ConfigValue {
     let ValueKind::Object(entries) = &mut value.kind else { return value };
     for (singular, plural) in [("service", "services"), ("check", "checks")] {
         let Some(at) = entries.iter().position(|entry| entry.key == singular) else { continue };
@@ -274,7 +274,7 @@ fn move_definitions_into_lists(mut value: ConfigValue) -> ConfigValue {
     value
 }
 
-fn is_definition_key(key: &str) -> bool {
+fn is_service_or_check_key(key: &str) -> bool {
     ["service", "check"].iter().any(|name| name.eq_ignore_ascii_case(key))
 }
 
@@ -287,7 +287,7 @@ pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
                 ConfigError::at(&violation.location, format!("invalid config key `{path}`"));
             match (nearest, is_object, violation.path.as_slice()) {
                 (Some(nearest), _, _) => error.with_hint(format!("did you mean `{nearest}`?")),
-                (None, true, [block, label]) if is_definition_key(block) => error.with_hint(
+                (None, true, [block, label]) if is_service_or_check_key(block) => error.with_hint(
                     format!("a block label does not set the name; write `{block} {{ name = \"{label}\" … }}`"),
                 ),
                 (None, _, _) => error,

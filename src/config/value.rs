@@ -39,7 +39,7 @@ impl ConfigValue {
     /// Returns whether the value turns a feature off: `false`, or a negative number as in
     /// `ports.grpc = -1`. A key that lictor does not implement causes no warning if it has such a
     /// value.
-    pub(crate) fn turns_feature_off(&self) -> bool {
+    pub(crate) fn is_false_or_negative(&self) -> bool {
         match &self.kind {
             ValueKind::Bool(is_on) => !is_on,
             ValueKind::Number(number) => number.starts_with('-'),

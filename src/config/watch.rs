@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lictor_base::model::watch::{WatchDefinition, WatchHandler, WatchQuery};
 
-use crate::keys::{ignored_key, supported_key};
+use crate::keys::{silently_ignored_key, supported_key};
 use crate::read::{self, Diagnostics};
 use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::sources::to_config_error;
@@ -126,10 +126,10 @@ pub(crate) static WATCH_SCHEMA: Schema = Schema {
         supported_key("http_handler_config", SchemaType::Any),
         supported_key("timeout", SchemaType::Duration),
         supported_key("filter", SchemaType::Text),
-        ignored_key("namespace"),
-        ignored_key("partition"),
-        ignored_key("service_id"),
-        ignored_key("proxy_service_id"),
+        silently_ignored_key("namespace"),
+        silently_ignored_key("partition"),
+        silently_ignored_key("service_id"),
+        silently_ignored_key("proxy_service_id"),
     ],
 };
 

@@ -111,9 +111,9 @@ impl CatalogAccess {
         let (tokens, tls) = (AgentTokenStore::open(config), rpc.tls.clone());
         let (proposer, transport) = (Arc::new(raft.clone()), Arc::clone(&rpc.transport));
         let datacenters = DatacenterRouter::new(config, transport, tls.clone(), stop.clone());
-        let route = datacenters.route_to_primary();
+        let route = datacenters.route_to_primary_datacenter();
         let primary_cache = route.and_then(|route| {
-            build_primary_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc)
+            build_primary_dc_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc)
         });
         let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
         let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
@@ -142,7 +142,7 @@ impl CatalogAccess {
         // outage there would make this agent fail over from the healthy local server that forwards
         // those requests.
         let primary_route = ServerRoute::new(seed);
-        let primary_cache = build_primary_token_cache(
+        let primary_cache = build_primary_dc_token_cache(
             config,
             rpc,
             primary_route.clone(),
@@ -156,8 +156,8 @@ impl CatalogAccess {
             config.settings.leader_hold,
         );
         let writer = tokens.clone();
-        let servers =
-            servers.with_principal_mapper(move |principal| writer.principal_for_writes(principal));
+        let servers = servers
+            .with_principal_mapper(move |principal| writer.principal_with_agent_token(principal));
         let reader = cache.reader();
         let backend = CatalogBackend::Remote(RemoteCatalog {
             cache,
@@ -205,7 +205,7 @@ impl CatalogAccess {
                     Some(cache.clone()),
                     self,
                 );
-                let primary_resolver = primary_resolver.without_down_policy_allow();
+                let primary_resolver = primary_resolver.with_fail_closed_down_policy();
                 Arc::new(SecondaryTokenResolver::new(local_resolver, primary_resolver))
             }
         }
@@ -317,7 +317,7 @@ impl RemoteCatalog {
     /// Routes RPCs to the servers of the cluster that this agent belongs to, and warns if other
     /// servers in the gossip pool are ignored.
     fn update_server_list(&self, binding: &ClusterBinding, members: &[Member]) {
-        if let Some(peers) = binding.servers_to_call(members) {
+        if let Some(peers) = binding.select_servers_for_rpc(members) {
             let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();
             self.peers.store(Arc::new(peers));
             self.route.set_servers(&addresses);
@@ -367,7 +367,7 @@ impl RemoteCatalog {
 
 /// Creates the cache of the primary datacenter's ACL tokens. Returns `None` in the primary
 /// datacenter itself.
-fn build_primary_token_cache(
+fn build_primary_dc_token_cache(
     config: &Config,
     rpc: &RpcEndpoint,
     route: ServerRoute,

@@ -76,7 +76,7 @@ impl LeaderLoop {
                 _ = clock.tick() => {
                     let now = clock::now();
                     let reap_tombstones = tombstones.plan_tombstone_removal(now, &self.reader.load());
-                    let abort_staged = staging.abort_if_upload_stalled(now, &self.reader.load());
+                    let abort_staged = staging.plan_abort_of_stalled_restore(now, &self.reader.load());
                     let is_leader = self.proposer.cluster_status().is_leader;
                     for command in [reap_tombstones, abort_staged].into_iter().flatten().filter(|_| is_leader) {
                         self.propose(command).await;
@@ -102,13 +102,14 @@ impl LeaderLoop {
         }
         let started = clock::monotonic();
         let view = self.reader.load_full();
-        let autopilot = leader::init_autopilot_config(&view, &self.autopilot);
+        let autopilot = leader::plan_initial_autopilot_config(&view, &self.autopilot);
         let members = self.members.members();
         let commands = leader::reconcile(&view, &members, &self.datacenter);
         let known_for = self.members.uptime();
-        let forgotten = leader::reap_orphaned_nodes(&view, &members, known_for, clock::now());
+        let forgotten =
+            leader::plan_orphaned_node_removal(&view, &members, known_for, clock::now());
         let tokens = self.build_token_maintenance_commands(&view);
-        let stale_imports = build_stale_import_commands(&view);
+        let stale_imports = commands_to_mark_imports_stale(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
             let member = serf_health_change_in_command(&command);
@@ -130,9 +131,8 @@ impl LeaderLoop {
         let now = clock::now();
         let accessor = UuidText::new(&Uuid::new_v4().to_string()).ok();
         let initial = self.initial_management.as_ref().zip(accessor);
-        let initial = initial.and_then(|(secret, id)| {
-            leader::create_initial_management_token(view, secret, id, now)
-        });
+        let initial = initial
+            .and_then(|(secret, id)| leader::plan_initial_management_token(view, secret, id, now));
         leader::plan_expired_token_deletion(view, now).into_iter().chain(initial).collect()
     }
 
@@ -171,9 +171,9 @@ impl LeaderLoop {
 
 /// Returns the commands that mark nodes imported from Consul as stale once `lictor import -follow`
 /// stops updating them, and logs a warning.
-fn build_stale_import_commands(view: &View) -> Vec<Command> {
+fn commands_to_mark_imports_stale(view: &View) -> Vec<Command> {
     let now = clock::now();
-    let Some((updated, commands)) = leader::mark_imported_nodes_stale(view, now) else {
+    let Some((updated, commands)) = leader::plan_marking_imports_stale(view, now) else {
         return Vec::new();
     };
     let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));

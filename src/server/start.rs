@@ -285,7 +285,7 @@ pub(in crate::server) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Se
     let stop = stop.clone();
     tasks.spawn(in_current_sim_process(async move {
         let mut supervisor = TaskSupervisor::new(name, &stop);
-        while supervisor.should_restart_after(run(stop.clone())).await {}
+        while supervisor.run_and_back_off_on_panic(run(stop.clone())).await {}
     }));
 }
 

@@ -83,7 +83,9 @@ impl WatchRunner {
             let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
             match answer {
                 Ok((index, value)) => {
-                    if let Some(update) = progress.process_response(&watch.query, index, value) {
+                    if let Some(update) =
+                        progress.advance_and_extract_changes(&watch.query, index, value)
+                    {
                         self.run_handler(&watch, index, &format!("{update}\n")).await;
                     }
                 }

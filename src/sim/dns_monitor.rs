@@ -71,7 +71,9 @@ impl DnsMonitor {
     /// Registers the services that are always healthy. The service named `fixed` is registered
     /// last, so an agent that resolves it has also received all the others.
     pub(super) async fn register_services(&self) {
-        for name in (0..COLD_SERVICES).map(cold_service_name).chain([FIXED_SERVICE.to_owned()]) {
+        for name in
+            (0..COLD_SERVICES).map(rarely_queried_service_name).chain([FIXED_SERVICE.to_owned()])
+        {
             let service = json!({"id": name, "name": name});
             let machine = json!({"address": "10.3.0.1"});
             self.register_until_success(
@@ -165,7 +167,7 @@ impl DnsMonitor {
         lock(&self.state).rounds_cached.retain(is_retained);
         loop {
             let elapsed = self.servers.start_time.elapsed();
-            let cold = cold_service_name(elapsed.as_secs() % COLD_SERVICES);
+            let cold = rarely_queried_service_name(elapsed.as_secs() % COLD_SERVICES);
             let hosted = self.agents.numbers().map(agent_service_name);
             for service in [FIXED_SERVICE.to_owned(), cold].into_iter().chain(hosted) {
                 let must_answer = self.is_expected_to_resolve(&machine, &service);
@@ -215,7 +217,7 @@ impl DnsMonitor {
             }
         };
         let rounds_cached = &mut lock(&self.state).rounds_cached;
-        for service in (0..COLD_SERVICES).map(cold_service_name).filter(|_| has_all) {
+        for service in (0..COLD_SERVICES).map(rarely_queried_service_name).filter(|_| has_all) {
             rounds_cached.entry((machine.to_owned(), service)).or_default();
         }
         rounds_cached
@@ -250,7 +252,7 @@ impl MonitoredProcess {
     }
 }
 
-fn cold_service_name(number: u64) -> String {
+fn rarely_queried_service_name(number: u64) -> String {
     format!("cold-{number}")
 }
 

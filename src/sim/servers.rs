@@ -126,7 +126,7 @@ impl SimServers {
 
     /// Makes servers created from now on purge their Raft logs early, which forces snapshot
     /// transfers.
-    pub(crate) fn purge_logs_early(&self) {
+    pub(crate) fn enable_early_raft_log_purge(&self) {
         lock(&self.state).purges_logs_early = true;
     }
 

@@ -94,7 +94,7 @@ impl Simulation {
         let mut rng = Rng::with_seed(script.seed);
         let servers = SimServers::new(rng.u64(..), script.servers);
         if script.purges_logs_early {
-            servers.purge_logs_early();
+            servers.enable_early_raft_log_purge();
         }
         if script.has_updates {
             servers.set_primary_config(UpdateClient::primary_config());

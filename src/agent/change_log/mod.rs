@@ -82,7 +82,7 @@ impl ChangeLog {
         }
     }
 
-    /// Returns when `log_due_summaries` must next be called to report suppressed log lines, or
+    /// Returns when `log_suppressed_change_counts` must next be called to report suppressed log lines, or
     /// `None` if no summary is pending.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         [self.definitions.next_deadline(), self.statuses.next_deadline()]
@@ -93,12 +93,12 @@ impl ChangeLog {
 
     /// Logs one summary line for each service or check whose repeated changes were suppressed and
     /// are now due to be reported. The line includes the current state.
-    pub(crate) fn log_due_summaries(&mut self, local: &LocalView, now: Now) {
+    pub(crate) fn log_suppressed_change_counts(&mut self, local: &LocalView, now: Now) {
         for RepeatSummary { subject, count, span } in self.statuses.take_due_summaries(now) {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));
             match (check, subject) {
                 (Some(check), _) => {
-                    CheckStatusChange::from_local(check).with_repeats(count, span).log();
+                    CheckStatusChange::from_local(check).with_change_count(count, span).log();
                 }
                 // The check no longer exists, and its removal was logged separately.
                 (None, Some(_)) => {}

@@ -51,7 +51,7 @@ impl<'a> CheckStatusChange<'a> {
 
     /// Turns this log line into a summary of `count` status changes that occurred within the period
     /// `span`.
-    pub(crate) fn with_repeats(self, count: u32, span: Duration) -> Self {
+    pub(crate) fn with_change_count(self, count: u32, span: Duration) -> Self {
         Self { repeats: Some((count, span)), ..self }
     }
 

@@ -26,27 +26,28 @@ pub(super) async fn run(
     time_limit: Duration,
     output_bytes_max: usize,
 ) -> ProbeResult {
-    let mut result = match timeout(time_limit, query_health(target, service, time_limit)).await {
-        Ok(Ok(SERVING)) => {
-            let slash = if service.is_empty() { "" } else { "/" };
-            let output = format!("gRPC check {}{slash}{service}: success", target.address);
-            ProbeResult { status: HealthStatus::Passing, output }
-        }
-        Ok(Ok(state)) => {
-            let state = SERVING_STATUS_NAMES.get(state).copied().unwrap_or("unrecognized");
-            ProbeResult::critical(format!(
-                "gRPC application didn't report service healthy: its state is {state}"
-            ))
-        }
-        Ok(Err(error)) => ProbeResult::critical(error),
-        Err(_) => ProbeResult::critical(format_rpc_error(4, "context deadline exceeded")),
-    };
+    let mut result =
+        match timeout(time_limit, fetch_serving_status(target, service, time_limit)).await {
+            Ok(Ok(SERVING)) => {
+                let slash = if service.is_empty() { "" } else { "/" };
+                let output = format!("gRPC check {}{slash}{service}: success", target.address);
+                ProbeResult { status: HealthStatus::Passing, output }
+            }
+            Ok(Ok(state)) => {
+                let state = SERVING_STATUS_NAMES.get(state).copied().unwrap_or("unrecognized");
+                ProbeResult::critical(format!(
+                    "gRPC application didn't report service healthy: its state is {state}"
+                ))
+            }
+            Ok(Err(error)) => ProbeResult::critical(error),
+            Err(_) => ProbeResult::critical(format_rpc_error(4, "context deadline exceeded")),
+        };
     result.output = truncate_output(result.output, output_bytes_max);
     result
 }
 
 /// Calls the health service, and returns the numeric serving status.
-async fn query_health(
+async fn fetch_serving_status(
     target: &Http2Target<'_>,
     service: &str,
     time_limit: Duration,

@@ -106,7 +106,7 @@ async fn fetch_following_redirects(
         let response = poll_connection_during(&mut connection, sender.send_request(message)).await;
         let response = response.map_err(|error| root_cause_message(&error))?;
         if !probe.follows_redirects
-            || !request.rewrite_for_redirect(response.status(), response.headers())
+            || !request.try_rewrite_for_redirect(response.status(), response.headers())
         {
             return Ok((response, connection));
         }

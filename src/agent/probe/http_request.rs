@@ -70,7 +70,7 @@ impl ProbeRequest {
 
     /// Rewrites this request to follow a redirect. Returns `false` if the response is not a valid
     /// redirect.
-    pub(super) fn rewrite_for_redirect(
+    pub(super) fn try_rewrite_for_redirect(
         &mut self,
         status: StatusCode,
         response: &HeaderMap,

@@ -13,8 +13,8 @@ use lictor_base::model::name::CheckId;
 use crate::local::enforce_script_policy;
 use crate::probe::{NetworkProber, ProbeResult, Prober as _};
 use crate::store::{
-    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, definition_file,
-    definitions_dir, disk, encode_versioned_json, states_file,
+    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes,
+    check_states_file_in, definition_file, definitions_dir, disk, encode_versioned_json,
 };
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};
 
@@ -50,7 +50,7 @@ pub async fn import_consul_state(
     let _ = fs_err::remove_dir_all(&staging_dir);
     disk::clean_and_list_definition_files(&definitions_dir(&staging_dir))?;
     let mut writes = vec![FileWrite {
-        path: states_file(&staging_dir),
+        path: check_states_file_in(&staging_dir),
         bytes: Some(encode_versioned_json(check_states)?),
     }];
     let all = services

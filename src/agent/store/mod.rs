@@ -133,7 +133,8 @@ impl AgentStore {
                 None => {}
             }
         }
-        persisted.check_states = read_versioned_json_file(&states_file(&root)).unwrap_or_default();
+        persisted.check_states =
+            read_versioned_json_file(&check_states_file_in(&root)).unwrap_or_default();
         Ok((store, persisted))
     }
 
@@ -227,8 +228,8 @@ impl AgentStore {
     }
 
     /// Returns the path of `states.json`, or `None` if there is no data directory.
-    pub(crate) fn states_path(&self) -> Option<PathBuf> {
-        self.root.as_deref().map(states_file)
+    pub(crate) fn check_states_path(&self) -> Option<PathBuf> {
+        self.root.as_deref().map(check_states_file_in)
     }
 
     /// Returns the path of a definition's file, assigning a new file number if it has none.
@@ -289,7 +290,7 @@ fn definitions_dir(root: &Path) -> PathBuf {
     root.join("definitions")
 }
 
-fn states_file(root: &Path) -> PathBuf {
+fn check_states_file_in(root: &Path) -> PathBuf {
     root.join("states.json")
 }
 

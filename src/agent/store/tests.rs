@@ -46,7 +46,7 @@ async fn planned_writes_round_trip() {
     put_service(&mut one, service("file", vec![ttl_check("f", 3)]), DefinitionSource::File);
     apply_writes_blocking(&store.plan_writes(&LocalView::default(), &one).unwrap()).unwrap();
     super::write_check_states(
-        store.states_path().unwrap(),
+        store.check_states_path().unwrap(),
         one.clone(),
         std::collections::BTreeMap::new(),
     )
@@ -139,6 +139,6 @@ fn nothing_is_written_without_data_dir() {
     let mut local = LocalView::default();
     put_service(&mut local, service("web", Vec::new()), DefinitionSource::Http);
     assert!(store.plan_writes(&LocalView::default(), &local).unwrap().is_empty());
-    assert!(store.states_path().is_none());
+    assert!(store.check_states_path().is_none());
     assert!(persisted.services.is_empty());
 }

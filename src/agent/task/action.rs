@@ -82,7 +82,8 @@ impl AgentTask {
                 self.apply_service_maintenance(&mut after, &id, reason)?;
             }
             AgentAction::NodeMaintenance(reason) => {
-                let id = maintenance::node_check_id().map_err(|error| id_too_long_error(&error))?;
+                let id = maintenance::node_maintenance_check_id()
+                    .map_err(|error| id_too_long_error(&error))?;
                 let check = reason.map(|reason| maintenance::build_node_maintenance_check(&reason));
                 self.set_or_remove_maintenance_check(&mut after, &id, check)?;
             }
@@ -155,8 +156,8 @@ impl AgentTask {
         if !after.services.contains_key(id) {
             return Err(AgentError::UnknownService(id.to_string()));
         }
-        let check_id =
-            maintenance::service_check_id(id).map_err(|error| id_too_long_error(&error))?;
+        let check_id = maintenance::service_maintenance_check_id(id)
+            .map_err(|error| id_too_long_error(&error))?;
         let check = reason.map(|reason| maintenance::build_service_maintenance_check(id, &reason));
         self.set_or_remove_maintenance_check(after, &check_id, check)
     }

@@ -248,7 +248,7 @@ impl AgentTask {
             self.start_persisting_check_states(now);
         }
         if self.log.next_deadline().is_some_and(|due| due <= now) {
-            self.log.log_due_summaries(&self.local, now);
+            self.log.log_suppressed_change_counts(&self.local, now);
         }
     }
 
@@ -281,7 +281,7 @@ impl AgentTask {
             return;
         }
         self.states_due = None;
-        let Some(path) = self.store.states_path() else { return };
+        let Some(path) = self.store.check_states_path() else { return };
         let (local, expiries) = (self.local.clone(), self.ttl_expiry_times());
         self.states_write = Some(self.tasks.spawn(async move {
             let result = store::write_check_states(path, local, expiries).await;
@@ -300,7 +300,7 @@ impl AgentTask {
             // The background write logs its own errors.
             let _ = write.await;
         }
-        let Some(path) = self.store.states_path() else { return };
+        let Some(path) = self.store.check_states_path() else { return };
         let result =
             store::write_check_states(path, self.local.clone(), self.ttl_expiry_times()).await;
         if let Err(error) = result {

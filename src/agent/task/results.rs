@@ -50,7 +50,8 @@ impl AgentTask {
         let change = self.apply_check_result(id, status, output);
         // A new check starts as critical, so its first failed run does not change its status. Log
         // that failure too.
-        let is_first = status != HealthStatus::Passing && self.tracker.record_first_failure(id);
+        let is_first =
+            status != HealthStatus::Passing && self.tracker.record_failure_and_test_if_first(id);
         if (is_first || change == CheckChange::Status)
             && let Some(check) = self.local.checks.get(id)
         {

@@ -166,17 +166,17 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
 
 /// Returns an empty list, because lictor has no service mesh.
 async fn list_connect_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
+    respond_with_empty_mesh_list(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Returns an empty list, because lictor has no mesh gateways.
 async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
+    respond_with_empty_mesh_list(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Validates a request for the service mesh (Connect) instances of a service, and responds with an
 /// empty list.
-pub(crate) async fn respond_without_mesh_instances(
+pub(crate) async fn respond_with_empty_mesh_list(
     api: &Api,
     call: &ApiCall,
     schema: FilterSchema,

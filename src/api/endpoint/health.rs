@@ -5,7 +5,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
-use crate::endpoint::catalog::respond_without_mesh_instances;
+use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
@@ -112,7 +112,9 @@ async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiEr
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
         topics: selection.topics_to_watch(Topic::Checks),
-        revision_of: |view: &View| selection.result_revision(view.table_revisions().checks, view),
+        revision_of: |view: &View| {
+            selection.revision_with_node_meta_filter(view.table_revisions().checks, view)
+        },
         scope: TopicScope::partial_if(
             state != ANY_STATE || selection.can_exclude_nodes() || filter.can_exclude_items(),
         ),
@@ -132,12 +134,12 @@ async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiEr
 
 /// Returns an empty list, because lictor has no service mesh.
 async fn list_connect_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_without_mesh_instances(&api, &call, FilterSchema::INSTANCE).await
+    respond_with_empty_mesh_list(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// Returns an empty list, because lictor has no ingress gateways.
 async fn list_ingress_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_without_mesh_instances(&api, &call, FilterSchema::INSTANCE).await
+    respond_with_empty_mesh_list(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// The wildcard that matches checks of every status.

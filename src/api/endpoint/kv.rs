@@ -17,7 +17,7 @@ use crate::Api;
 use crate::endpoint::session::parse_lock_session_id;
 use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_for_query};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_with_blocking_query};
 use crate::request::body::read_kv_value;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
@@ -47,7 +47,9 @@ async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let headers = index.index_and_leader_headers(&call);
     let Some(entry) = view.kv_pair(&path) else { return Ok(not_found_response(headers)) };
     if call.params.has("raw") {
-        return Ok((headers, raw_value_headers(), Bytes::clone(&entry.value)).into_response());
+        return Ok(
+            (headers, nosniff_plain_text_headers(), Bytes::clone(&entry.value)).into_response()
+        );
     }
     json_response_with_headers(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
 }
@@ -101,7 +103,8 @@ async fn list_keys(
     };
     let build_body =
         |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
-    let (view, index) = read_view_for_query(api, options, read_topics, build_body).await?;
+    let (view, index) =
+        read_view_with_blocking_query(api, options, read_topics, build_body).await?;
     let keys = collect_visible_keys(&view, call, prefix, separator);
     // A prefix without matches is a 404, but listing an empty store is not.
     if keys.is_empty() && !prefix.is_empty() {
@@ -219,7 +222,7 @@ fn reject_conflicting_params(call: &ApiCall, names: &[&str]) -> Result<(), ApiEr
 }
 
 /// Returns headers that prevent a browser from interpreting a raw value as a web page.
-fn raw_value_headers() -> [(HeaderName, HeaderValue); 3] {
+fn nosniff_plain_text_headers() -> [(HeaderName, HeaderValue); 3] {
     [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/plain")),
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),

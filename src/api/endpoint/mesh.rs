@@ -55,12 +55,12 @@ async fn reject_connect_request(_: Api, _: ApiCall) -> Result<Response, ApiError
 
 /// Responds with a list that is always empty. A blocking query waits until its timeout.
 async fn respond_with_empty_list(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_with_unchanging_json::<[u8; 0]>(&api, &call, &[]).await
+    respond_json_with_constant_index::<[u8; 0]>(&api, &call, &[]).await
 }
 
 /// Responds with an empty map from datacenters to gateways.
 async fn list_mesh_gateways(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_with_unchanging_json(&api, &call, &EmptyObject::default()).await
+    respond_json_with_constant_index(&api, &call, &EmptyObject::default()).await
 }
 
 /// Responds with `null` (no matching intentions) for each requested name.
@@ -78,7 +78,7 @@ async fn respond_intention_not_found(_: Api, _: ApiCall) -> Result<Response, Api
 async fn get_config_entries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     match path.split_once('/') {
-        None => respond_with_unchanging_json::<[u8; 0]>(&api, &call, &[]).await,
+        None => respond_json_with_constant_index::<[u8; 0]>(&api, &call, &[]).await,
         Some((kind, name)) => {
             let message = format!("Config entry not found for {kind:?} / {name:?}");
             Err(ApiError::NotFound(message))
@@ -91,7 +91,7 @@ async fn delete_config_entry(_: Api, call: ApiCall) -> Result<Response, ApiError
     json(call.pretty, &EmptyObject::default())
 }
 
-async fn respond_with_unchanging_json<T: Serialize>(
+async fn respond_json_with_constant_index<T: Serialize>(
     api: &Api,
     call: &ApiCall,
     value: &T,

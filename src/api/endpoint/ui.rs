@@ -9,12 +9,12 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::Api;
-use crate::endpoint::catalog::respond_without_mesh_instances;
+use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_for_query};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_with_blocking_query};
 use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
@@ -137,7 +137,7 @@ async fn get_service_topology(_: Api, call: ApiCall) -> Result<Response, ApiErro
 /// Returns an empty list, because lictor has no mesh gateways.
 async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.required_path_suffix("Missing gateway name")?;
-    respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
+    respond_with_empty_mesh_list(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Performs a read of nodes, services and checks, which may be a blocking query, and responds with
@@ -156,7 +156,8 @@ async fn respond_from_catalog(
     };
     let topics = vec![Topic::Nodes, Topic::Services, Topic::Checks];
     let read_topics = BlockingQuery { topics, revision_of, scope };
-    let (view, index) = read_view_for_query(api, options, read_topics, &build_body).await?;
+    let (view, index) =
+        read_view_with_blocking_query(api, options, read_topics, &build_body).await?;
     let body = build_body(&view)?;
     Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
 }

@@ -74,12 +74,12 @@ pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, Api
     let node = parse_node_name(&root)?;
     let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
     let target = if !service_id.is_empty() {
-        DeregistrationTarget::Service(map_to_invalid_error(
+        DeregistrationTarget::Service(map_err_to_invalid_input(
             ServiceId::new(service_id),
             "service ID",
         )?)
     } else if !check_id.is_empty() {
-        DeregistrationTarget::Check(map_to_invalid_error(CheckId::new(check_id), "check ID")?)
+        DeregistrationTarget::Check(map_err_to_invalid_input(CheckId::new(check_id), "check ID")?)
     } else {
         DeregistrationTarget::Node
     };
@@ -98,7 +98,7 @@ pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiErro
     if text.is_empty() {
         return Err(ApiError::Refused("Must provide node".to_owned()));
     }
-    map_to_invalid_error(NodeName::new(text), "node name")
+    map_err_to_invalid_input(NodeName::new(text), "node name")
 }
 
 /// Parses a node's ID, addresses and metadata. `meta_key` is the name of the metadata field.
@@ -116,12 +116,15 @@ pub(crate) fn parse_node_attributes(
     validate_entry_count("TaggedAddresses", tagged_addresses.len())?;
     Ok(NodeAttributes {
         id: id.to_ascii_lowercase(),
-        address: map_to_invalid_error(
+        address: map_err_to_invalid_input(
             Address::parse_lenient(root.get_str("Address")?),
             "node address",
         )?,
         tagged_addresses,
-        meta: map_to_invalid_error(meta::parse_lenient(root.get_string_map(meta_key)?), meta_key)?,
+        meta: map_err_to_invalid_input(
+            meta::parse_lenient(root.get_string_map(meta_key)?),
+            meta_key,
+        )?,
     })
 }
 
@@ -145,14 +148,14 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         return Err(ApiError::Refused("Must provide service name with ID".to_owned()));
     }
     let id = if id.is_empty() { service } else { id };
-    let id = map_to_invalid_error(ServiceId::new(id), "service ID")?;
+    let id = map_err_to_invalid_input(ServiceId::new(id), "service ID")?;
     let text = object.get_str("Address")?;
     let address = match Address::parse_optional(text) {
         Ok(address) => address,
         Err(AddressError::Unspecified) => {
             return Err(ApiError::Refused("Invalid service address".to_owned()));
         }
-        Err(_) => Some(map_to_invalid_error(Address::parse_lenient(text), "service address")?),
+        Err(_) => Some(map_err_to_invalid_input(Address::parse_lenient(text), "service address")?),
     };
     let meta = meta::parse(object.get_string_map("Meta")?).map_err(|error| {
         let context = format!("node {} and serviceID {id}", node.as_str());
@@ -162,8 +165,8 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
     })?;
     Ok(Service {
         id,
-        name: map_to_invalid_error(ServiceName::new(service), "service name")?,
-        tags: map_to_invalid_error(parse_tags(&object.get_str_list("Tags")?), "service tags")?,
+        name: map_err_to_invalid_input(ServiceName::new(service), "service name")?,
+        tags: map_err_to_invalid_input(parse_tags(&object.get_str_list("Tags")?), "service tags")?,
         address,
         tagged_addresses: parse_tagged_addresses(object)?,
         meta,
@@ -172,7 +175,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         enable_tag_override: object.get_bool("EnableTagOverride")?,
         mesh: {
             let part = |key| object.get_value(key).cloned();
-            map_to_invalid_error(
+            map_err_to_invalid_input(
                 parse_service_mesh_config(object.get_str("Kind")?, part("Proxy"), part("Connect")),
                 "Proxy",
             )?
@@ -257,10 +260,10 @@ pub(crate) fn parse_check(
     let service_id = if service_id.is_empty() {
         None
     } else {
-        Some(map_to_invalid_error(ServiceId::new(service_id), "service ID")?)
+        Some(map_err_to_invalid_input(ServiceId::new(service_id), "service ID")?)
     };
     Ok(CheckRegistration {
-        id: map_to_invalid_error(CheckId::new(id), "check ID")?,
+        id: map_err_to_invalid_input(CheckId::new(id), "check ID")?,
         name: check_name.to_owned(),
         status,
         notes: object.get_str("Notes")?.to_owned(),
@@ -329,7 +332,7 @@ fn validate_entry_count(key: &str, count: usize) -> Result<(), ApiError> {
 }
 
 /// Converts a parse error into an `Invalid {what}: …` API error.
-pub(crate) fn map_to_invalid_error<T, F: std::fmt::Display>(
+pub(crate) fn map_err_to_invalid_input<T, F: std::fmt::Display>(
     parsed: Result<T, F>,
     what: &str,
 ) -> Result<T, ApiError> {

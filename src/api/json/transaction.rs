@@ -106,7 +106,7 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
     if path.is_empty() {
         return Err(validation_error("Must provide key"));
     }
-    let key = registration::map_to_invalid_error(KvKey::new(path), "key name")?;
+    let key = registration::map_err_to_invalid_input(KvKey::new(path), "key name")?;
     let set = |cas| {
         let (key, value) = (key.clone(), decode_kv_value(object, options)?);
         Ok(TxnOperation::KvSet(KvSet { key, value, flags: object.get_u64("Flags")?, cas }))
@@ -192,7 +192,7 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     if node.is_empty() {
         return Err(validation_error("Missing node registration"));
     }
-    let node = registration::map_to_invalid_error(NodeName::new(node), "node name")?;
+    let node = registration::map_err_to_invalid_input(NodeName::new(node), "node name")?;
     let input = get_required_object(object, "Service", "api.AgentService")?
         .reject_unknown_fields(SERVICE_KEYS)?;
     // The ID defaults to the service name.
@@ -203,7 +203,7 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     if id.is_empty() {
         return Err(validation_error("Must provide service ID"));
     }
-    let id = registration::map_to_invalid_error(ServiceId::new(id), "service ID")?;
+    let id = registration::map_err_to_invalid_input(ServiceId::new(id), "service ID")?;
     let register = || {
         let service = Some(registration::parse_service(&input, &node)?);
         let node = node.clone();
@@ -220,7 +220,7 @@ fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     if node.is_empty() {
         return Err(validation_error("Missing node registration"));
     }
-    let node = registration::map_to_invalid_error(NodeName::new(node), "node name")?;
+    let node = registration::map_err_to_invalid_input(NodeName::new(node), "node name")?;
     let id = match input.get_str("CheckID")? {
         "" => input.get_str("Name")?,
         id => id,
@@ -228,7 +228,7 @@ fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     if id.is_empty() {
         return Err(validation_error("Must provide check ID"));
     }
-    let id = registration::map_to_invalid_error(CheckId::new(id), "check ID")?;
+    let id = registration::map_err_to_invalid_input(CheckId::new(id), "check ID")?;
     let register = || {
         let checks = vec![registration::parse_check(&input, &node)?];
         Ok(Registration { node: node.clone(), node_info: None, service: None, checks })

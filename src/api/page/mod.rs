@@ -20,7 +20,7 @@ use crate::Api;
 use crate::request::params::decode_percent_lossy;
 use crate::response::{budget, gzip};
 use crate::router::method_not_allowed;
-use crate::serve::check_access_restrictions;
+use crate::serve::access_restriction_error;
 
 /// Returns whether `serve_web_ui` handles this path, even if only to report that the UI is
 /// disabled.
@@ -41,7 +41,7 @@ pub(crate) fn strip_api_path_prefix(api: &Api, uri: &Uri) -> Option<Uri> {
 pub(crate) async fn serve_web_ui(api: Api, request: Request, client: IpAddr) -> Response {
     let (head, _) = request.into_parts();
     let rules = api.services.rules.load_full();
-    let mut response = match check_access_restrictions(&rules, client, &head) {
+    let mut response = match access_restriction_error(&rules, client, &head) {
         Some(error) => error.into_response(),
         None => route_ui_request(&api, &head).await,
     };

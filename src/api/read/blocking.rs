@@ -62,7 +62,7 @@ pub(crate) async fn respond_json(
     query: BlockingQuery<impl Fn(&View) -> Revision>,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let (view, index) = read_view_for_query(api, options, query, &render_body).await?;
+    let (view, index) = read_view_with_blocking_query(api, options, query, &render_body).await?;
     let body = render_body(&view)?;
     // Build the headers last: only rendering reveals whether ACLs filtered any results.
     Ok(response_from_json_bytes(index.headers_with_consistency(call), body))
@@ -80,7 +80,7 @@ pub(crate) async fn read_view(
     revision_of: impl Fn(&View) -> Revision,
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
     let query = BlockingQuery { topics, revision_of, scope: TopicScope::Full };
-    read_view_for_query(api, options, query, |_| Ok(Vec::new())).await
+    read_view_with_blocking_query(api, options, query, |_| Ok(Vec::new())).await
 }
 
 /// Returns a View with the requested consistency, and the metadata for the index headers. For a
@@ -92,7 +92,7 @@ pub(crate) async fn read_view(
 ///
 /// # Errors
 /// See [`respond_json`].
-pub(crate) async fn read_view_for_query(
+pub(crate) async fn read_view_with_blocking_query(
     api: &Api,
     options: ReadOptions,
     query: BlockingQuery<impl Fn(&View) -> Revision>,
@@ -141,7 +141,8 @@ pub(crate) async fn read_view_for_query(
         // A change of the caller's permissions can change the response even though the data's
         // revision is the same. Report the revision of the ACL change then, because clients ignore
         // a response whose index they have already seen.
-        revision: revision_to_report(&revision_of, &view).max(acl_changed_at.unwrap_or_default()),
+        revision: revision_for_index_header(&revision_of, &view)
+            .max(acl_changed_at.unwrap_or_default()),
         has_leader: contact.has_leader,
         last_contact_ms: contact.last_contact.as_millis(),
         consistency,
@@ -161,7 +162,7 @@ fn has_query_result_changed(
     render_body: &impl Fn(&View) -> Result<Vec<u8>, ApiError>,
     last_digest: &mut Option<u64>,
 ) -> Result<bool, ApiError> {
-    let is_newer = index < revision_to_report(revision_of, view);
+    let is_newer = index < revision_for_index_header(revision_of, view);
     match (scope, *last_digest) {
         (TopicScope::Full, _) => Ok(is_newer),
         // First evaluation, and the data is already newer than the client's index. There is no
@@ -185,7 +186,7 @@ fn hash_response_body(body: &[u8]) -> u64 {
 /// Returns the value for `X-Consul-Index`. It is at least 1, because a query with `index=0` does
 /// not block and the client would busy-loop. It is also at least the revision of the last snapshot
 /// restore, so that restoring older data does not decrease it.
-fn revision_to_report(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
+fn revision_for_index_header(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
     revision_of(view).max(view.table_revisions().restored).max(Revision(1))
 }
 

@@ -59,7 +59,7 @@ impl PathTarget {
         view: &'v View,
         call: &ApiCall,
     ) -> Option<&'v Arc<NodeEntry>> {
-        let found = view.node(&self.folded).filter(|_| !call.has_peer_param());
+        let found = view.node(&self.folded).filter(|_| !call.targets_peered_cluster());
         found.filter(|entry| call.can_see_node(&entry.node.name))
     }
 }

@@ -183,7 +183,7 @@ pub(crate) async fn relay_request(
 
 /// Collects this agent's node name and settings, which are sent along with each request that it
 /// forwards to a server.
-pub(crate) fn describe_agent_for_forwarding(api: &Api, rules: Arc<HttpRules>) -> RelayingAgent {
+pub(crate) fn local_agent_forwarding_info(api: &Api, rules: Arc<HttpRules>) -> RelayingAgent {
     RelayingAgent {
         node: Some(api.options.node.clone()),
         discovery_stale_max: api.options.discovery_stale_max,
@@ -209,7 +209,7 @@ pub(crate) fn prepare_cross_datacenter_forward(
     datacenter: &str,
 ) -> Option<(Arc<dyn Relay>, RelayingAgent)> {
     let relay = api.services.datacenters.as_ref()?.relay_to_datacenter(datacenter)?;
-    let agent = caller.cloned().unwrap_or_else(|| describe_agent_for_forwarding(api, rules));
+    let agent = caller.cloned().unwrap_or_else(|| local_agent_forwarding_info(api, rules));
     (!agent.is_cross_dc).then_some((relay, RelayingAgent { is_cross_dc: true, ..agent }))
 }
 
@@ -242,7 +242,7 @@ pub(crate) async fn forward_to_primary(
         directory.and_then(|(directory, primary)| directory.relay_to_datacenter(primary.folded()));
     let agent = call.agent().cloned();
     let agent =
-        agent.unwrap_or_else(|| describe_agent_for_forwarding(api, api.services.rules.load_full()));
+        agent.unwrap_or_else(|| local_agent_forwarding_info(api, api.services.rules.load_full()));
     let relay =
         (relay.ok_or(ApiError::NoPathToDatacenter)?, RelayingAgent { is_cross_dc: true, ..agent });
     let mut target = format!("{}?{FOR_PRIMARY}", call.path());
@@ -266,7 +266,7 @@ pub(crate) async fn forward_dns_api_request(
     let dns_rights = Some(Arc::new(DnsPermissions::from_token_resolver(&*api.services.tokens)));
     let agent = RelayingAgent {
         dns_permissions: dns_rights,
-        ..describe_agent_for_forwarding(api, api.services.rules.load_full())
+        ..local_agent_forwarding_info(api, api.services.rules.load_full())
     };
     forward_with_caller_token(
         call,

@@ -286,7 +286,7 @@ impl ApiCall {
 
     /// Returns whether `?peer` selects another cluster. lictor has no cluster peers, so such reads
     /// find nothing.
-    pub(crate) fn has_peer_param(&self) -> bool {
+    pub(crate) fn targets_peered_cluster(&self) -> bool {
         self.params.non_empty_value("peer").is_some()
     }
 

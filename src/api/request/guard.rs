@@ -85,7 +85,7 @@ impl ApiCall {
     /// Returns whether the caller may see a prepared query. No `query` rule can match an unnamed
     /// query, so seeing one requires `acl:write`.
     pub(crate) fn can_see_query(&self, query: &PreparedQuery) -> bool {
-        let is_allowed = match query.acl_name() {
+        let is_allowed = match query.name_for_acl_rules() {
             Some(name) => self.acl.can_write_acl() || self.acl.can_read_query(name),
             None => self.acl.can_write_acl(),
         };
@@ -98,7 +98,7 @@ impl ApiCall {
     /// Returns [`ApiError::Denied`] if the permission is missing.
     pub(crate) fn authorize_query_write(&self, query: &PreparedQuery) -> Result<(), ApiError> {
         // As in Consul, knowing the ID of an unnamed query is enough to modify it.
-        deny_unless(query.acl_name().is_none_or(|name| self.acl.can_write_query(name)))
+        deny_unless(query.name_for_acl_rules().is_none_or(|name| self.acl.can_write_query(name)))
     }
 
     /// Returns whether the caller may read the check's node and its service, if it has one.

@@ -31,7 +31,7 @@ impl NodeSelection {
             (key.to_owned(), value.to_owned())
         };
         let meta = call.params.all_values("node-meta").map(pair).collect();
-        Self { meta, targets_peer: call.has_peer_param() }
+        Self { meta, targets_peer: call.targets_peered_cluster() }
     }
 
     /// Returns whether the request filters nodes at all, by `?node-meta` or `?peer`.
@@ -48,7 +48,7 @@ impl NodeSelection {
     /// Returns the index for the response, given `base`, the revision of the listed data. With
     /// `?node-meta`, a change to any node can change the result, so the node table's revision is
     /// used if it is newer.
-    pub(crate) fn result_revision(&self, base: Revision, view: &View) -> Revision {
+    pub(crate) fn revision_with_node_meta_filter(&self, base: Revision, view: &View) -> Revision {
         if self.meta.is_empty() { base } else { base.max(view.table_revisions().nodes) }
     }
 

@@ -236,7 +236,7 @@ impl MethodRouter {
 
     /// Responds to `OPTIONS` or an unsupported method with an `Allow` header that lists the methods
     /// in Consul's order.
-    pub(crate) fn allowed_methods_response(&self, method: &Method) -> Response {
+    pub(crate) fn options_or_405_response(&self, method: &Method) -> Response {
         let methods = self.0.iter().map(|(registered, _)| registered.as_str());
         let allow = std::iter::once("OPTIONS").chain(methods).collect::<Vec<_>>().join(",");
         if method == Method::OPTIONS {

@@ -70,7 +70,7 @@ pub async fn accept_until_stopped<L: Accept>(
 ) {
     let mut supervisor = TaskSupervisor::new(protocol, stop);
     while supervisor
-        .should_restart_after(run_accept_loop(
+        .run_and_back_off_on_panic(run_accept_loop(
             listener,
             protocol,
             connections,

@@ -54,7 +54,7 @@ pub fn parse_lenient(meta: Meta) -> Result<Meta, MetaError> {
 ///
 /// # Errors
 /// Returns an error if there are too many pairs or a pair is invalid.
-pub fn parse_node_meta_filter(meta: Meta) -> Result<Meta, MetaError> {
+pub fn validate_node_meta_filter(meta: Meta) -> Result<Meta, MetaError> {
     validate_keys_and_sizes(meta, |key| {
         find_key_error(key).filter(|reason| *reason != MetaPairError::ReservedKey)
     })

@@ -129,8 +129,8 @@ impl Service {
     /// Returns whether two instances are equal, including the case of the ID and name.
     #[must_use]
     pub fn eq_case_sensitive(&self, other: &Self) -> bool {
-        let has_same_case =
-            self.id.is_spelled_like(&other.id) && self.name.is_spelled_like(&other.name);
+        let has_same_case = self.id.is_equal_including_case(&other.id)
+            && self.name.is_equal_including_case(&other.name);
         has_same_case && self == other
     }
 }

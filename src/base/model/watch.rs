@@ -117,7 +117,7 @@ pub struct WatchProgress {
 impl WatchProgress {
     /// Processes the response to a watch's blocking query; `response` is `null` for a 404. Returns
     /// the data to pass to the watch handler, or `None` if nothing changed.
-    pub fn process_response(
+    pub fn advance_and_extract_changes(
         &mut self,
         query: &WatchQuery,
         index: u64,

@@ -47,7 +47,7 @@ impl ZoneRecord {
 
     /// Returns the RDATA in its original case, for answers and transfers.
     #[must_use]
-    pub fn original_data(&self) -> &[u8] {
+    pub fn rdata_in_original_case(&self) -> &[u8] {
         self.spelling.as_ref().unwrap_or(&self.data)
     }
 

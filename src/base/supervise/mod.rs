@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! let mut supervisor = TaskSupervisor::new("cluster log", &stop);
-//! while supervisor.should_restart_after(log.run(&stop)).await {}
+//! while supervisor.run_and_back_off_on_panic(log.run(&stop)).await {}
 //! ```
 
 mod panic;
@@ -71,7 +71,7 @@ impl TaskSupervisor {
     ///
     /// Sleeps for the backoff before returning `true`. A shutdown during the backoff cuts it short,
     /// so that the component runs once more and can clean up.
-    pub async fn should_restart_after(&mut self, work: impl Future<Output = ()>) -> bool {
+    pub async fn run_and_back_off_on_panic(&mut self, work: impl Future<Output = ()>) -> bool {
         let started = Instant::now();
         let Err(panic) = catch_panic_async(work).await else { return false };
         let backoff = self.log_panic_and_compute_backoff(&panic, started.elapsed());
@@ -80,9 +80,9 @@ impl TaskSupervisor {
         !is_stopping
     }
 
-    /// Blocking version of `should_restart_after`, for a component on its own thread. Unparking the
+    /// Blocking version of `run_and_back_off_on_panic`, for a component on its own thread. Unparking the
     /// thread cuts the backoff short.
-    pub fn should_restart_after_blocking(&mut self, work: impl FnOnce()) -> bool {
+    pub fn run_sync_and_back_off_on_panic(&mut self, work: impl FnOnce()) -> bool {
         let started = Instant::now();
         let Err(panic) = catch_panic(work) else { return false };
         thread::park_timeout(self.log_panic_and_compute_backoff(&panic, started.elapsed()));

@@ -60,7 +60,7 @@ async fn restarts_keep_state_and_back_off_exponentially() {
         }
         panic!("run {count}");
     };
-    while supervisor.should_restart_after(run()).await {}
+    while supervisor.run_and_back_off_on_panic(run()).await {}
     let starts = starts.take();
     let pauses: Vec<u128> = starts.windows(2).map(|two| two[1] - two[0]).collect();
     let long = BACKOFF_RESET_AFTER.as_millis() + 100;
@@ -80,7 +80,7 @@ async fn stop_interrupts_backoff_and_ends_restarts() {
         sleep(Duration::from_millis(150)).await;
         stop.cancel();
     };
-    tokio::join!(async { while supervisor.should_restart_after(run()).await {} }, stopping);
+    tokio::join!(async { while supervisor.run_and_back_off_on_panic(run()).await {} }, stopping);
     // The component starts three times: at 0 ms, after the first backoff at 100 ms, and at 150 ms,
     // when the shutdown cuts the second backoff short.
     assert_eq!((runs.get(), started.elapsed().as_millis()), (3, 150));
@@ -93,7 +93,7 @@ fn unpark_interrupts_blocking_backoff() {
     let counted = Arc::clone(&runs);
     let thread = thread::spawn(move || {
         let mut supervisor = TaskSupervisor::new("test", &CancellationToken::new());
-        while supervisor.should_restart_after_blocking(|| {
+        while supervisor.run_sync_and_back_off_on_panic(|| {
             let mut runs = counted.lock().unwrap();
             *runs += 1;
             let count = *runs;

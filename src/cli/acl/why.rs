@@ -41,7 +41,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let explanation: AclExplanation = client.fetch_json(&request)?;
     match flags.format {
         OutputFormat::Json => output.print_json(&serde_json::json!(explanation)),
-        OutputFormat::Pretty => output.print_pretty(&explanation, |explanation| {
+        OutputFormat::Pretty => output.render_and_print_escaped(&explanation, |explanation| {
             let decision = if explanation.allow { "allowed" } else { "denied" };
             format!("{decision}: {}", explanation.reason)
         }),

@@ -35,7 +35,7 @@ impl DebugBundle {
         let staging = tempfile::Builder::new()
             .permissions(Permissions::from_mode(0o700))
             .tempdir_in(parent_dir(dir));
-        Ok(Self { staging: staging.map_err(write_error)?, dir: dir.to_owned(), archive })
+        Ok(Self { staging: staging.map_err(bundle_write_error)?, dir: dir.to_owned(), archive })
     }
 
     pub(super) fn append_to_file(&self, name: &str, text: &str) -> Result<(), CliError> {
@@ -46,7 +46,7 @@ impl DebugBundle {
             .open(self.staging.path().join(name));
         // Write through the underlying `std::fs::File`, because `fs_err` would add the temporary
         // directory's path to error messages.
-        file.and_then(|file| file.file().write_all(text.as_bytes())).map_err(write_error)
+        file.and_then(|file| file.file().write_all(text.as_bytes())).map_err(bundle_write_error)
     }
 
     /// Moves the collected files to the output directory or packs them into the archive, and
@@ -56,7 +56,7 @@ impl DebugBundle {
             Some(archive) => self.write_archive(archive),
             None => fs_err::rename(self.staging.path(), &self.dir),
         }
-        .map_err(write_error)?;
+        .map_err(bundle_write_error)?;
         Ok(self.archive.unwrap_or(self.dir))
     }
 
@@ -74,6 +74,6 @@ fn parent_dir(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
 }
 
-fn write_error(source: io::Error) -> CliError {
+fn bundle_write_error(source: io::Error) -> CliError {
     CliError::System { context: "write the bundle (`-output` sets another path)", source }
 }

@@ -84,7 +84,7 @@ impl DebugCapture<'_> {
             // On a signal, stop and save what was recorded so far.
             biased;
             _ = signals.wait_for_terminating_signal() => Ok(()),
-            Err(error) = self.record_log() => Err(error),
+            Err(error) = self.capture_agent_log() => Err(error),
             ended = self.record_state_and_metrics() => ended,
         }
     }
@@ -114,7 +114,7 @@ impl DebugCapture<'_> {
         Ok(())
     }
 
-    async fn record_log(&self) -> Result<(), CliError> {
+    async fn capture_agent_log(&self) -> Result<(), CliError> {
         if !self.should_capture("logs") {
             return Ok(());
         }
@@ -130,7 +130,7 @@ impl DebugCapture<'_> {
                 &redact::redact_lines(&String::from_utf8_lossy(rest.drain(..end).as_slice())),
             )
         });
-        self.continue_after_fetch_error("agent.log", streaming.await)
+        self.record_fetch_error_and_continue("agent.log", streaming.await)
     }
 
     async fn save_endpoint_response(
@@ -146,7 +146,7 @@ impl DebugCapture<'_> {
             .fetch_agent_json(endpoint)
             .await
             .and_then(|value| self.bundle.append_to_file(file, &redact::redact_json(value)));
-        self.continue_after_fetch_error(file, result)
+        self.record_fetch_error_and_continue(file, result)
     }
 
     async fn fetch_agent_json(&self, endpoint: &str) -> Result<serde_json::Value, CliError> {
@@ -160,7 +160,7 @@ impl DebugCapture<'_> {
     /// Lets the recording continue if `file` could not be fetched from the agent: the error is
     /// added to `self.missing`, and `Ok` is returned. A local I/O error is returned unchanged, and
     /// stops the recording.
-    fn continue_after_fetch_error(
+    fn record_fetch_error_and_continue(
         &self,
         file: &str,
         result: Result<(), CliError>,

@@ -246,8 +246,10 @@ impl ClusterReporter<'_> {
                     self.output.print_line(&format::describe_no_leader(&report))?;
                 }
                 self.has_reported_no_leader = is_leader_missing;
-                let settled =
-                    last.iter_mut().zip(report).filter(|(_, now)| now.role.is_stable_state());
+                let settled = last
+                    .iter_mut()
+                    .zip(report)
+                    .filter(|(_, now)| now.role.has_role_or_has_exited());
                 settled.for_each(|(last, now)| *last = now);
             }
             None => {

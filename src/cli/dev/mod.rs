@@ -155,7 +155,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     match format {
         OutputFormat::Json => output.print_json(&serde_json::json!(report)),
         OutputFormat::Pretty => {
-            output.print_pretty(&report, |report| format::format_agent_table(report))
+            output.render_and_print_escaped(&report, |report| format::format_agent_table(report))
         }
     }
 }

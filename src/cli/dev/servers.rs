@@ -38,7 +38,7 @@ pub(super) enum AgentRole {
 impl AgentRole {
     /// Returns whether the agent has a role in the cluster or has exited. `Leaderless` and `Silent`
     /// are transient states, as during startup or an election.
-    pub(super) fn is_stable_state(&self) -> bool {
+    pub(super) fn has_role_or_has_exited(&self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::Client | Self::Ended(_))
     }
 }
@@ -257,7 +257,8 @@ async fn start_or_stop_agent(server: &DevAgent, action: ProcessAction) {
 /// leader.
 pub(super) fn is_cluster_ready(report: &[ServerReport]) -> bool {
     let mut running = report.iter().filter(|server| server.pid.is_some());
-    has_leader_in_every_datacenter(report) && running.all(|agent| agent.role.is_stable_state())
+    has_leader_in_every_datacenter(report)
+        && running.all(|agent| agent.role.has_role_or_has_exited())
 }
 
 /// Returns whether every datacenter has a leader.

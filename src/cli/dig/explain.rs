@@ -46,7 +46,7 @@ pub(super) fn run(
     let explanation: DnsExplanation = serde_json::from_value(found).map_err(|error| {
         CliError::InvalidResponse { context: ERROR_CONTEXT.to_owned(), reason: error.to_string() }
     })?;
-    output.print_pretty(&explanation, render_explanation)
+    output.render_and_print_escaped(&explanation, render_explanation)
 }
 
 /// Prefix of error messages.

@@ -105,7 +105,7 @@ fn print_maintenance_status(client: &AgentClient, output: &mut Output) -> Result
     if checks.is_empty() {
         return Ok(());
     }
-    output.print_pretty(&checks, |checks| {
+    output.render_and_print_escaped(&checks, |checks| {
         let blocks = checks.iter().map(|(id, HealthCheck { node, service_id, notes, .. })| {
             if id == NODE_MAINTENANCE {
                 format!("Node:\n  Name:   {node}\n  Reason: {notes}\n")

@@ -170,7 +170,7 @@ impl<'a> ResolutionTrace<'a> {
             });
         let Some(mut hops) = downstream else {
             let text = format!("`{}` never reaches DNS", sources.to_line());
-            let line = sources.with_dns_reachable().to_line();
+            let line = sources.with_dns_fallback_enabled().to_line();
             let remedy = format!("# Replace the `hosts` line of /etc/nsswitch.conf:\n{line}");
             return vec![ResolutionHop::broken("nsswitch.conf", text, remedy)];
         };

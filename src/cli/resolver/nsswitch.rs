@@ -42,7 +42,7 @@ impl NssHostSources {
 
     /// Returns a corrected `hosts` line on which a lookup reaches DNS: actions that stop the search
     /// are removed, and `dns` is appended if it is missing.
-    pub(super) fn with_dns_reachable(&self) -> Self {
+    pub(super) fn with_dns_fallback_enabled(&self) -> Self {
         let Self(uncommented) = Self::parse(self.to_line().split('#').next().unwrap_or_default());
         let retained = uncommented.iter().map(|source| {
             if stops_lookup_if_not_found(source) { source_name(source) } else { source }

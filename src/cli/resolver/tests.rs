@@ -34,7 +34,7 @@ fn nsswitch_search_stops_at_dns_or_return_action() {
         let sources = NssHostSources::parse(text);
         assert_eq!(sources.sources_tried_up_to_dns().join(" "), reached, "{text}");
         assert_eq!(
-            sources.with_dns_reachable().sources_tried_up_to_dns().last(),
+            sources.with_dns_fallback_enabled().sources_tried_up_to_dns().last(),
             Some(&"dns"),
             "{text}"
         );

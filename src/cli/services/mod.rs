@@ -9,7 +9,7 @@ use lictor_base::model::definition::ServiceDefinition;
 use lictor_config::ConfigSources;
 use serde_json::{Map, Value, json};
 
-use crate::cli::catalog::parse_key_value;
+use crate::cli::catalog::validate_key_value_arg;
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -50,10 +50,10 @@ pub(super) struct RegisterFlags {
     #[arg(long)]
     tag: Vec<String>,
     /// Metadata; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = validate_key_value_arg)]
     meta: Vec<String>,
     /// An address for one network; may be repeated
-    #[arg(long, value_name = "NETWORK=HOST:PORT", value_parser = parse_key_value)]
+    #[arg(long, value_name = "NETWORK=HOST:PORT", value_parser = validate_key_value_arg)]
     tagged_address: Vec<String>,
     /// Files and directories of service definitions
     #[arg(value_name = "FILE")]

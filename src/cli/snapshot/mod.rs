@@ -181,7 +181,7 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
         pair("Term", &description.term),
         pair("Version", &description.version),
     ];
-    output.print_pretty(&meta.to_vec(), |meta| {
+    output.render_and_print_escaped(&meta.to_vec(), |meta| {
         format!("{}\n\n{}", render_rows(meta), render_table_stats(&tables))
     })?;
     if provenance.is_from_consul { print_snapshot_origin(&provenance, output) } else { Ok(()) }
@@ -207,7 +207,7 @@ fn print_snapshot_origin(
     if rows.is_empty() {
         return Ok(());
     }
-    output.print_pretty(&rows, |rows| {
+    output.render_and_print_escaped(&rows, |rows| {
         format!("\n{}", render_with_header(&["Left out", "Count", "Why"], rows.iter().cloned()))
     })
 }

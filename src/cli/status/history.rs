@@ -30,7 +30,7 @@ pub(super) fn run(
         output.print_diagnostic(&format!("note: no answer from {}", history.unanswered.join(", ")));
     }
     let lines_max = if flags.all { usize::MAX } else { LINES_MAX };
-    output.print_pretty(&history, |history| render_history(history, lines_max))
+    output.render_and_print_escaped(&history, |history| render_history(history, lines_max))
 }
 
 fn render_history(history: &AgentHistory, lines_max: usize) -> String {

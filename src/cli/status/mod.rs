@@ -69,9 +69,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     client.warn_if_acl_filtered(output);
     match flags.format {
         OutputFormat::Json => output.print_json(&serde_json::json!(report)),
-        OutputFormat::Pretty => output.print_pretty(&report.with_summarized_checks(), |report| {
-            render::render_report(report, terminal::width(), flags.all)
-        }),
+        OutputFormat::Pretty => output
+            .render_and_print_escaped(&report.with_summarized_checks(), |report| {
+                render::render_report(report, terminal::width(), flags.all)
+            }),
     }
 }
 

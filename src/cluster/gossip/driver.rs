@@ -180,7 +180,7 @@ impl PoolDriver {
                 }
                 Some(Ok(finished)) = self.exchanges.running.join_next() => self.handle_finished_state_exchange(finished),
                 Some(Ok((to, reply))) = self.fallback.running.join_next() => {
-                    self.membership.finish_tcp_send(to, reply, self.clock.now());
+                    self.membership.handle_tcp_fallback_reply(to, reply, self.clock.now());
                 }
                 request = self.requests.recv() => match request {
                     Some(PoolRequest::Leave(answer)) => {
@@ -220,7 +220,7 @@ impl PoolDriver {
             }
         };
         if let Some(tracker) = &mut self.coordinate_tracker
-            && tracker.inspect_incoming_datagram(&datagram, self.clock.elapsed())
+            && tracker.try_update_coordinate_from_ack(&datagram, self.clock.elapsed())
         {
             self.coordinates.send_replace(tracker.coordinates());
         }
@@ -256,7 +256,11 @@ impl PoolDriver {
             match action {
                 GossipAction::Send { to, mut datagram } => {
                     if let Some(tracker) = &mut self.coordinate_tracker {
-                        tracker.inspect_outgoing_datagram(to, &mut datagram, self.clock.elapsed());
+                        tracker.time_ping_or_append_coordinate(
+                            to,
+                            &mut datagram,
+                            self.clock.elapsed(),
+                        );
                     }
                     self.socket.send(&self.keyring.encrypt_datagram(datagram), to);
                 }
@@ -379,7 +383,7 @@ impl PoolDriver {
                 () = stop.cancelled() => break,
                 () = self.clock.sleep_until_deadline(Some(next)) => self.membership.tick(self.clock.now()),
                 Some(Ok((to, reply))) = self.fallback.running.join_next() => {
-                    self.membership.finish_tcp_send(to, reply, self.clock.now());
+                    self.membership.handle_tcp_fallback_reply(to, reply, self.clock.now());
                 }
                 () = wait_readable(&*self.socket) => self.receive_pending_datagrams(&mut buffer, DATAGRAM_BATCH_MAX),
             }

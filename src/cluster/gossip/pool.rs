@@ -128,7 +128,7 @@ impl GossipPool {
         let (token, inbound_requests) = (stop.clone(), requests.clone());
         tasks.spawn(in_current_sim_process(async move {
             let mut frame = TaskSupervisor::new("gossip", &token);
-            while frame.should_restart_after(task.run(&token)).await {}
+            while frame.run_and_back_off_on_panic(task.run(&token)).await {}
             task.save_member_file_on_shutdown().await;
         }));
         let keyring = options.keyring.clone();

@@ -12,7 +12,7 @@ use lictor_state::catalog::{Command, View};
 /// Returns a command that creates the `initial_management` ACL token with `secret` and the accessor
 /// ID `accessor`, or `None` if the token already exists.
 #[must_use]
-pub fn create_initial_management_token(
+pub fn plan_initial_management_token(
     view: &View,
     secret: &TokenSecret,
     accessor: UuidText,

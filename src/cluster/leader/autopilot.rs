@@ -8,7 +8,7 @@ use lictor_state::catalog::{Command, View};
 /// Returns a command that stores the leader's configured autopilot settings, or `None` if an
 /// operator or an earlier leader has already stored settings.
 #[must_use = "the settings are not stored until the command is proposed"]
-pub fn init_autopilot_config(view: &View, configured: &AutopilotConfig) -> Option<Command> {
+pub fn plan_initial_autopilot_config(view: &View, configured: &AutopilotConfig) -> Option<Command> {
     if view.autopilot().is_some() {
         return None;
     }
@@ -28,12 +28,13 @@ mod tests {
     fn autopilot_config_is_initialized_once() {
         let configured = AutopilotConfig { min_quorum: 3, ..AutopilotConfig::default() };
         let mut catalog = Catalog::default();
-        let command = init_autopilot_config(&View::new(catalog.clone()), &configured).unwrap();
+        let command =
+            plan_initial_autopilot_config(&View::new(catalog.clone()), &configured).unwrap();
         apply(&mut catalog, Revision(1), Now(0), &command);
         assert_eq!(catalog.autopilot().unwrap().settings, configured);
         let other = AutopilotConfig::default();
         assert_eq!(
-            init_autopilot_config(&View::new(catalog), &other),
+            plan_initial_autopilot_config(&View::new(catalog), &other),
             None,
             "configuration files must not override stored settings"
         );

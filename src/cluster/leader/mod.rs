@@ -29,10 +29,10 @@ mod replication;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 
-pub use self::acl::{create_initial_management_token, plan_expired_token_deletion};
-pub use self::autopilot::init_autopilot_config;
-pub use self::reconcile::{mark_imported_nodes_stale, reap_orphaned_nodes, reconcile};
-pub use self::replication::{delete_or_localize_global_tokens, replicate_acls};
+pub use self::acl::{plan_expired_token_deletion, plan_initial_management_token};
+pub use self::autopilot::plan_initial_autopilot_config;
+pub use self::reconcile::{plan_marking_imports_stale, plan_orphaned_node_removal, reconcile};
+pub use self::replication::{plan_acl_replication, plan_global_token_cleanup};
 pub use self::servers::{
     AutopilotPlanner, BootstrapReadiness, ClusterBinding, ClusterTag, MissingCluster, RAFT_ID_TAG,
     alive_servers, check_bootstrap_readiness,

@@ -17,7 +17,7 @@ impl StagedRestoreReaper {
     /// Returns a command that aborts the pending snapshot restore if no chunk has been uploaded for
     /// `STAGED_RESTORE_IDLE_MAX`.
     #[must_use = "nothing is deleted until the command is proposed"]
-    pub fn abort_if_upload_stalled(&mut self, now: Now, view: &View) -> Option<Command> {
+    pub fn plan_abort_of_stalled_restore(&mut self, now: Now, view: &View) -> Option<Command> {
         let Some(staged) = view.restore_in_progress() else {
             self.last_progress = None;
             return None;
@@ -50,7 +50,7 @@ mod tests {
         let mut reaper = StagedRestoreReaper::default();
         let mut poll = |catalog: &Catalog, seconds: u64| {
             reaper
-                .abort_if_upload_stalled(Now(seconds * 1_000), &View::new(catalog.clone()))
+                .plan_abort_of_stalled_restore(Now(seconds * 1_000), &View::new(catalog.clone()))
                 .is_some()
         };
         let stage = |catalog: &mut Catalog, number| {

@@ -59,7 +59,7 @@ impl ClusterIdStore {
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
-    pub(in crate::raft) async fn get_or_persist(&self, cluster: u64) -> io::Result<u64> {
+    pub(in crate::raft) async fn get_or_persist_cluster_id(&self, cluster: u64) -> io::Result<u64> {
         if let Some(id) = self.id() {
             return Ok(id);
         }
@@ -92,8 +92,8 @@ mod tests {
         let open = || ClusterIdStore::open(dir.path().to_owned()).unwrap();
         let cluster = open();
         assert_eq!(cluster.id(), None);
-        assert_eq!(cluster.get_or_persist(7).await.unwrap(), 7);
-        assert_eq!(cluster.get_or_persist(8).await.unwrap(), 7);
+        assert_eq!(cluster.get_or_persist_cluster_id(7).await.unwrap(), 7);
+        assert_eq!(cluster.get_or_persist_cluster_id(8).await.unwrap(), 7);
         assert_eq!(open().id(), Some(7));
         fs::write(dir.path().join(CLUSTER_ID_FILE), "seven").unwrap();
         assert_eq!(open().id(), None);
@@ -106,11 +106,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cluster = ClusterIdStore::open(dir.path().to_owned()).unwrap();
         let slow_disk = cluster.write_lock.lock().unwrap();
-        assert_eq!(cluster.get_or_persist(7).now_or_never().map(Result::unwrap), None);
+        assert_eq!(cluster.get_or_persist_cluster_id(7).now_or_never().map(Result::unwrap), None);
         drop(slow_disk);
         while cluster.id().is_none() {
             tokio::task::yield_now().await;
         }
-        assert_eq!(cluster.get_or_persist(8).await.unwrap(), 7);
+        assert_eq!(cluster.get_or_persist_cluster_id(8).await.unwrap(), 7);
     }
 }

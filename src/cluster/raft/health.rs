@@ -27,7 +27,7 @@ use nix::sys::statvfs::statvfs;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::raft::stall::{StallTracker, hang_message};
+use crate::raft::stall::{StallTracker, disk_hung_message};
 use crate::raft::store::DatabasePoisonedError;
 
 pub(in crate::raft) struct DiskHealth {
@@ -129,7 +129,7 @@ impl DiskHealth {
             if first.is_some() {
                 return false;
             }
-            let (reason, until) = (&failure.reason, failure.recovery.resume_condition());
+            let (reason, until) = (&failure.reason, failure.recovery.when_writes_resume_text());
             tracing::error!(reason, "the disk failed: reads continue, writes resume {until}");
             *first = Some(failure);
             true
@@ -179,7 +179,7 @@ impl DiskHealth {
             }
             let Some(data_dir) = self.data_dir.clone() else { return };
             if matches!(
-                tokio::task::spawn_blocking(move || write_test_file(&data_dir)).await,
+                tokio::task::spawn_blocking(move || verify_free_space_by_writing(&data_dir)).await,
                 Ok(Ok(()))
             ) {
                 return;
@@ -212,9 +212,9 @@ impl DiskHealth {
     /// Returns the error for a rejected write if the disk has failed or is hung.
     pub(in crate::raft) fn write_rejection_error(&self) -> Option<ProposeError> {
         let failure = self.failure.borrow();
-        let failed = failure
-            .as_ref()
-            .map(|failure| storage_error(&failure.reason, failure.recovery.resume_condition()));
+        let failed = failure.as_ref().map(|failure| {
+            storage_error(&failure.reason, failure.recovery.when_writes_resume_text())
+        });
         failed.or_else(|| self.stalls.is_hung().then(disk_hung_error))
     }
 
@@ -269,7 +269,7 @@ pub(in crate::raft) fn is_storage_full(error: &io::Error) -> bool {
 
 /// Writes and removes a test file, to check that the reported free space is usable. A quota or a
 /// lack of inodes can make it unusable.
-fn write_test_file(data_dir: &Path) -> io::Result<()> {
+fn verify_free_space_by_writing(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join("room");
     let written = File::create(&path).and_then(|mut file| {
         file.write_all(&vec![0; PROBE_FILE_BYTES])?;
@@ -284,7 +284,7 @@ pub(in crate::raft) fn restart_required_error(reason: &str) -> ProposeError {
 }
 
 fn disk_hung_error() -> ProposeError {
-    storage_error(&hang_message(), "as soon as it answers")
+    storage_error(&disk_hung_message(), "as soon as it answers")
 }
 
 fn storage_error(reason: &str, until: &str) -> ProposeError {
@@ -293,7 +293,7 @@ fn storage_error(reason: &str, until: &str) -> ProposeError {
 
 impl DiskRecovery {
     /// Returns the phrase that completes "writes resume …" in error messages.
-    fn resume_condition(self) -> &'static str {
+    fn when_writes_resume_text(self) -> &'static str {
         match self {
             Self::FreeSpace => "as soon as there is space",
             Self::Reopen => "as soon as the database is open again",

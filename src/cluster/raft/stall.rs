@@ -38,7 +38,7 @@ impl StallTracker {
 
     /// Awaits a write of `bytes` bytes, and reports a disk stall if it takes longer than
     /// `HANG_THRESHOLD` plus the time that a slow disk needs for that size.
-    pub(in crate::raft) async fn await_large_write<T>(
+    pub(in crate::raft) async fn await_write_and_detect_stall<T>(
         &self,
         operation: impl Future<Output = T>,
         bytes: impl FnOnce() -> u64,
@@ -102,11 +102,11 @@ pub(in crate::raft) async fn with_disk_timeout<T>(
         return Ok(result);
     }
     let extra = Duration::from_secs(bytes() / BYTES_PER_SECOND_MIN);
-    let timed_out = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, hang_message());
+    let timed_out = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, disk_hung_message());
     timeout(extra, operation).await.map_err(timed_out)
 }
 
-pub(in crate::raft) fn hang_message() -> String {
+pub(in crate::raft) fn disk_hung_message() -> String {
     format!("the disk did not answer for {} s", HANG_THRESHOLD.as_secs())
 }
 

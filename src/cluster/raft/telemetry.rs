@@ -40,7 +40,7 @@ pub(in crate::raft) fn record_consistent_read(elapsed: Duration) {
 }
 
 /// Counts this server's transitions to leader, candidate and follower until openraft stops.
-pub(in crate::raft) async fn count_state_changes(
+pub(in crate::raft) async fn run_role_transition_counter(
     mut metrics_rx: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
 ) {
     let mut last = None;

@@ -402,12 +402,12 @@ impl CatalogCache {
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
             // Reject data from a lagging server, which may still list instances that this agent
             // knows are gone.
-            if known == Revision(0) && state.excerpts.has_newer_node_data(&excerpt, answer.revision)
+            if known == Revision(0)
+                && state.excerpts.has_newer_nodes_than_server(&excerpt, answer.revision)
             {
                 return None;
             }
-            last =
-                Some(state.cache_service_node_or_token(&key, known, excerpt, now, &self.shared)?);
+            last = Some(state.apply_excerpt_to_cache(&key, known, excerpt, now, &self.shared)?);
         }
         last
     }

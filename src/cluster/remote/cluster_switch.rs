@@ -55,7 +55,7 @@ impl CatalogCache {
     }
 
     /// Waits until the new cluster has a leader and the other agents have had time to register.
-    pub(super) async fn wait_for_new_cluster_registrations(&self) {
+    pub(super) async fn finish_switch_after_grace_period(&self) {
         let request = SubscribeRequest::default();
         while !self.fetch_changes(&request).await.is_ok_and(|it| !it.is_behind && it.age.is_none())
         {

@@ -56,7 +56,7 @@ impl CatalogCacheState {
     /// readers. Data that is too large is not cached, and neither is a new key that does not exist.
     /// `excerpt` is a delta against revision `known`; returns `None` if the cache entry is no
     /// longer at that revision.
-    pub(super) fn cache_service_node_or_token(
+    pub(super) fn apply_excerpt_to_cache(
         &mut self,
         key: &ExcerptKey,
         known: Revision,
@@ -138,7 +138,7 @@ impl CatalogCacheState {
             }
             ExcerptKey::Token(_) => return None,
         };
-        self.cache_service_node_or_token(key, Revision(0), excerpt, now, shared)
+        self.apply_excerpt_to_cache(key, Revision(0), excerpt, now, shared)
     }
 
     /// Queues a change to the prefetched services for the next write of the cache file.
@@ -224,7 +224,7 @@ pub(super) fn restore_cache(
         for page in log.pages {
             // Ignore the result of the checksum comparison: it already succeeded when this response
             // was first received from a server.
-            prefetched.apply_changed_services(page);
+            prefetched.apply_page_and_verify_checksum(page);
         }
         for ExcerptChange { key, known, excerpt } in log.changes {
             match excerpt {

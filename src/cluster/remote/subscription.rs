@@ -157,8 +157,8 @@ fn collect_changed_subscriptions(
             continue;
         }
         let excerpt = match subscriber {
-            SubscriberKind::LocalDc => entry_data_for_local_dc(view, key, *known),
-            SubscriberKind::RemoteDc => entry_data_for_remote_dc(view, key),
+            SubscriberKind::LocalDc => build_excerpt_for_local_dc(view, key, *known),
+            SubscriberKind::RemoteDc => build_excerpt_for_remote_dc(view, key),
         };
         let mut excerpt = encode_message(&excerpt);
         if EXCERPTS_BYTES_MAX < excerpt.len() {
@@ -173,7 +173,7 @@ fn collect_changed_subscriptions(
     response
 }
 
-fn entry_data_for_local_dc(view: &View, key: &ExcerptKey, known: Revision) -> Excerpt {
+fn build_excerpt_for_local_dc(view: &View, key: &ExcerptKey, known: Revision) -> Excerpt {
     if let ExcerptKey::Service(name) = key
         && let Some(service) = view.service(name.folded())
         && EXCERPT_INSTANCES_MAX < service.instances.len()
@@ -185,7 +185,7 @@ fn entry_data_for_local_dc(view: &View, key: &ExcerptKey, known: Revision) -> Ex
 
 /// Returns the data for `key` that another datacenter may see: the permissions of a global token,
 /// and nothing for any other key.
-fn entry_data_for_remote_dc(view: &View, key: &ExcerptKey) -> Excerpt {
+fn build_excerpt_for_remote_dc(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.revision_for_cache_key(key);
     let ExcerptKey::Token(secret) = key else {
         return Excerpt { revision, ..Excerpt::default() };

@@ -30,7 +30,7 @@ impl CatalogCache {
         let mut is_resubscribing = false;
         loop {
             if self.is_switching_cluster() {
-                self.wait_for_new_cluster_registrations().await;
+                self.finish_switch_after_grace_period().await;
                 behind = 0;
             }
             if SERVERS_BEHIND_MAX <= behind {

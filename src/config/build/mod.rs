@@ -46,7 +46,7 @@ pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &Conf
     config.forward = forward::read_forward_config(diagnostics, root);
     forward::reject_recursor_loops(diagnostics, root, &config);
     config.acl = acl::read_acl_config(diagnostics, root);
-    config.encryption = encryption::read_encryption(diagnostics, root);
+    config.encryption = encryption::read_gossip_encryption(diagnostics, root);
     config.tls = tls::read_tls_config(diagnostics, root, &mut config.ports);
     config.autopilot = autopilot::read_autopilot(diagnostics, root);
     http::read_http_config(diagnostics, root, &mut config);

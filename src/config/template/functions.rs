@@ -4,7 +4,7 @@ use crate::template::attribute::{format_attribute, join_address_attributes};
 use crate::template::eval::{TemplateBudget, TemplateValue};
 use crate::template::filter::{filter_addresses, is_forwardable, is_private};
 use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
-use crate::template::math::apply_math;
+use crate::template::math::eval_address_arithmetic;
 use crate::template::sort::sort_addresses;
 
 /// Each function's name and a usage example: go-sockaddr's functions first, then Go's built-ins.
@@ -131,7 +131,8 @@ pub(super) fn call_function(
                 TemplateValue::Addresses(list),
             ],
         ) => {
-            let results = list.iter().map(|address| apply_math(operation, value, address));
+            let results =
+                list.iter().map(|address| eval_address_arithmetic(operation, value, address));
             Ok(TemplateValue::Addresses(results.collect::<Result<_, _>>()?))
         }
         ("attr", [TemplateValue::Text(name), TemplateValue::Address(address)]) => {

@@ -69,7 +69,7 @@ impl NetworkInterfaces {
         let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
         Self {
             addresses: addresses.collect(),
-            default_interface: parse_default_interface(&routes).map(Arc::from),
+            default_interface: find_default_route_interface(&routes).map(Arc::from),
         }
     }
 
@@ -142,7 +142,7 @@ fn sockaddr_to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
 
 /// Parses `/proc/net/route` and returns the interface of the first default route that has a
 /// gateway.
-pub(super) fn parse_default_interface(routes: &str) -> Option<&str> {
+pub(super) fn find_default_route_interface(routes: &str) -> Option<&str> {
     routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
         let (name, destination, gateway) = (fields.next()?, fields.next()?, fields.next()?);

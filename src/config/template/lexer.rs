@@ -50,7 +50,7 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TemplateChunk>, String> {
         if let Some(tokens) = tokens {
             chunks.push(TemplateChunk::Action(tokens));
         }
-        (rest, is_trimmed) = lexer.input_after_action()?;
+        (rest, is_trimmed) = lexer.strip_closing_delimiter()?;
     }
     Ok(chunks)
 }
@@ -82,7 +82,7 @@ impl<'a> TemplateLexer<'a> {
 
     /// Returns the input after the current action's closing delimiter, and whether that delimiter
     /// is `-}}`, which trims the following whitespace.
-    fn input_after_action(&self) -> Result<(&'a str, bool), String> {
+    fn strip_closing_delimiter(&self) -> Result<(&'a str, bool), String> {
         let trims = self.rest.strip_prefix("-}}");
         let plain = self.rest.strip_prefix("}}").map(|rest| (rest, false));
         trims.map(|rest| (rest, true)).or(plain).ok_or_else(unclosed_action_error)

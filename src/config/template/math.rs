@@ -9,7 +9,7 @@ use crate::template::interfaces::InterfaceAddress;
 /// Evaluates `math OPERATION VALUE` for one interface address. `address` adds an offset to the
 /// address, `network` selects an address by its index in the network, and `mask` applies a prefix
 /// length.
-pub(super) fn apply_math(
+pub(super) fn eval_address_arithmetic(
     operation: &str,
     value: &str,
     address: &InterfaceAddress,

@@ -75,7 +75,7 @@ async fn receive_matching_udp_reply(
             QueryTransport::Udp,
             buffer.get(..length).unwrap_or_default(),
         );
-        if !count_mismatch_and_keep_waiting(&verdict, wrong_replies) {
+        if !tolerate_mismatched_reply(&verdict, wrong_replies) {
             return Ok(verdict);
         }
     }
@@ -93,7 +93,7 @@ async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Re
         let mut buffer = vec![0; usize::from(length)];
         stream.read_exact(&mut buffer).await?;
         let verdict = classify_reply(sent_query, QueryTransport::Tcp, &buffer);
-        if !count_mismatch_and_keep_waiting(&verdict, &mut wrong_replies) {
+        if !tolerate_mismatched_reply(&verdict, &mut wrong_replies) {
             return Ok(verdict);
         }
     }
@@ -101,7 +101,7 @@ async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Re
 
 /// Returns whether to wait for another reply, which is the case after a mismatched reply until
 /// `MISMATCHED_REPLIES_MAX` is reached. Counts mismatched replies in `wrong_replies`.
-fn count_mismatch_and_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
+fn tolerate_mismatched_reply(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
     let ReplyVerdict::Wrong(reason) = verdict else { return false };
     *wrong_replies += 1;
     telemetry::count_mismatched_reply();

@@ -75,10 +75,10 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     }
     let is_understood = matches!(verdict, ReplyVerdict::Answer(_, CaseEcho::Exact));
     if lock(&upstreams.selector).record_probe_response(recursor, is_understood) {
-        upstreams.cache.record_recovery(shared.clock.now());
+        upstreams.cache.record_recursor_recovery(shared.clock.now());
         tracing::info!(%recursor, "the recursor is responding again");
     }
-    if lock(&upstreams.selector).set_loop_status(recursor, ForwardingPath::Onward) {
+    if lock(&upstreams.selector).record_forwarding_loop_status(recursor, ForwardingPath::Onward) {
         tracing::info!(%recursor, "the recursor no longer forwards to this agent");
     }
 }

@@ -173,7 +173,7 @@ async fn query_recursors_in_order(
         }
         match query_recursor(shared, upstreams, candidate, query, deadline).await {
             Ok(answer) if candidate.is_fallback && is_negative_answer(&answer) => {
-                return distrust_fallback_negative_answer(upstreams, query, answer, now());
+                return prefer_stale_over_negative(upstreams, query, answer, now());
             }
             Ok(answer) => return Ok(answer),
             // Do not overwrite the error of an earlier recursor: an error response is more
@@ -196,7 +196,7 @@ fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
 /// Handles a negative answer from a fallback recursor. It may be wrong, because only the preferred
 /// recursor, which is failing, may know the name. If an expired answer is cached, returns an error
 /// so that the expired answer is served. Otherwise returns the negative answer with a short TTL.
-fn distrust_fallback_negative_answer(
+fn prefer_stale_over_negative(
     upstreams: &Upstreams,
     query: &UpstreamQuery,
     negative: UpstreamAnswer,
@@ -221,7 +221,7 @@ async fn query_recursor(
 ) -> Result<UpstreamAnswer, UpstreamError> {
     let now = || shared.clock.now();
     let (format, verdict) =
-        match exchange_with_format_retries(upstreams, candidate, query, deadline).await {
+        match exchange_with_tcp_edns_fallback(upstreams, candidate, query, deadline).await {
             Ok(outcome) => outcome,
             Err(error) => {
                 tracing::debug!(recursor = %candidate.address, %error, "a recursor did not answer");
@@ -234,7 +234,7 @@ async fn query_recursor(
     match verdict {
         ReplyVerdict::Answer(answer, echo) => {
             if selector.record_success(candidate.address) {
-                upstreams.cache.record_recovery(now());
+                upstreams.cache.record_recursor_recovery(now());
             }
             if echo == CaseEcho::Folded {
                 selector.disable_case_randomization(candidate.address);
@@ -257,7 +257,7 @@ async fn query_recursor(
 
 /// Queries one recursor, falling back to TCP or dropping EDNS as needed. Returns the final format
 /// and verdict.
-async fn exchange_with_format_retries(
+async fn exchange_with_tcp_edns_fallback(
     upstreams: &Upstreams,
     candidate: RecursorCandidate,
     query: &UpstreamQuery,

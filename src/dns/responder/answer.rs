@@ -274,7 +274,7 @@ impl AnswerContext<'_> {
         let mut addresses = service
             .instances
             .values()
-            .map(|it| EffectiveAddress::for_instance(it, self.client_lan_or_wan()));
+            .map(|it| EffectiveAddress::for_instance(it, self.network_scope_for_client()));
         let may_have = |address: EffectiveAddress<'_>| {
             address.cname_target().is_some()
                 || address.ips.iter().any(|ip| self.qtype_matches_address_family(ip))
@@ -380,7 +380,7 @@ impl AnswerContext<'_> {
     }
 
     /// Returns whether the client gets LAN or WAN addresses.
-    pub(super) fn client_lan_or_wan(&self) -> NetworkScope {
+    pub(super) fn network_scope_for_client(&self) -> NetworkScope {
         let caller = self.context.upstream.forwarding_datacenter_params();
         if caller.is_some_and(|caller| caller.wants_wan) {
             NetworkScope::Wan
@@ -391,7 +391,7 @@ impl AnswerContext<'_> {
 
     pub(super) fn node_answer(&self, node: &Node) -> Answer {
         let ttl = self.config().settings.node_ttl;
-        let address = EffectiveAddress::for_node(node, self.client_lan_or_wan());
+        let address = EffectiveAddress::for_node(node, self.network_scope_for_client());
         if let Some(host) = address.cname_target() {
             // RFC 1034 §3.6.2: a name with a CNAME has no other records.
             let record =

@@ -78,7 +78,7 @@ struct AnswerCacheEntry {
 impl AnswerCacheEntry {
     /// Returns whether the entry holds only a subset of a large service's instances and is old
     /// enough that a new subset must be chosen.
-    fn needs_new_instance_subset(&self, now: Now) -> bool {
+    fn is_instance_sample_expired(&self, now: Now) -> bool {
         self.encoded.is_sampled
             && (now < self.created_at || DNS_SAMPLE_AGE_MAX <= now.since(self.created_at))
     }
@@ -122,7 +122,7 @@ impl AnswerCache {
         let cached = self
             .answers
             .get(&key)
-            .filter(|cached| !cached.needs_new_instance_subset(context.now))?;
+            .filter(|cached| !cached.is_instance_sample_expired(context.now))?;
         let revision = view.revision();
         if cached.validated_at.get() != revision {
             if !cached.dependency.is_valid_in(view) {

@@ -32,7 +32,7 @@ pub(super) fn resolve_following_cnames(
     let target = target::classify_name(section, context);
     let outcome =
         resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
-    complete_answer_from_lookup(
+    build_answer_and_follow_cnames(
         &AnswerContext { question: section, target: &target, context },
         &outcome,
         question,
@@ -43,7 +43,7 @@ pub(super) fn resolve_following_cnames(
 
 /// Like `resolve_following_cnames`, but starts from `outcome`, the result of looking up the query
 /// name.
-pub(super) fn complete_answer_from_lookup(
+pub(super) fn build_answer_and_follow_cnames(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
     question: &Question<'_>,
@@ -239,7 +239,7 @@ fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<Wir
         return hosts;
     }
     for record in answer.answers.iter().filter(|record| record.address_glue.is_none()) {
-        let Some((host, is_svcb)) = target_host(&record.record.data) else { continue };
+        let Some((host, is_svcb)) = rdata_target_and_is_svcb(&record.record.data) else { continue };
         let host = match (host.is_root(), &record.record.owner) {
             (false, _) => host,
             // RFC 9460 §2.5.2: a target of "." means the owner name.
@@ -272,7 +272,7 @@ fn has_glue_for_host(answer: &Answer, host: &WireName) -> bool {
 }
 
 /// Returns the target host of a record, and whether the record is of type SVCB or HTTPS.
-fn target_host(data: &RecordData) -> Option<(WireName, bool)> {
+fn rdata_target_and_is_svcb(data: &RecordData) -> Option<(WireName, bool)> {
     let data = match data {
         RecordData::Address(_) => return None,
         RecordData::Srv { target, .. } => return Some((target.clone(), false)),

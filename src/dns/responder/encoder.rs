@@ -114,14 +114,14 @@ impl<'a> RecordEncoder<'a> {
                 self.write_address(RecordType::AAAA, ttl, &ip.octets());
             }
             RecordData::Srv { weight, port, target } => {
-                return self.write_fields_and_rdata(RecordType::SRV, ttl, |encoder| {
+                return self.write_type_class_ttl_rdata(RecordType::SRV, ttl, |encoder| {
                     let at = encoder.write_srv_data([SRV_PRIORITY, *weight, *port], target.bytes());
                     encoder.bytes.get_mut(at..).unwrap_or_default().make_ascii_lowercase();
                     Ok(Some(at))
                 });
             }
             RecordData::Other(data) => {
-                return self.write_fields_and_rdata(data.record_type(), ttl, |encoder| {
+                return self.write_type_class_ttl_rdata(data.record_type(), ttl, |encoder| {
                     encoder.write_rdata(data)
                 });
             }
@@ -144,7 +144,7 @@ impl<'a> RecordEncoder<'a> {
 
     /// Writes the type, class and TTL, then the RDATA that `write` produces, preceded by its
     /// length.
-    fn write_fields_and_rdata(
+    fn write_type_class_ttl_rdata(
         &mut self,
         record_type: RecordType,
         ttl: Ttl,

@@ -17,7 +17,7 @@ pub(super) fn chaos_answer(question: &QuestionSection<'_>, config: &DnsConfig) -
     let text = config
         .settings
         .enable_identity
-        .then(|| identity_text(question.name.folded(), config))
+        .then(|| chaos_txt_value(question.name.folded(), config))
         .flatten();
     let Some(text) = text else {
         return Answer {
@@ -34,7 +34,7 @@ pub(super) fn chaos_answer(question: &QuestionSection<'_>, config: &DnsConfig) -
     Answer::authoritative(records.into_iter().collect())
 }
 
-fn identity_text<'c>(folded: &[u8], config: &'c DnsConfig) -> Option<&'c str> {
+fn chaos_txt_value<'c>(folded: &[u8], config: &'c DnsConfig) -> Option<&'c str> {
     match folded {
         b"\x07version\x04bind\0" | b"\x07version\x06server\0" => Some(VERSION),
         b"\x08hostname\x04bind\0" | b"\x02id\x06server\0" => Some(config.node.as_str()),

@@ -306,7 +306,7 @@ fn respond_with_lookup(
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
     let answer_context = AnswerContext { question: section, target: &target, context };
-    let (answer, dependency) = chain::complete_answer_from_lookup(
+    let (answer, dependency) = chain::build_answer_and_follow_cnames(
         &answer_context,
         &outcome,
         question,

@@ -19,7 +19,7 @@ use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
 
 /// Resolves a name that the client agent has not cached. Returns `None` if the local view is
 /// sufficient to answer.
-pub(super) fn resolve_if_not_cached_locally<'k>(
+pub(super) fn remote_outcome_on_cache_miss<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,

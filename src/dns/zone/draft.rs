@@ -69,7 +69,9 @@ impl ZoneDraft {
             }
             return;
         }
-        if record.type_code == SOA && self.set_apex_or_reject_soa(owner, record.mark, diagnostics) {
+        if record.type_code == SOA
+            && self.set_apex_or_report_nested_soa(owner, record.mark, diagnostics)
+        {
             return;
         }
         let sets = if is_nsec_or_its_signature(&record) {
@@ -119,7 +121,7 @@ impl ZoneDraft {
     /// Handles an SOA record. The first one sets the zone's apex. A later one below the apex would
     /// start another zone, so it is reported as an error. Returns `true` in that case, meaning that
     /// the record must be dropped.
-    fn set_apex_or_reject_soa(
+    fn set_apex_or_report_nested_soa(
         &mut self,
         owner: &Name,
         mark: SourceMark,

@@ -69,7 +69,7 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         // Each of these types has a match arm above for its valid forms, so data that reaches this
         // arm is malformed.
         (A6 | AMTRELAY | HIP | IPSECKEY | LOC | RKEY | TA | X25, _) => false,
-        _ => fields_of_generic_only_type(type_code)
+        _ => rdata_fields_of_rare_type(type_code)
             .is_none_or(|fields| wire::matches_layout(fields, wire)),
     }
 }
@@ -88,13 +88,13 @@ pub(super) fn locate_embedded_names(type_code: u16, wire: &[u8]) -> Option<(usiz
             // byte, so listing one name field per remaining byte is enough.
             Some((offset, vec![F::Name; wire.len().saturating_sub(offset)]))
         }
-        _ => fields_of_generic_only_type(type_code).map(|fields| (0, fields.to_vec())),
+        _ => rdata_fields_of_rare_type(type_code).map(|fields| (0, fields.to_vec())),
     }
 }
 
 /// Returns the RDATA fields of a rare type that zone files can only give in the generic `\#`
 /// format. The fields are needed to reject data that a BIND secondary would reject.
-fn fields_of_generic_only_type(type_code: u16) -> Option<&'static [F]> {
+fn rdata_fields_of_rare_type(type_code: u16) -> Option<&'static [F]> {
     Some(match type_code {
         NSAP_PTR => &[F::Name],
         GPOS => &[F::String, F::String, F::String],

@@ -246,7 +246,7 @@ fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader,
     loop {
         let token = tokens.expect_token("a type")?;
         if is_class(token.raw) {
-            require_single_in_class(token, has_class)?;
+            validate_class_token(token, has_class)?;
             has_class = true;
         } else if token.raw.starts_with(|ch: char| ch.is_ascii_digit()) {
             if ttl.is_some() {
@@ -277,7 +277,7 @@ pub(super) fn is_class(token: &str) -> bool {
     is_numbered || names.iter().any(|name| name.eq_ignore_ascii_case(token))
 }
 
-fn require_single_in_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntaxError> {
+fn validate_class_token(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntaxError> {
     if is_repeated {
         return Err(ZoneSyntaxError::new(token.offset, "the class is given twice"));
     }

@@ -31,7 +31,7 @@ impl Rrset {
         let ZoneRecord { kind: record_type, ttl, .. } = *records.first()?;
         let data = records
             .iter()
-            .map(|record| decode_rdata(record_type, record.original_data()))
+            .map(|record| decode_rdata(record_type, record.rdata_in_original_case()))
             .collect::<Option<_>>()?;
         Some(Self { record_type: record_type.into(), ttl: Ttl(ttl), data })
     }

@@ -52,7 +52,7 @@ impl ZoneSet {
     /// closely.
     #[must_use]
     pub fn find_enclosing_zone(&self, name: &Name) -> Option<&StaticZone> {
-        self.find_zone_with_max_labels(name, name.iter().len())
+        self.find_enclosing_zone_up_to_depth(name, name.iter().len())
     }
 
     /// Iterates over the zones in insertion order.
@@ -74,7 +74,11 @@ impl ZoneSet {
     /// Returns the most specific zone that contains `name` and whose apex has at most `labels_max`
     /// labels.
     #[must_use]
-    pub fn find_zone_with_max_labels(&self, name: &Name, labels_max: usize) -> Option<&StaticZone> {
+    pub fn find_enclosing_zone_up_to_depth(
+        &self,
+        name: &Name,
+        labels_max: usize,
+    ) -> Option<&StaticZone> {
         self.zones
             .get(self.index.find_enclosing_apex_position(name, labels_max)?)
             .map(AsRef::as_ref)

@@ -33,7 +33,7 @@ impl AclReplicator {
             reader: catalog.reader.clone(),
             proposer: Arc::clone(&catalog.proposer),
             transport: datacenters.transport(),
-            route: datacenters.route_to_primary()?,
+            route: datacenters.route_to_primary_datacenter()?,
             initial_management: config.acl.tokens.initial_management.clone(),
         })
     }
@@ -86,11 +86,9 @@ impl AclReplicator {
             .map_err(|error| error.to_string())?;
         let planned = self.reader.load_full();
         let mut commands =
-            primary.map(|it| leader::replicate_acls(&planned, it)).unwrap_or_default();
-        commands.extend(leader::delete_or_localize_global_tokens(
-            &planned,
-            self.initial_management.as_ref(),
-        ));
+            primary.map(|it| leader::plan_acl_replication(&planned, it)).unwrap_or_default();
+        commands
+            .extend(leader::plan_global_token_cleanup(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
         for command in commands {
             if !self.proposer.cluster_status().is_leader

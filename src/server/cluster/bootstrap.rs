@@ -136,10 +136,10 @@ impl BootstrapCoordinator {
         let mut logged = None;
         loop {
             let reason = match self.raft.cluster_id() {
-                None => self.try_bootstrap(&mut logged).await,
+                None => self.bootstrap_or_get_wait_reason(&mut logged).await,
                 cluster_id => MissingCluster::find_among_members(cluster_id, &members.members())
                     .as_ref()
-                    .map(describe_signs_of_earlier_cluster),
+                    .map(describe_earlier_cluster_members),
             };
             if self
                 .record_wait_for_earlier_cluster(reason)
@@ -174,7 +174,10 @@ impl BootstrapCoordinator {
 
     /// Bootstraps a cluster once all expected servers are present. If this server must wait for the
     /// servers of an earlier cluster instead, returns the reason.
-    async fn try_bootstrap(&self, logged: &mut Option<BootstrapReadiness>) -> Option<String> {
+    async fn bootstrap_or_get_wait_reason(
+        &self,
+        logged: &mut Option<BootstrapReadiness>,
+    ) -> Option<String> {
         let expect = self.expect;
         if expect == 0 {
             return None;
@@ -197,10 +200,10 @@ impl BootstrapCoordinator {
                 tracing::info!(%node, "another server has already bootstrapped a cluster; waiting to be added to it");
             }
             BootstrapReadiness::Ready(servers) => {
-                if let Some(reason) = self.find_earlier_cluster(servers).await {
+                if let Some(reason) = self.reason_to_await_earlier_cluster(servers).await {
                     return Some(reason);
                 }
-                // `find_earlier_cluster` may have joined the `retry_join` addresses and discovered
+                // `reason_to_await_earlier_cluster` may have joined the `retry_join` addresses and discovered
                 // more members, so bootstrap only if the set of expected servers is still the same.
                 let members = self.pool.members();
                 if check_bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
@@ -219,7 +222,7 @@ impl BootstrapCoordinator {
         None
     }
 
-    async fn find_earlier_cluster(&self, servers: &[RaftPeer]) -> Option<String> {
+    async fn reason_to_await_earlier_cluster(&self, servers: &[RaftPeer]) -> Option<String> {
         let members = self.pool.members();
         let requests_start_over =
             |it: &Member| it.status == MemberStatus::Alive && it.tags.contains_key(START_OVER_TAG);
@@ -227,7 +230,7 @@ impl BootstrapCoordinator {
             return None;
         }
         if let Some(missing) = MissingCluster::find_among_members(None, &members) {
-            return Some(describe_signs_of_earlier_cluster(&missing));
+            return Some(describe_earlier_cluster_members(&missing));
         }
         // No member of the gossip pool belongs to an earlier cluster. However, unreachable
         // `retry_join` addresses may be the servers of one, so wait if they outnumber half of the
@@ -237,14 +240,14 @@ impl BootstrapCoordinator {
         let unreachable =
             self.pool.find_unreachable_earlier_servers(&self.seeds, initial_servers).await;
         if let Some(missing) = MissingCluster::find_among_members(None, &self.pool.members()) {
-            return Some(describe_signs_of_earlier_cluster(&missing));
+            return Some(describe_earlier_cluster_members(&missing));
         }
         let is_majority = servers.len() / 2 < unreachable.len();
         is_majority.then(|| format!("{} in `retry_join` do not answer", unreachable.join(", ")))
     }
 }
 
-fn describe_signs_of_earlier_cluster(missing: &MissingCluster) -> String {
+fn describe_earlier_cluster_members(missing: &MissingCluster) -> String {
     let names: Vec<&str> = missing.failed_servers.iter().map(NodeName::as_str).collect();
     match missing.client_count {
         _ if !names.is_empty() => format!("its servers have failed ({})", names.join(", ")),

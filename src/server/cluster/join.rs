@@ -104,7 +104,7 @@ impl PoolJoiner {
             (backoff_delays(*retry_interval), Instant::now() + WARN_AFTER);
         loop {
             let reason = match self.pool.join(seeds).await {
-                Ok(_) if !self.pool.is_lan_or_multi_datacenter() => {
+                Ok(_) if !self.pool.is_lan_or_has_remote_member() => {
                     "no server of another datacenter answered".to_owned()
                 }
                 Ok(answered) => {

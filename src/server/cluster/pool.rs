@@ -112,7 +112,7 @@ impl PoolHandle {
 
     /// Returns `true` for the LAN pool. For the WAN pool, returns whether it has members from more
     /// than one datacenter; until then, a WAN join does not count as successful.
-    pub(super) fn is_lan_or_multi_datacenter(&self) -> bool {
+    pub(super) fn is_lan_or_has_remote_member(&self) -> bool {
         let members = self.members.borrow();
         let mut datacenters = members.iter().map(|member| member.tags.get("dc"));
         let first = datacenters.next();

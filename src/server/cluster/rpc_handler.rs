@@ -75,7 +75,7 @@ impl ServerRpcHandler {
     /// Sends ACL policies and roles to a secondary datacenter.
     async fn serve_acl_replication(&self, request: ReplicationRequest) -> Result<Bytes, RpcError> {
         let is_secondary =
-            self.datacenters.as_ref().is_some_and(|it| it.route_to_primary().is_some());
+            self.datacenters.as_ref().is_some_and(|it| it.route_to_primary_datacenter().is_some());
         if is_secondary || !self.dns.token.tokens().is_acl_enabled() {
             let message = "this server has ACLs disabled, or a different `primary_datacenter`";
             return Err(RpcError::Refused(message.to_owned()));

@@ -42,7 +42,7 @@ impl DnsResponder {
         if results.has_server_answer() {
             return Ok(None);
         }
-        let snapshot = self.snapshot_for_caller(Some(&caller));
+        let snapshot = self.state_with_forwarded_acl(Some(&caller));
         let upstream = self.fetcher.results_as_upstream_source(&results, Some(&caller));
         let context = self.query_context(&snapshot, &upstream);
         let explained =

@@ -225,7 +225,7 @@ impl UpstreamFetcher {
         let mut state = lock(&self.state);
         let (worker, metrics) = &mut *state;
         let mut reply = Vec::new();
-        let snapshot = responder.snapshot_for_caller(upstream.caller);
+        let snapshot = responder.state_with_forwarded_acl(upstream.caller);
         match responder.respond_with_upstream(&snapshot, upstream, incoming, worker, &mut reply) {
             QueryDisposition::Reply(stats) => {
                 metrics.record_answer(&stats);

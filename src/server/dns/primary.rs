@@ -169,7 +169,7 @@ impl DnsResponder {
         incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
         let next_nonce = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
-        self.start_request_with_update_nonce(
+        self.start_signed_request_with_nonce(
             incoming,
             primary::update_needs_deduplication_nonce(incoming).then(next_nonce),
         )
@@ -178,7 +178,7 @@ impl DnsResponder {
     /// Like `start_signed_or_transfer_request`, but takes the `nonce` that the agent which first
     /// received the message chose. The nonce keeps a DoH or DoQ update from being discarded as a
     /// duplicate of a separate update with the same TSIG signature.
-    pub(super) fn start_request_with_update_nonce(
+    pub(super) fn start_signed_request_with_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
         nonce: Option<u64>,
@@ -290,7 +290,7 @@ impl DnsResponder {
                 self.primary.enforce_update_rate_limit(key)?;
                 // If the zone is not in the catalog yet, import its zone file first. Otherwise the
                 // update would create the zone without the file's records.
-                self.import_zone_file(&update.zone).await?;
+                self.import_zone_file_if_needed(&update.zone).await?;
                 let outcome = self.primary.commit_update_through_raft(update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
                 let (first, changes) =

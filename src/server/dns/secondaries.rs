@@ -121,7 +121,7 @@ impl DnsResponder {
         [restricted, unrestricted]: [u64; 2],
         previous: &mut Option<(u64, Authorizer)>,
     ) {
-        let (acl, _) = self.token.current_authorizer(clock::now());
+        let (acl, _) = self.token.authorizer_and_is_lookup_due(clock::now());
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
             Some((old, permissions)) => *old == digest && permissions.is_clone_of(&acl),

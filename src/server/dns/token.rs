@@ -29,7 +29,7 @@ impl DnsToken {
     /// Returns the DNS token's permissions, and whether the caller should first have a server
     /// resolve the token. An unresolved token denies everything, and its lookup is due at most once
     /// per `LOOKUP_RETRY_INTERVAL`.
-    pub(in crate::server) fn current_authorizer(&self, now: Now) -> (Authorizer, bool) {
+    pub(in crate::server) fn authorizer_and_is_lookup_due(&self, now: Now) -> (Authorizer, bool) {
         match self.tokens.authorizer(&Principal::Dns) {
             Ok(acl) => (acl, false),
             // An unknown token may not see anything.
@@ -44,7 +44,7 @@ impl DnsToken {
     /// Asks a server to resolve the DNS token, unless the token is already cached.
     pub(in crate::server) async fn fetch_unless_cached(&self) {
         if let Some(lookup) = self.tokens.fetch_token(&Principal::Dns) {
-            // Ignore the result: if the token cannot be resolved, `current_authorizer` denies
+            // Ignore the result: if the token cannot be resolved, `authorizer_and_is_lookup_due` denies
             // everything.
             let _ = lookup.await;
             self.last_lookup_ms.store(clock::now().0, Ordering::Relaxed);

@@ -23,7 +23,7 @@ impl DnsResponder {
     /// After a temporary error, the remaining zones stay in `pending` for the next call.
     pub(super) async fn import_zone_files(&self, pending: &mut BTreeSet<String>) {
         while let Some(zone) = pending.last().filter(|_| self.reader.load().is_ready()) {
-            match self.import_zone_file(zone).await {
+            match self.import_zone_file_if_needed(zone).await {
                 Ok(true) => {}
                 Ok(false) => {
                     tracing::warn!(
@@ -53,7 +53,10 @@ impl DnsResponder {
     /// # Errors
     /// Returns REFUSED if the file cannot be imported, and SERVFAIL if the command was not
     /// committed.
-    pub(super) async fn import_zone_file(&self, zone: &str) -> Result<bool, PrimaryError> {
+    pub(super) async fn import_zone_file_if_needed(
+        &self,
+        zone: &str,
+    ) -> Result<bool, PrimaryError> {
         let file = self.zones.seed_files.load().get(zone).cloned();
         let stored = self.reader.load().dynamic_zone(zone).cloned();
         let Some(file) = file.filter(|_| stored.as_ref().is_none_or(|stored| stored.is_reset))

@@ -42,8 +42,8 @@ impl DnsResponder {
         let mut served = lock(&self.zones.served);
         let config = self.config.load_full();
         if let Some(files) = files {
-            served.set_files(&files);
-            let seed_files = served.dynamic_zone_files(&config);
+            served.set_file_backed_zones(&files);
+            let seed_files = served.seed_files_of_dynamic_zones(&config);
             for zone in seed_files.keys().filter(|apex| config.server_zones.contains(*apex)) {
                 tracing::warn!(
                     zone,

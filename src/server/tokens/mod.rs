@@ -95,7 +95,7 @@ impl CatalogTokenResolver {
     /// Changes a `down_policy` of `allow` to `extend-cache`. During an outage, a token that is not
     /// cached is then denied instead of being granted everything, while cached tokens keep their
     /// permissions.
-    pub(in crate::server) fn without_down_policy_allow(mut self) -> Self {
+    pub(in crate::server) fn with_fail_closed_down_policy(mut self) -> Self {
         if self.config.down_policy == DownPolicy::Allow {
             self.config.down_policy = DownPolicy::ExtendCache;
         }

@@ -46,7 +46,7 @@ impl AgentTokenStore {
     /// the agent's own writes use the `agent` token or else the `default` token, and its service
     /// registrations use them in the opposite order, as in Consul. Other principals are returned
     /// unchanged.
-    pub(in crate::server) fn principal_for_writes(&self, principal: &Principal) -> Principal {
+    pub(in crate::server) fn principal_with_agent_token(&self, principal: &Principal) -> Principal {
         let tokens = self.load();
         let (first, second) = match principal {
             _ if !self.0.is_acl_enabled => return Principal::Agent,

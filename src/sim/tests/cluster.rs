@@ -237,7 +237,7 @@ async fn wiped_server_has_a_new_identity() {
 #[tokio::test(start_paused = true)]
 async fn new_server_gets_a_snapshot_after_a_log_purge() {
     let servers = SimServers::default();
-    servers.purge_logs_early();
+    servers.enable_early_raft_log_purge();
     servers.start(1).await;
     servers.bootstrap(&[1]).await;
     for number in 0..200 {

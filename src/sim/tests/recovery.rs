@@ -13,7 +13,7 @@ use crate::sim::SimServers;
 #[tokio::test(start_paused = true)]
 async fn purged_entries_are_not_reported_as_lost() {
     let servers = SimServers::default();
-    servers.purge_logs_early();
+    servers.enable_early_raft_log_purge();
     for number in 1..=3 {
         servers.start(number).await;
     }
@@ -43,7 +43,7 @@ async fn purged_entries_are_not_reported_as_lost() {
 #[tokio::test(start_paused = true)]
 async fn fully_purged_log_ends_after_the_purged_index() {
     let servers = SimServers::default();
-    servers.purge_logs_early();
+    servers.enable_early_raft_log_purge();
     servers.start(1).await;
     servers.bootstrap(&[1]).await;
     servers.wait_for_leader().await;

@@ -44,7 +44,7 @@ impl Catalog {
     }
 
     /// Removes a node. Its services and checks must already have been removed.
-    pub(in crate::catalog) fn remove_node_without_services(&mut self, name: &NodeName) {
+    pub(in crate::catalog) fn remove_empty_node(&mut self, name: &NodeName) {
         if let Some(entry) = self.nodes.remove(name) {
             self.remove_node_from_indexes(&entry.node);
         }

@@ -31,7 +31,7 @@ impl Command {
     /// Returns the lowest command set version that a server must support to apply this command
     /// correctly.
     #[must_use]
-    pub fn required_command_level(&self) -> CommandLevel {
+    pub fn required_command_set_version(&self) -> CommandLevel {
         match self {
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
@@ -80,7 +80,7 @@ impl Command {
     /// newer optional fields. Returns `None` if that version lacks the command. This keeps writes
     /// working during a rolling upgrade.
     #[must_use]
-    pub fn downgrade_to_level(&self, level: CommandLevel) -> Option<Self> {
+    pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
         if let Self::ZoneUpdate(update) = &mut command
             && level < CommandLevel::RECORD_CASE
@@ -91,7 +91,7 @@ impl Command {
             });
             added.chain(&mut update.seed).for_each(|record| record.spelling = None);
         }
-        (command.required_command_level() <= level).then_some(command)
+        (command.required_command_set_version() <= level).then_some(command)
     }
 }
 

@@ -101,7 +101,7 @@ impl ViewReader {
 
     /// Removes and returns the sessions that ended while they held locks, since the last call.
     #[must_use = "no later call returns them again"]
-    pub fn take_invalidated_lock_holders(&self) -> Vec<InvalidatedSession> {
+    pub fn take_ended_sessions_with_locks(&self) -> Vec<InvalidatedSession> {
         std::mem::take(&mut *lock(&self.shared.ended_sessions))
     }
 

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use crate::Api;
 use crate::endpoint::acl::links::{generate_uuid, parse_acl_id};
-use crate::endpoint::acl::token::should_read_from_primary;
+use crate::endpoint::acl::token::should_forward_token_read;
 use crate::endpoint::acl::{
     authorize_and_read_acls, primary, require_acl_write, require_acls_enabled,
 };
@@ -93,7 +93,7 @@ pub(super) async fn update_legacy_token(
 
 pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    if primary_datacenter_owns_token(&api, &call.required_path_suffix(MISSING_ID)?).await {
+    if is_secret_owned_by_primary_dc(&api, &call.required_path_suffix(MISSING_ID)?).await {
         return forward_to_primary(&api, &call, Method::PUT, Bytes::new()).await;
     }
     let existing = find_token_by_secret(&api, &call)?.ok_or(TokenError::Unknown)?;
@@ -107,8 +107,8 @@ pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Respon
 
 pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    if primary_datacenter_owns_token(&api, &call.required_path_suffix(MISSING_ID)?).await {
-        return primary::forward_token_delete(
+    if is_secret_owned_by_primary_dc(&api, &call.required_path_suffix(MISSING_ID)?).await {
+        return primary::delete_token_copy_and_forward(
             &api,
             &call,
             Method::PUT,
@@ -130,7 +130,7 @@ pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Resp
 /// Returns a legacy token's rules, translated to the current syntax.
 pub(super) async fn translate_token_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let accessor = call.required_path_suffix("Bad request: Missing token ID")?;
-    if should_read_from_primary(&api, &call).await? {
+    if should_forward_token_read(&api, &call).await? {
         return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
     let (view, _) = authorize_and_read_acls(&api, &call).await?;
@@ -147,8 +147,8 @@ fn find_token_by_secret(api: &Api, call: &ApiCall) -> Result<Option<Arc<AclToken
     Ok(api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&secret)))
 }
 
-async fn primary_datacenter_owns_token(api: &Api, secret: &str) -> bool {
-    primary::primary_owns_token(api, |view| {
+async fn is_secret_owned_by_primary_dc(api: &Api, secret: &str) -> bool {
+    primary::is_token_owned_by_primary_dc(api, |view| {
         view.acl_token_by_secret(SecretHash::from_secret(secret))
     })
     .await
@@ -162,7 +162,7 @@ async fn store_legacy_token(
     input: LegacyTokenInput,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    if primary_datacenter_owns_token(api, &input.id).await {
+    if is_secret_owned_by_primary_dc(api, &input.id).await {
         return forward_to_primary(api, call, Method::PUT, body).await;
     }
     let LegacyTokenInput { id, name, kind, rules: text } = input;

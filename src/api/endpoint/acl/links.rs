@@ -95,29 +95,29 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
     for identity in &identities.services {
         let name = &identity.service;
         if name.is_empty() {
-            return validation_failure(format!(
+            return fail_validation(format!(
                 "Service identity is missing the service name field on this {owner}"
             ));
         }
         if !is_valid_identity_name(name) {
-            return validation_failure(format!(
+            return fail_validation(format!(
                 "Service identity {name:?} has an invalid name. {ALLOWED_CHARS_HINT}"
             ));
         }
     }
     for identity in &identities.nodes {
         if identity.node.is_empty() {
-            return validation_failure(format!(
+            return fail_validation(format!(
                 "Node identity is missing the node name field on this {owner}"
             ));
         }
         if identity.datacenter.is_empty() {
-            return validation_failure(format!(
+            return fail_validation(format!(
                 "Node identity is missing the datacenter field on this {owner}"
             ));
         }
         if !is_valid_identity_name(&identity.node) {
-            return validation_failure(format!(
+            return fail_validation(format!(
                 "Node identity has an invalid name. {ALLOWED_CHARS_HINT}"
             ));
         }
@@ -127,7 +127,7 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
         let needs_name = PolicyTemplate::from_name_or_id(template)
             .is_some_and(PolicyTemplate::needs_name_argument);
         if needs_name && policy.name.is_empty() {
-            return validation_failure(format!(
+            return fail_validation(format!(
                 "Templated policy {template:?} on this {owner} needs a `Name` in `TemplateVariables`"
             ));
         }
@@ -139,10 +139,10 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
 pub(super) fn validate_acl_name(kind: &str, name: &str) -> Result<(), ApiError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() {
-        return validation_failure(format!("Invalid {kind}: no Name is set"));
+        return fail_validation(format!("Invalid {kind}: no Name is set"));
     }
     if NAME_BYTES_MAX < name.len() || !name.bytes().all(is_allowed) {
-        return validation_failure(format!("Invalid {kind}: invalid Name. {ALLOWED_CHARS_HINT}"));
+        return fail_validation(format!("Invalid {kind}: invalid Name. {ALLOWED_CHARS_HINT}"));
     }
     Ok(())
 }
@@ -160,7 +160,7 @@ pub(super) fn is_valid_identity_name(name: &str) -> bool {
             .all(|end| end.is_some_and(|byte| is_alphanumeric(*byte)))
 }
 
-fn validation_failure(text: String) -> Result<(), ApiError> {
+fn fail_validation(text: String) -> Result<(), ApiError> {
     Err(ApiError::Refused(text))
 }
 

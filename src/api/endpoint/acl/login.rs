@@ -66,7 +66,7 @@ impl VerifierCache {
 
 /// Catches up with the Raft leader and returns a view of the catalog, so that a login is not
 /// evaluated against stale ACL data.
-async fn load_fresh_view(api: &Api) -> Result<Arc<View>, ApiError> {
+async fn catch_up_and_load_view(api: &Api) -> Result<Arc<View>, ApiError> {
     wait_for_read_consistency(api, ReadFreshness::Mode(ReadConsistency::Lease)).await?;
     Ok(api.services.reader.load_full())
 }
@@ -84,7 +84,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         let message = format!("the bearer token has more than {BEARER_BYTES_MAX} bytes");
         return Err(ApiError::TooLarge(message));
     }
-    let view = load_fresh_view(&api).await?;
+    let view = catch_up_and_load_view(&api).await?;
     let method = view.auth_method(&input.method).cloned().ok_or(TokenError::Unknown)?;
     let refused = |error: LoginError| match error {
         // The reason describes the identity provider or the auth method's settings, which only the
@@ -103,7 +103,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let identity = verifier.verify_token(&input.bearer, now).await.map_err(refused)?;
     // Reload the view: the identity provider may have been slow, and binding rules or roles may
     // have changed in the meantime.
-    let view = load_fresh_view(&api).await?;
+    let view = catch_up_and_load_view(&api).await?;
     let name = method.lowercase_name();
     let rules = view.binding_rules().filter(|rule| rule.method.to_lowercase() == name);
     let datacenter = api.options.datacenter.as_str();

@@ -26,14 +26,14 @@ pub(super) async fn list_missing_rules(api: Api, call: ApiCall) -> Result<Respon
         "Enabled": api.options.logs_missing_rules,
         "Truncated": MISSING_RULES_MAX <= missing.len(),
         "Unanswered": unreachable,
-        "Tokens": by_token.filter_map(|rules| report_rules_token_lacks(&api.options, &view, rules)).collect::<Vec<_>>(),
+        "Tokens": by_token.filter_map(|rules| still_missing_rules_json(&api.options, &view, rules)).collect::<Vec<_>>(),
     });
     response::json(call.pretty, &report)
 }
 
 /// Builds one token's report entry: those of the recorded `missing` ACL rules that the token still
 /// lacks. Returns `None` if they have all been granted since, or if the token was deleted.
-fn report_rules_token_lacks(
+fn still_missing_rules_json(
     options: &ApiOptions,
     view: &View,
     missing: &[MissingRule],

@@ -34,7 +34,7 @@ pub(super) fn is_secondary_datacenter(api: &Api) -> bool {
 ///
 /// That is the case in a secondary datacenter if the token is not stored locally, or if it is a
 /// global token that is stored locally only because a snapshot was restored.
-pub(super) async fn primary_owns_token(
+pub(super) async fn is_token_owned_by_primary_dc(
     api: &Api,
     find: impl Fn(&View) -> Option<Arc<AclToken>>,
 ) -> bool {
@@ -63,7 +63,7 @@ pub(super) async fn is_missing_in_secondary_datacenter(
 /// Forwards a token deletion to the primary datacenter. If a snapshot restore left a local `copy`
 /// of the token, deletes that first, so that the token is revoked here even if the primary is
 /// unreachable.
-pub(super) async fn forward_token_delete(
+pub(super) async fn delete_token_copy_and_forward(
     api: &Api,
     call: &ApiCall,
     method: Method,

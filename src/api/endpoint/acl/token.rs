@@ -128,7 +128,7 @@ pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, 
 }
 
 pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    if should_read_from_primary(&api, &call).await? {
+    if should_forward_token_read(&api, &call).await? {
         return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
@@ -139,7 +139,7 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
 
 /// Returns whether a read of the token in the request path must be forwarded to the primary
 /// datacenter.
-pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Result<bool, ApiError> {
+pub(super) async fn should_forward_token_read(api: &Api, call: &ApiCall) -> Result<bool, ApiError> {
     if !primary::is_secondary_datacenter(api) {
         return Ok(false);
     }
@@ -190,7 +190,7 @@ pub(super) async fn update_or_clone_token(
         None => (path.as_str(), false),
     };
     let accessor = parse_acl_id("token", accessor)?;
-    if primary::primary_owns_token(&api, |view| view.acl_token(&accessor)).await {
+    if primary::is_token_owned_by_primary_dc(&api, |view| view.acl_token(&accessor)).await {
         return forward_to_primary(&api, &call, Method::PUT, read_json_body_bytes(body).await?)
             .await;
     }
@@ -229,9 +229,9 @@ pub(super) async fn delete_token(api: Api, call: ApiCall) -> Result<Response, Ap
         let text = "Delete operation not permitted on the anonymous token";
         return Err(ApiError::Refused(text.to_owned()));
     }
-    if primary::primary_owns_token(&api, |view| view.acl_token(&id)).await {
+    if primary::is_token_owned_by_primary_dc(&api, |view| view.acl_token(&id)).await {
         let copy = api.services.reader.load().acl_token(&id);
-        return primary::forward_token_delete(&api, &call, Method::DELETE, copy).await;
+        return primary::delete_token_copy_and_forward(&api, &call, Method::DELETE, copy).await;
     }
     api.propose_unconditional(&call, Command::AclTokenDelete(AclDelete { id })).await?;
     json(call.pretty, &true)

@@ -126,7 +126,7 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Enables or disables maintenance mode, which excludes the whole node from service discovery.
 async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let reason = parse_maintenance_params(&call)?;
+    let reason = maintenance_reason_if_enabling(&call)?;
     call.acl.can_write_node(&api.options.node).or_deny("node:write", api.options.node.as_str())?;
     api.services.agent.set_node_maintenance(reason).await?;
     Ok(empty_ok_response())
@@ -214,7 +214,7 @@ async fn abandon_previous_cluster(api: Api, call: ApiCall) -> Result<Response, A
 
 /// Parses the `enable` and `reason` parameters. Returns `Some(reason)` to enter maintenance mode
 /// and `None` to leave it.
-fn parse_maintenance_params(call: &ApiCall) -> Result<Option<String>, ApiError> {
+fn maintenance_reason_if_enabling(call: &ApiCall) -> Result<Option<String>, ApiError> {
     let Some(enable) = call.params.first_value("enable") else {
         return Err(ApiError::Invalid("Missing value for enable".to_owned()));
     };

@@ -9,7 +9,7 @@ use axum::response::Response;
 use lictor_base::model::name::ServiceId;
 
 use crate::Api;
-use crate::endpoint::agent::parse_maintenance_params;
+use crate::endpoint::agent::maintenance_reason_if_enabling;
 use crate::error::ApiError;
 use crate::json::service::AgentServiceJson;
 use crate::read::blocking::wait_for_change;
@@ -120,7 +120,7 @@ pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Respon
 /// Enables or disables maintenance mode, which excludes the service from discovery.
 pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.required_path_suffix("Missing service ID")?;
-    let reason = parse_maintenance_params(&call)?;
+    let reason = maintenance_reason_if_enabling(&call)?;
     let unknown = |_| ApiError::Agent(AgentError::UnknownService(text.clone()));
     let id = ServiceId::new(&text).map_err(unknown)?;
     authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;

@@ -30,7 +30,7 @@ pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response
     let is_local_only = parse_local_only(&call)?;
     let mut errors = KeyringErrors::default();
     let mut pools = Vec::new();
-    for is_wan in gossip_pools_to_query(&call, is_local_only) {
+    for is_wan in is_wan_flags_for_keyring_request(&call, is_local_only) {
         let responses =
             api.services.backend.run_keyring_operation(is_wan, KeyringOperation::List).await;
         errors.record_failures(&api, is_wan, &responses);
@@ -98,7 +98,7 @@ async fn change_keyring(
     let mut errors = KeyringErrors::default();
     match GossipKey::new(&key) {
         Ok(key) => {
-            for is_wan in gossip_pools_to_query(call, false) {
+            for is_wan in is_wan_flags_for_keyring_request(call, false) {
                 let responses = api
                     .services
                     .backend
@@ -109,7 +109,7 @@ async fn change_keyring(
             query_remote_datacenters(api, call, method, &body, &mut errors).await;
         }
         Err(error) => {
-            for is_wan in gossip_pools_to_query(call, false) {
+            for is_wan in is_wan_flags_for_keyring_request(call, false) {
                 errors.0.push(format!("{} error: {error}", gossip_pool_name(api, is_wan)));
             }
         }
@@ -120,7 +120,7 @@ async fn change_keyring(
 /// Yields an `is_wan` flag for each gossip pool that the keyring operation applies to. The LAN pool
 /// is always included, the WAN pool only if the request is neither local-only nor from another
 /// datacenter.
-fn gossip_pools_to_query(
+fn is_wan_flags_for_keyring_request(
     call: &ApiCall,
     is_local_only: bool,
 ) -> impl Iterator<Item = bool> + use<> {

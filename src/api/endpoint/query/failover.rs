@@ -11,10 +11,10 @@ use lictor_state::catalog::prepared::ResolvedQuery;
 use lictor_state::cluster::ReadConsistency;
 use serde::{Deserialize, Serialize};
 
-use super::{QueryExecution, read_without_blocking};
+use super::{QueryExecution, read_view_ignoring_wait_params};
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::{RelayingAgent, describe_agent_for_forwarding, forward_via_relay};
+use crate::relay::{RelayingAgent, forward_via_relay, local_agent_forwarding_info};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
@@ -38,7 +38,7 @@ pub(super) async fn query_failover_datacenters(
 ) -> Option<Response> {
     let datacenters = api.services.datacenters.as_ref()?;
     let rules = api.services.rules.load_full();
-    let agent = call.agent().cloned().unwrap_or_else(|| describe_agent_for_forwarding(api, rules));
+    let agent = call.agent().cloned().unwrap_or_else(|| local_agent_forwarding_info(api, rules));
     let others = datacenters.list_datacenters().into_iter().map(|area| area.datacenter);
     let others: Vec<Datacenter> = others.filter(|name| *name != api.options.datacenter).collect();
     let mut last = None;
@@ -86,7 +86,7 @@ pub(super) async fn execute_failover_query(
     // Allow stale reads: slightly outdated instances are better than none.
     let freshness = ReadFreshness::Mode(ReadConsistency::Stale);
     let (view, index) =
-        read_without_blocking(api, ReadOptions { freshness, blocking: None }).await?;
+        read_view_ignoring_wait_params(api, ReadOptions { freshness, blocking: None }).await?;
     let ResolvedQuery { query, filter, .. } = ResolvedQuery::from_remote_datacenter(query);
     let execution =
         QueryExecution { query: &query, filter: &filter, near: &near, limit, failovers };

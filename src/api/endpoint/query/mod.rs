@@ -99,7 +99,7 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
         return failover::execute_failover_query(&api, &call, body).await;
     }
     if action != QueryAction::None {
-        return Ok(method_not_allowed_except_get(&Method::PUT));
+        return Ok(method_not_allowed_use_get(&Method::PUT));
     }
     call.require_local_datacenter(&api.options)?;
     let body = read_json_body_bytes(body).await?;
@@ -126,7 +126,7 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
 async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     let (id, QueryAction::None) = QueryAction::split_name_and_action(&path) else {
-        return Ok(method_not_allowed_except_get(&Method::DELETE));
+        return Ok(method_not_allowed_use_get(&Method::DELETE));
     };
     call.require_local_datacenter(&api.options)?;
     let id = PreparedQueryId::new(id).map_err(invalid_id_error)?;
@@ -150,7 +150,7 @@ async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiE
     let query = view.prepared_query(&id).ok_or_else(query_not_found_error)?;
     // No ACL rule applies to a prepared query without a name, so any caller that knows its ID may
     // read it.
-    deny_unless(query.acl_name().is_none() || call.can_see_query(query))?;
+    deny_unless(query.name_for_acl_rules().is_none() || call.can_see_query(query))?;
     index.json_response(call, &[PreparedQueryJson::new(query, call)])
 }
 
@@ -164,7 +164,8 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
         })?,
     };
     let (view, index) =
-        read_without_blocking(api, call.parse_cacheable_read_options(&api.options)?).await?;
+        read_view_ignoring_wait_params(api, call.parse_cacheable_read_options(&api.options)?)
+            .await?;
     let ResolvedQuery { query, filter, .. } = resolve_query_by_name(&view, name)?;
     let filter =
         if is_mesh { Arc::new(InstanceFilter::clone(&filter).only_mesh_proxies()) } else { filter };
@@ -249,7 +250,8 @@ impl QueryExecution<'_> {
 async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response, ApiError> {
     // `?limit` has no effect here, but Consul still rejects a non-numeric value.
     parse_limit(call)?;
-    let (view, index) = read_without_blocking(api, call.parse_read_options(&api.options)?).await?;
+    let (view, index) =
+        read_view_ignoring_wait_params(api, call.parse_read_options(&api.options)?).await?;
     let query = resolve_query_by_name(&view, name)?.query;
     deny_unless(call.can_see_query(&query))?;
     let freshness = query_meta_json(&index);
@@ -282,7 +284,7 @@ impl QueryAction {
 }
 
 /// Loads a view with the requested consistency, ignoring any blocking parameters.
-async fn read_without_blocking(
+async fn read_view_ignoring_wait_params(
     api: &Api,
     options: ReadOptions,
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
@@ -340,7 +342,7 @@ fn query_meta_json(index: &QueryMeta) -> QueryMetaJson {
     }
 }
 
-fn method_not_allowed_except_get(method: &Method) -> Response {
+fn method_not_allowed_use_get(method: &Method) -> Response {
     method_not_allowed(method, "GET")
 }
 

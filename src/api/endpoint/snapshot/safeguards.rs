@@ -26,7 +26,7 @@ pub(super) fn validate_consul_restore(
             "this snapshot is from the datacenter {other:?}, but this cluster is {:?}: set `datacenter` on the servers",
             datacenter.as_str()
         )
-    } else if let Some(written) = find_data_lost_by_restore(view, catalog) {
+    } else if let Some(written) = describe_write_lost_by_restore(view, catalog) {
         format!(
             "this cluster is in use: {written} was written here, and would be lost. Back it up with `lictor snapshot save`"
         )
@@ -41,7 +41,7 @@ pub(super) fn validate_consul_restore(
 /// Names one key, prepared query or ACL object that restoring `incoming` would overwrite and that a
 /// client wrote after the previous restore (or at any time, if there was none). Services are
 /// ignored, because agents register them again.
-fn find_data_lost_by_restore(view: &View, incoming: &Catalog) -> Option<String> {
+fn describe_write_lost_by_restore(view: &View, incoming: &Catalog) -> Option<String> {
     let restored = view.table_revisions().restored;
     let mut pairs = view.kv_pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {

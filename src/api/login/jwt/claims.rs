@@ -130,7 +130,7 @@ impl ClaimMappings {
 
     /// Returns whether the auth method's `ClaimMappings` setting maps some JWT claim to the field
     /// `name`.
-    pub(in crate::login::jwt) fn has_mapping_to(&self, name: &str) -> bool {
+    pub(in crate::login::jwt) fn maps_claim_to_field(&self, name: &str) -> bool {
         self.values.values().any(|mapped| mapped == name)
     }
 

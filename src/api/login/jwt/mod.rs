@@ -95,13 +95,15 @@ impl JwtVerifier {
     pub(in crate::login) async fn check_keys_fetchable(&self, now: Now) -> Result<(), LoginError> {
         match &self.keys {
             VerifierKeys::Static(_) => Ok(()),
-            VerifierKeys::Remote(remote) => remote.find_key_set(now, |_| true).await.map(|_| ()),
+            VerifierKeys::Remote(remote) => {
+                remote.get_or_fetch_matching_key_set(now, |_| true).await.map(|_| ())
+            }
         }
     }
 
     /// Returns whether the auth method maps a JWT claim to the identity field `name`.
     pub(in crate::login) fn provides_identity_field(&self, name: &str) -> bool {
-        self.mappings.has_mapping_to(name)
+        self.mappings.maps_claim_to_field(name)
     }
 
     pub(in crate::login) async fn verify_token(
@@ -133,7 +135,7 @@ impl JwtVerifier {
                         !self.algorithms.is_empty() || set.allows_algorithm(&token.algorithm);
                     is_allowed && set.keys.iter().any(|key| key.verifies_signature(&token))
                 };
-                let Some(set) = remote.find_key_set(now, verifies).await? else {
+                let Some(set) = remote.get_or_fetch_matching_key_set(now, verifies).await? else {
                     return reject_login(
                         "error verifying token: failed to verify id token signature",
                     );

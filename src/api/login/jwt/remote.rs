@@ -61,7 +61,7 @@ impl RemoteKeyCache {
 
     /// Returns the provider's key set if it satisfies `is_match`, e.g. by containing a JWT's
     /// signing key. Fetches the keys again if the cached set has expired or does not match.
-    pub(in crate::login::jwt) async fn find_key_set(
+    pub(in crate::login::jwt) async fn get_or_fetch_matching_key_set(
         &self,
         now: Now,
         is_match: impl Fn(&JwtKeySet) -> bool,

@@ -119,7 +119,7 @@ impl<'c> FilterEvaluator<'c> {
 
     /// Returns whether a list element or map key is the one that a `Contains` predicate searches
     /// for.
-    fn is_searched_element<T: Serialize + ?Sized>(
+    fn equals_contains_operand<T: Serialize + ?Sized>(
         self,
         found: &T,
     ) -> Result<bool, SchemaMismatchError> {
@@ -182,7 +182,7 @@ impl SerializeSeq for CompoundEvaluator<'_> {
         if !self.found {
             let is_leaf = self.evaluator.steps.is_empty();
             self.found = if is_leaf {
-                self.evaluator.is_searched_element(element)?
+                self.evaluator.equals_contains_operand(element)?
             } else {
                 element.serialize(self.evaluator)?
             };
@@ -204,7 +204,7 @@ impl SerializeMap for CompoundEvaluator<'_> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), SchemaMismatchError> {
         self.count += 1;
         match self.evaluator.steps {
-            [] => self.found = self.found || self.evaluator.is_searched_element(key)?,
+            [] => self.found = self.found || self.evaluator.equals_contains_operand(key)?,
             [step, ..] => {
                 self.found = key.serialize(FilterEvaluator {
                     steps: &[],

@@ -151,7 +151,7 @@ impl FilterParser<'_> {
             )));
         }
         let comparison = match self.parse_selector() {
-            Ok(selector) => self.parse_after_selector(selector),
+            Ok(selector) => self.parse_operator_and_operand(selector),
             Err(ParseFailure::Mismatch) => match self.parse_literal() {
                 Ok(value) => self.parse_in_comparison(value),
                 Err(ParseFailure::Mismatch) => self.fail_expecting("a comparison"),
@@ -165,7 +165,10 @@ impl FilterParser<'_> {
 
     /// Parses the rest of a comparison that starts with a selector. In `a in b`, the word `a` was
     /// parsed as a selector but is really the value to search for.
-    fn parse_after_selector(&mut self, selector: FieldSelector) -> ParseResult<ParsedComparison> {
+    fn parse_operator_and_operand(
+        &mut self,
+        selector: FieldSelector,
+    ) -> ParseResult<ParsedComparison> {
         let start = self.offset;
         for (words, kind) in BINARY_OPERATORS {
             for is_negated in [false, true] {

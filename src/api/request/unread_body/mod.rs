@@ -55,7 +55,7 @@ pub(crate) async fn drain_unread_body(unread: UnreadBody, response: &mut Respons
     let drained = async {
         let Ok(body) = unread.body.await else { return false };
         let is_short = !expects_continue && body.size_hint().lower() <= DRAINED_BYTES_MAX;
-        body.is_end_stream() || is_short && discard_body_if_short(body).await
+        body.is_end_stream() || is_short && try_drain_body_within_limit(body).await
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await != Ok(true) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -63,7 +63,7 @@ pub(crate) async fn drain_unread_body(unread: UnreadBody, response: &mut Respons
 }
 
 /// Discards the body, and returns whether it ended within `DRAINED_BYTES_MAX`.
-async fn discard_body_if_short(body: Body) -> bool {
+async fn try_drain_body_within_limit(body: Body) -> bool {
     let mut chunks = body.into_data_stream();
     let mut bytes: u64 = 0;
     while let Some(chunk) = chunks.next().await {

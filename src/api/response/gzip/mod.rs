@@ -45,7 +45,9 @@ pub(crate) async fn compress_response(response: Response) -> Response {
     }
     let (mut parts, body) = response.into_parts();
     // The body is already in memory, so no size limit is needed.
-    let Ok(plain) = to_bytes(body, usize::MAX).await else { return empty_fallback_response(parts) };
+    let Ok(plain) = to_bytes(body, usize::MAX).await else {
+        return response_with_empty_body(parts);
+    };
     let compressed = if plain.len() < INLINE_COMPRESSION_BYTES_MAX {
         compress_bytes(&plain)
     } else {
@@ -93,7 +95,7 @@ async fn compress_next_chunk(rest: GzipState) -> Result<Option<(Bytes, GzipState
 }
 
 /// Builds the fallback response for a body that could not be read.
-fn empty_fallback_response(parts: axum::http::response::Parts) -> Response {
+fn response_with_empty_body(parts: axum::http::response::Parts) -> Response {
     Response::from_parts(parts, Body::empty())
 }
 

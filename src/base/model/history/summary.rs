@@ -53,20 +53,20 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
     }
     let mut groups: Vec<_> = groups.into_values().collect();
     groups.sort_by_key(|group| group.first().map(|entry| entry.time));
-    groups.iter().filter_map(|group| summarize_changes_of_item(group)).collect()
+    groups.iter().filter_map(|group| summarize_entry_group(group)).collect()
 }
 
-fn summarize_changes_of_item(group: &[&HistoryEntry]) -> Option<HistoryLine> {
+fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     let (first, last) = (group.first()?, group.last()?);
     let failures: Vec<Now> =
         group.iter().filter(|it| it.is_check_turning_critical()).map(|it| it.time).collect();
     let (node, kind, flaps) = (&first.node, first.kind, is_flapping(&failures));
-    let states = format_values_or_counts(group.iter().map(|entry| entry.state.as_str()));
+    let states = format_value_sequence(group.iter().map(|entry| entry.state.as_str()));
     let text = match kind {
         HistoryKind::Leader => {
             format!(
                 "leader: {}",
-                format_values_or_counts(group.iter().map(|entry| entry.node.as_str()))
+                format_value_sequence(group.iter().map(|entry| entry.node.as_str()))
             )
         }
         HistoryKind::Node => format!("node {node}: {states}"),
@@ -103,7 +103,7 @@ fn summarize_changes_of_item(group: &[&HistoryEntry]) -> Option<HistoryLine> {
 
 /// Joins the values with commas, omitting consecutive duplicates. More than `VALUES_LISTED_MAX` are
 /// abbreviated to counts, as in `4 × critical, 3 × passing; last critical`.
-fn format_values_or_counts<'a>(values: impl Iterator<Item = &'a str>) -> String {
+fn format_value_sequence<'a>(values: impl Iterator<Item = &'a str>) -> String {
     let values: Vec<&str> = values.collect();
     let mut changes = values.clone();
     changes.dedup();

@@ -151,7 +151,7 @@ macro_rules! compared_folded {
         impl $name {
             /// Returns whether two names are equal including their case. `==` ignores case.
             #[must_use]
-            pub fn is_spelled_like(&self, other: &Self) -> bool {
+            pub fn is_equal_including_case(&self, other: &Self) -> bool {
                 self.as_str() == other.as_str()
             }
         }

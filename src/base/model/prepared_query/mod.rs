@@ -180,7 +180,7 @@ impl PreparedQuery {
     /// Returns the name that `query` ACL rules are matched against, or `None` if the query has no
     /// name and is not a template. For a template without a name, returns the empty string.
     #[must_use]
-    pub fn acl_name(&self) -> Option<&str> {
+    pub fn name_for_acl_rules(&self) -> Option<&str> {
         let has_acl_name = self.is_template() || !self.name.is_empty();
         has_acl_name.then_some(self.name.as_str())
     }

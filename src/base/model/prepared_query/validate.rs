@@ -109,7 +109,7 @@ fn validate_service(service: &ServiceQuery) -> Result<(), PreparedQueryError> {
     if !failover.targets.is_empty() && !is_plain {
         return Err(PreparedQueryError::ConflictingFailover);
     }
-    meta::parse_node_meta_filter(service.node_meta.clone())
+    meta::validate_node_meta_filter(service.node_meta.clone())
         .map_err(PreparedQueryError::NodeMeta)?;
     let counts = [
         ("Failover.Datacenters", failover.datacenters.len()),

@@ -63,7 +63,7 @@ impl SimProcess {
 
     /// Wraps `work` so that it runs as part of this process.
     pub fn run<'a, T>(&self, work: impl Future<Output = T> + Send + 'a) -> ProcessFuture<'a, T> {
-        let slot = lock(&self.state).schedule.next_wake_position();
+        let slot = lock(&self.state).schedule.allocate_wake_slot();
         ProcessFuture { process: self.clone(), slot, work: Box::pin(work) }
     }
 

@@ -79,8 +79,8 @@ impl ComparisonReport {
             };
             let difference = AnswerDifference {
                 question: question.clone(),
-                old: before.count_entries_required_to_match(),
-                new: after.count_entries_required_to_match(),
+                old: before.count_non_exempt_facts(),
+                new: after.count_non_exempt_facts(),
                 missing: fact_texts(&missing),
                 extra: fact_texts(&extra),
                 by_design: exemption.is_some(),
@@ -95,7 +95,7 @@ impl ComparisonReport {
             // Treat all-empty DNS answers as a fault only if nodes were queried: services may all
             // be unhealthy, but a node is in DNS regardless of its health.
             dns_questions.iter().any(|it| it.contains(".node."))
-                && answers.all(|answer| answer.count_entries_required_to_match() == 0)
+                && answers.all(|answer| answer.count_non_exempt_facts() == 0)
         };
         let empty_dns_cluster = match (has_empty_dns(old), has_empty_dns(new)) {
             (false, false) => None,
@@ -128,8 +128,10 @@ impl ComparisonReport {
         let visible = self
             .differences_to_print(show_all)
             .filter(|it| show_all || self.empty_dns_cluster.is_none() || !it.is_dns);
-        let mut lines: Vec<String> =
-            visible.map(AnswerDifference::to_line).chain(self.empty_dns_hint()).collect();
+        let mut lines: Vec<String> = visible
+            .map(AnswerDifference::to_line)
+            .chain(self.hint_if_dns_has_no_records())
+            .collect();
         let (questions, different) = (self.questions, self.differences_to_print(false).count());
         let by_design = self.differences.len() - different;
         let hint = if show_all || by_design == 0 { "" } else { " (-all shows them)" };
@@ -145,7 +147,7 @@ impl ComparisonReport {
             "Questions": self.questions,
             "Different": different,
             "DifferentByDesign": self.differences.len() - different,
-            "Cause": self.empty_dns_hint(),
+            "Cause": self.hint_if_dns_has_no_records(),
             "Differences": self.differences_to_print(show_all).collect::<Vec<_>>(),
         })
     }
@@ -154,7 +156,7 @@ impl ComparisonReport {
         self.differences.values().filter(move |difference| show_all || !difference.by_design)
     }
 
-    fn empty_dns_hint(&self) -> Option<String> {
+    fn hint_if_dns_has_no_records(&self) -> Option<String> {
         self.empty_dns_cluster.map(|cluster| {
             format!("DNS of {cluster} has no record for any name: does the agent have a `default` token that may read them?")
         })
@@ -166,7 +168,7 @@ impl AnswerFacts {
         self.by_text.iter().filter(|(text, _)| !other.by_text.contains_key(*text)).collect()
     }
 
-    fn count_entries_required_to_match(&self) -> usize {
+    fn count_non_exempt_facts(&self) -> usize {
         self.by_text.values().filter(|fact| fact.exemption.is_none()).count()
     }
 }

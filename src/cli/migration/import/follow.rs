@@ -224,7 +224,7 @@ async fn acquire_import_lock(
     session: &CliSession<'_>,
     index: u64,
 ) -> Result<u64, CliError> {
-    let highest = index.max(read_highest_old_cluster_index(new).await?);
+    let highest = index.max(fetch_highest_imported_index(new).await?);
     let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1_000;
     let request =
         ApiRequest::put(NEW_CLUSTER_CONTEXT, lock_key_path(), highest.to_string().into_bytes());
@@ -250,7 +250,7 @@ async fn release_import_lock(new: &AgentClient, session: &CliSession<'_>) -> Res
         let request = ApiRequest::put(
             NEW_CLUSTER_CONTEXT,
             lock_key_path(),
-            read_highest_old_cluster_index(new).await?.to_string().into_bytes(),
+            fetch_highest_imported_index(new).await?.to_string().into_bytes(),
         );
         new.send(
             &request.with_param("release", Some(session.id.clone())).with_param("flags", flags),
@@ -262,7 +262,7 @@ async fn release_import_lock(new: &AgentClient, session: &CliSession<'_>) -> Res
     released.map(drop)
 }
 
-async fn read_highest_old_cluster_index(new: &AgentClient) -> Result<u64, CliError> {
+async fn fetch_highest_imported_index(new: &AgentClient) -> Result<u64, CliError> {
     let value = new
         .send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, lock_key_path()).with_param("raw", None))
         .await?

@@ -68,7 +68,7 @@ impl CoordinateTracker {
     /// Inspects an outgoing datagram to measure round-trip times, which uses every second SWIM
     /// probe. For the ping of such a probe, records the send time. For its ack, appends this
     /// agent's network coordinate.
-    pub(in crate::gossip) fn inspect_outgoing_datagram(
+    pub(in crate::gossip) fn time_ping_or_append_coordinate(
         &mut self,
         to: SocketAddr,
         datagram: &mut Vec<u8>,
@@ -90,7 +90,7 @@ impl CoordinateTracker {
 
     /// Inspects an incoming datagram for a round-trip sample. Returns `true` if a coordinate was
     /// updated.
-    pub(in crate::gossip) fn inspect_incoming_datagram(
+    pub(in crate::gossip) fn try_update_coordinate_from_ack(
         &mut self,
         datagram: &[u8],
         now: Duration,
@@ -111,7 +111,7 @@ impl CoordinateTracker {
         let Some(PendingPing { sent_at, .. }) = self.pings.remove(ping) else { return false };
         let Some(other) = coordinate.and_then(|item| item.to_coordinate()) else { return false };
         let is_updated =
-            self.vivaldi.observe_rtt(&source.name, &other, now.saturating_sub(sent_at));
+            self.vivaldi.try_apply_rtt_sample(&source.name, &other, now.saturating_sub(sent_at));
         if let Some(peers) = &mut self.peers {
             return peers.insert(source.name, other) != Some(other) || is_updated;
         }

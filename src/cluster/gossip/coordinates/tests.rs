@@ -19,7 +19,11 @@ fn median_relative_error(count: u8, rtt: impl Fn(u8, u8) -> f64, noise: f64) -> 
             let secs = if 0.0 < noise && rng.u8(..50) == 0 { secs * 20.0 } else { secs };
             let (remote, round_trip) =
                 (agents[usize::from(other)].coordinate(), Duration::from_secs_f64(secs));
-            assert!(agents[usize::from(agent)].observe_rtt(&name(other), &remote, round_trip));
+            assert!(agents[usize::from(agent)].try_apply_rtt_sample(
+                &name(other),
+                &remote,
+                round_trip
+            ));
         }
     }
     let mut errors = Vec::new();
@@ -61,7 +65,7 @@ fn implausible_samples_are_rejected() {
     let mut measure = |values: CoordinateValues, millis| {
         let other = Coordinate::new(&values).unwrap();
         let before = agent.coordinate();
-        let is_accepted = agent.observe_rtt(&name, &other, Duration::from_millis(millis));
+        let is_accepted = agent.try_apply_rtt_sample(&name, &other, Duration::from_millis(millis));
         assert_eq!(is_accepted, agent.coordinate() != before, "{values:?}");
         is_accepted
     };

@@ -40,7 +40,7 @@ impl Vivaldi {
 
     /// Updates the local coordinate with a round-trip sample. Returns `false` if the sample is
     /// rejected as implausible.
-    pub(in crate::gossip) fn observe_rtt(
+    pub(in crate::gossip) fn try_apply_rtt_sample(
         &mut self,
         agent: &NodeName,
         other: &Coordinate,

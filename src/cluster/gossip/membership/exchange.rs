@@ -210,7 +210,7 @@ impl Membership {
         let applied = self.swim.apply_many(updates.into_iter(), !is_joining, &mut self.outbox);
         for item in broadcasts {
             if is_joining && item.name != self.swim.identity().name {
-                self.roster.apply_broadcast(&item, now);
+                self.roster.apply_broadcast_if_newer(&item, now);
             } else {
                 self.handle_broadcast(item);
             }
@@ -219,7 +219,7 @@ impl Membership {
         self.handle_swim_notifications(None);
         self.notify_members_declared_dead(&disputed);
         for record in gone {
-            self.roster.merge_removal_deadline(&record, now);
+            self.roster.adopt_earlier_removal_deadline(&record, now);
         }
         Ok(applied?)
     }
@@ -345,13 +345,13 @@ impl Membership {
 
     /// Starts a liveness check, unless one is running.
     pub(super) fn start_liveness_check(&mut self, identity: &MemberIdentity) {
-        if self.detector.register_liveness_check(identity) {
+        if self.detector.try_register_liveness_check(identity) {
             self.send_liveness_check(identity);
         }
     }
 
     pub(super) fn retry_liveness_check(&mut self, name: &NodeName) {
-        if let Some(identity) = self.detector.continue_or_end_liveness_check(name, &self.swim) {
+        if let Some(identity) = self.detector.member_to_recheck_or_end_check(name, &self.swim) {
             self.send_liveness_check(&identity);
         }
     }

@@ -70,7 +70,7 @@ impl FailureDetector {
     }
 
     /// Registers a liveness check. Returns `false` if one is already running for this identity.
-    pub(super) fn register_liveness_check(&mut self, identity: &MemberIdentity) -> bool {
+    pub(super) fn try_register_liveness_check(&mut self, identity: &MemberIdentity) -> bool {
         let running = self.checks.get(&identity.name);
         if running.is_some_and(|check| check.identity == *identity) {
             return false;
@@ -82,7 +82,7 @@ impl FailureDetector {
 
     /// Returns the identity of the member whose liveness check must be repeated. If the member is
     /// down or has a new identity, ends the check and returns `None`.
-    pub(super) fn continue_or_end_liveness_check(
+    pub(super) fn member_to_recheck_or_end_check(
         &mut self,
         name: &NodeName,
         swim: &Swim,

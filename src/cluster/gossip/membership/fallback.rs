@@ -183,7 +183,7 @@ impl TcpFallback {
     }
 
     /// Returns the members that reply only over TCP, if they have changed since the last call.
-    pub(super) fn blocked_members_if_changed(&mut self) -> Option<Vec<SocketAddr>> {
+    pub(super) fn take_udp_blocked_members_update(&mut self) -> Option<Vec<SocketAddr>> {
         let blocked = self.paths.iter().filter(|(_, path)| path.is_udp_confirmed_blocked());
         let blocked: Vec<SocketAddr> = blocked.map(|(address, _)| *address).collect();
         if blocked == self.reported {
@@ -195,7 +195,7 @@ impl TcpFallback {
 
     /// Records whether a member runs an older version that cannot receive gossip datagrams over
     /// TCP.
-    pub(super) fn record_member_is_old_version(&mut self, member: SocketAddr, is_legacy: bool) {
+    pub(super) fn set_member_lacks_tcp_fallback(&mut self, member: SocketAddr, is_legacy: bool) {
         if let Some(path) = self.paths.get_mut(&member) {
             path.is_legacy = is_legacy;
         }

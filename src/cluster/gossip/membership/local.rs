@@ -160,7 +160,7 @@ impl Membership {
             return;
         }
         if broadcast.name != self.swim.identity().name {
-            if self.roster.apply_broadcast(&broadcast, self.outbox.now) {
+            if self.roster.apply_broadcast_if_newer(&broadcast, self.outbox.now) {
                 self.is_list_dirty = true;
                 self.queue_broadcast(&broadcast);
                 self.check_for_duplicate_node_id(&broadcast.name);

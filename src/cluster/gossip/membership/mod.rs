@@ -104,7 +104,7 @@ pub(in crate::gossip) enum GossipAction {
         to: SocketAddr,
         datagram: Vec<u8>,
     },
-    /// Send a datagram on a new TCP connection; then call [`Membership::finish_tcp_send`].
+    /// Send a datagram on a new TCP connection; then call [`Membership::handle_tcp_fallback_reply`].
     SendOverTcp {
         to: SocketAddr,
         datagram: Vec<u8>,
@@ -202,7 +202,7 @@ impl Membership {
     /// Handles the reply to, or the failure of, a datagram that was sent over TCP. Must be called
     /// exactly once for each `GossipAction::SendOverTcp`, because it also counts that connection as
     /// closed.
-    pub(in crate::gossip) fn finish_tcp_send(
+    pub(in crate::gossip) fn handle_tcp_fallback_reply(
         &mut self,
         to: SocketAddr,
         reply: FallbackReply,
@@ -224,7 +224,7 @@ impl Membership {
             }
             FallbackReply::Failed => return,
         };
-        self.fallback.record_member_is_old_version(to, is_legacy);
+        self.fallback.set_member_lacks_tcp_fallback(to, is_legacy);
     }
 
     fn handle_datagram(
@@ -406,7 +406,7 @@ impl Membership {
     fn probe_tcp_only_members(&mut self) {
         let members = self.fallback.prune_and_list_tcp_only_members(&self.roster);
         let was_blocked = self.fallback.has_reported_blocked_udp();
-        if let Some(blocked) = self.fallback.blocked_members_if_changed() {
+        if let Some(blocked) = self.fallback.take_udp_blocked_members_update() {
             if !was_blocked {
                 // UDP has just been found to be blocked. Membership updates may have been lost
                 // before gossip switched to TCP, so fetch a full member list.

@@ -150,7 +150,11 @@ impl MemberRoster {
 
     /// Applies a member's tag update or leave announcement. Returns `true` if it contained new
     /// information.
-    pub(super) fn apply_broadcast(&mut self, broadcast: &MemberBroadcast, now: Now) -> bool {
+    pub(super) fn apply_broadcast_if_newer(
+        &mut self,
+        broadcast: &MemberBroadcast,
+        now: Now,
+    ) -> bool {
         let entry = self.entries.entry(broadcast.name.clone()).or_default();
         let mut is_new = false;
         if let Some(tags) = &broadcast.tags
@@ -176,7 +180,7 @@ impl MemberRoster {
     /// Brings the time at which a failed or left member is removed from the list forward to the
     /// time in another agent's `record`. Otherwise an agent that learns of the member late would
     /// retain it for a full retention period.
-    pub(super) fn merge_removal_deadline(&mut self, record: &MemberRecord, now: Now) {
+    pub(super) fn adopt_earlier_removal_deadline(&mut self, record: &MemberRecord, now: Now) {
         let Some(secs) = record.reap_in_secs else { return };
         if let Some(entry) = self.entries.get_mut(&record.identity.name) {
             let deadline = now.after(Duration::from_secs(secs));

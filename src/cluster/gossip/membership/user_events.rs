@@ -41,7 +41,7 @@ impl EventHistory {
 
     /// Advances the clock to the Lamport time reported by another agent.
     pub(super) fn observe_lamport_time(&mut self, time: u64, now: Now) {
-        if !self.is_plausible_time(time) {
+        if !self.is_plausible_lamport_time(time) {
             return;
         }
         self.clock = self.clock.max(time);
@@ -60,7 +60,7 @@ impl EventHistory {
         swim: &mut Swim,
     ) -> u64 {
         event.lamport_time = self.lamport_time();
-        self.mark_seen(event.lamport_time, event.id);
+        self.mark_event_seen_if_new(event.lamport_time, event.id);
         broadcast_event(&event, swim);
         event.lamport_time
     }
@@ -82,11 +82,11 @@ impl EventHistory {
     fn record_event_if_new(&mut self, time: u64, id: u128) -> bool {
         self.joined_at.is_some()
             && self.seen_until < time
-            && self.is_plausible_time(time)
-            && self.mark_seen(time, id)
+            && self.is_plausible_lamport_time(time)
+            && self.mark_event_seen_if_new(time, id)
     }
 
-    fn mark_seen(&mut self, time: u64, id: u128) -> bool {
+    fn mark_event_seen_if_new(&mut self, time: u64, id: u128) -> bool {
         self.clock = self.clock.max(time.saturating_add(1));
         let is_new = self.seen.insert((time, id));
         if EVENTS_SEEN_MAX < self.seen.len()
@@ -99,7 +99,7 @@ impl EventHistory {
 
     /// Returns whether a received Lamport time is realistic. A value near `u64::MAX` would exhaust
     /// the clock.
-    fn is_plausible_time(&self, time: u64) -> bool {
+    fn is_plausible_lamport_time(&self, time: u64) -> bool {
         time < self.clock.saturating_add(TIME_JUMP_MAX)
     }
 }

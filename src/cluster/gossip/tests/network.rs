@@ -350,7 +350,7 @@ impl GossipNetwork {
                 let _ = membership.receive_over_udp(&bytes, now);
                 self.agents[agent]
                     .coordinate_tracker
-                    .inspect_incoming_datagram(&bytes, now.since(Now::default()));
+                    .try_update_coordinate_from_ack(&bytes, now.since(Now::default()));
             }
             NetworkEvent::TcpDatagram { by, bytes, is_awaited, .. } => {
                 let reply = self.receive_over_tcp(by, agent, &bytes);
@@ -363,7 +363,7 @@ impl GossipNetwork {
                 }
             }
             NetworkEvent::TcpReply { from, reply, .. } => {
-                membership.finish_tcp_send(from, reply, now);
+                membership.handle_tcp_fallback_reply(from, reply, now);
                 let open = &mut self.agents[agent].fallback_streams;
                 *open = open.saturating_sub(1);
             }
@@ -449,7 +449,7 @@ impl GossipNetwork {
     }
 
     fn send_datagram(&mut self, by: usize, to: SocketAddr, mut bytes: Vec<u8>) {
-        self.agents[by].coordinate_tracker.inspect_outgoing_datagram(
+        self.agents[by].coordinate_tracker.time_ping_or_append_coordinate(
             to,
             &mut bytes,
             self.now.since(Now::default()),

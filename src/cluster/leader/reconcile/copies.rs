@@ -10,7 +10,7 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::reconcile::{build_serf_health_check, register_health_check};
+use crate::leader::reconcile::{build_register_check_command, build_serf_health_check};
 
 /// Returns the time of the last import from Consul, and commands that write "not updated since
 /// TIME" into the health check output of each imported node. The nodes keep their health status.
@@ -18,7 +18,7 @@ use crate::leader::reconcile::{build_serf_health_check, register_health_check};
 /// Returns `None` while the import process holds its KV lock and has imported within `SILENCE_MAX`,
 /// or if all imported nodes already have that output.
 #[must_use]
-pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
+pub fn plan_marking_imports_stale(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
     let updated = Now(lock.flags);
     if lock.session.is_some() && now.since(updated) < SILENCE_MAX {
@@ -28,7 +28,7 @@ pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Comm
     let checks = view.nodes().filter_map(|entry| entry.checks.get(IMPORTED_CHECK_ID));
     let commands = checks.filter(|check| check.output != output).filter_map(|check| {
         let (id, name) = (check.id.clone(), check.name.clone());
-        Some(register_health_check(
+        Some(build_register_check_command(
             &check.node,
             CheckRegistration { id, name, ..build_serf_health_check(check.status, &output).ok()? },
         ))

@@ -20,8 +20,8 @@ use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::is_in_datacenter;
-pub use crate::leader::reconcile::copies::mark_imported_nodes_stale;
-pub use crate::leader::reconcile::orphans::reap_orphaned_nodes;
+pub use crate::leader::reconcile::copies::plan_marking_imports_stale;
+pub use crate::leader::reconcile::orphans::plan_orphaned_node_removal;
 
 /// Returns the commands that bring the catalog in line with the gossip members. They must be
 /// proposed in order.
@@ -111,12 +111,12 @@ fn mark_node_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut V
         return;
     };
     if !has_matching_check(entry, &failed) {
-        commands.push(register_health_check(&member.name, failed));
+        commands.push(build_register_check_command(&member.name, failed));
     }
 }
 
 /// Returns a command that registers or updates a node's liveness check.
-fn register_health_check(node: &NodeName, health: CheckRegistration) -> Command {
+fn build_register_check_command(node: &NodeName, health: CheckRegistration) -> Command {
     Command::Register(Box::new(Registration {
         node: node.clone(),
         node_info: None,

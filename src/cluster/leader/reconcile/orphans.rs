@@ -15,8 +15,8 @@ use lictor_state::catalog::state::{NodeEntry, TableRevisions};
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{
-    CONSUL_SERVICE, build_serf_health_check, deregister_node, has_matching_check,
-    register_health_check,
+    CONSUL_SERVICE, build_register_check_command, build_serf_health_check, deregister_node,
+    has_matching_check,
 };
 
 /// Returns commands that deregister nodes whose agent is no longer a gossip member, because it was
@@ -28,7 +28,7 @@ use crate::leader::reconcile::{
 /// `time_in_pool` is how long this server has been in the pool. After a restart, it needs time to
 /// rediscover the members.
 #[must_use]
-pub fn reap_orphaned_nodes(
+pub fn plan_orphaned_node_removal(
     view: &View,
     members: &[Member],
     time_in_pool: Duration,
@@ -84,7 +84,7 @@ fn mark_node_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Co
     if let Ok(awaited) = build_serf_health_check(status, &format_awaiting_agent_output(until))
         && !has_matching_check(entry, &awaited)
     {
-        commands.push(register_health_check(name, awaited));
+        commands.push(build_register_check_command(name, awaited));
     }
 }
 

@@ -17,7 +17,7 @@ use lictor_state::catalog::command::{
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply, backup};
 
 use super::orphans::POOL_CONVERGED_AFTER;
-use super::{reap_orphaned_nodes, reconcile};
+use super::{plan_orphaned_node_removal, reconcile};
 
 fn node_name(name: &str) -> NodeName {
     NodeName::new(name).unwrap()
@@ -200,7 +200,7 @@ fn orphaned_node_is_reaped_after_pool_converges() {
     let view = View::new(catalog);
     let members = [client_member("alive", MemberStatus::Alive)];
     let early = POOL_CONVERGED_AFTER.saturating_sub(Duration::from_millis(1));
-    let removed = |time_in_pool| reap_orphaned_nodes(&view, &members, time_in_pool, Now(0));
+    let removed = |time_in_pool| plan_orphaned_node_removal(&view, &members, time_in_pool, Now(0));
     assert_eq!(removed(early), Vec::new(), "the pool may not have converged yet");
     let lines: Vec<String> = removed(POOL_CONVERGED_AFTER).iter().map(format_command).collect();
     assert_eq!(lines, ["deregister forgotten"]);
@@ -210,7 +210,7 @@ fn orphaned_node_is_reaped_after_pool_converges() {
 /// as strings.
 fn reap_and_apply(catalog: &mut Catalog, now: Now) -> Vec<String> {
     let view = View::new(catalog.clone());
-    let commands = reap_orphaned_nodes(&view, &[], POOL_CONVERGED_AFTER, now);
+    let commands = plan_orphaned_node_removal(&view, &[], POOL_CONVERGED_AFTER, now);
     apply_all(catalog, &commands);
     commands.iter().map(format_command).collect()
 }
@@ -275,7 +275,10 @@ fn only_agentless_nodes_are_reaped_after_restore_grace() {
         let view = View::new(catalog.clone());
         apply_all(&mut catalog, &reconcile(&view, members, &datacenter));
         let view = View::new(catalog.clone());
-        apply_all(&mut catalog, &reap_orphaned_nodes(&view, members, POOL_CONVERGED_AFTER, now));
+        apply_all(
+            &mut catalog,
+            &plan_orphaned_node_removal(&view, members, POOL_CONVERGED_AFTER, now),
+        );
         catalog.nodes().count()
     };
     let grace_end = restored.after(grace);

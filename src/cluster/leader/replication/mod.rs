@@ -20,10 +20,7 @@ use lictor_state::catalog::{Command, View};
 /// datacenter become local tokens, since they were never valid elsewhere. The anonymous token and
 /// the configured `initial_management` token are unchanged.
 #[must_use]
-pub fn delete_or_localize_global_tokens(
-    view: &View,
-    initial: Option<&TokenSecret>,
-) -> Vec<Command> {
+pub fn plan_global_token_cleanup(view: &View, initial: Option<&TokenSecret>) -> Vec<Command> {
     let mut tokens = view.acl_tokens();
     tokens.retain(|it| !it.is_local && !it.is_anonymous() && Some(&it.secret) != initial);
     let commands = tokens.iter().map(|token| {
@@ -40,17 +37,17 @@ pub fn delete_or_localize_global_tokens(
 /// and delete the replicas whose original was deleted. Policies and roles that were created in this
 /// datacenter are left alone.
 #[must_use]
-pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
+pub fn plan_acl_replication(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for row in &primary.rows {
         match row {
             ReplicatedAcl::Policy(policy) => {
                 policies.insert(&policy.id);
-                commands.extend(replicate_policy(view, policy));
+                commands.extend(plan_policy_replication(view, policy));
             }
             ReplicatedAcl::Role(role) => {
                 roles.insert(&role.id);
-                commands.extend(replicate_role(view, role));
+                commands.extend(plan_role_replication(view, role));
             }
         }
     }
@@ -75,7 +72,7 @@ pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     commands
 }
 
-fn replicate_policy(view: &View, original: &AclPolicy) -> Option<Command> {
+fn plan_policy_replication(view: &View, original: &AclPolicy) -> Option<Command> {
     let holder = view.acl_policy_by_name(&original.name);
     let mut replica = AclPolicy {
         name: unique_replica_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
@@ -90,7 +87,7 @@ fn replicate_policy(view: &View, original: &AclPolicy) -> Option<Command> {
     (!is_current).then(|| Command::AclPolicySet(Box::new(replica)))
 }
 
-fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
+fn plan_role_replication(view: &View, original: &AclRole) -> Option<Command> {
     let holder = view.acl_role_by_name(&original.name);
     let mut replica = AclRole {
         name: unique_replica_name(&original.name, &original.id, holder.map(|it| &it.id)),

@@ -9,7 +9,7 @@ use lictor_state::acl::stored::{AclPolicy, AclToken};
 use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
 
-use super::{delete_or_localize_global_tokens, replicate_acls};
+use super::{plan_acl_replication, plan_global_token_cleanup};
 
 fn uuid(number: u8) -> UuidText {
     UuidText::new(&format!("10000000-0000-0000-0000-{number:012}")).unwrap()
@@ -31,11 +31,11 @@ fn converge(catalog: &mut Catalog, revision: u64, policies: &[AclPolicy]) -> Vec
     let rows = policies.iter().cloned().map(Arc::new).map(ReplicatedAcl::Policy).collect();
     let primary = PrimaryAcls { revision: Revision(revision), rows };
     for _ in 0..2 {
-        for command in replicate_acls(&View::new(catalog.clone()), &primary) {
+        for command in plan_acl_replication(&View::new(catalog.clone()), &primary) {
             apply_command(catalog, &command);
         }
     }
-    assert_eq!(replicate_acls(&View::new(catalog.clone()), &primary), []);
+    assert_eq!(plan_acl_replication(&View::new(catalog.clone()), &primary), []);
     catalog.acl_policies().iter().skip(1).map(|policy| policy.name.clone()).collect()
 }
 
@@ -78,12 +78,12 @@ fn locally_created_global_token_becomes_local() {
         apply_command(&mut catalog, &Command::AclTokenSet(Box::new(token)));
     }
     let initial = TokenSecret::new("initial");
-    for command in delete_or_localize_global_tokens(&View::new(catalog.clone()), Some(&initial)) {
+    for command in plan_global_token_cleanup(&View::new(catalog.clone()), Some(&initial)) {
         apply_command(&mut catalog, &command);
     }
     assert_eq!(
         [1, 2].map(|number| catalog.acl_token(&uuid(number)).unwrap().is_local),
         [true, false]
     );
-    assert_eq!(delete_or_localize_global_tokens(&View::new(catalog), Some(&initial)), []);
+    assert_eq!(plan_global_token_cleanup(&View::new(catalog), Some(&initial)), []);
 }

@@ -182,7 +182,7 @@ impl ClusterBinding {
     /// has no live or failed server and none of another cluster, so that the agent keeps the
     /// addresses that it knows.
     #[must_use]
-    pub fn servers_to_call(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
+    pub fn select_servers_for_rpc(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
         let (local, others): (Vec<_>, Vec<_>) =
             members.iter().filter_map(parse_server_tags).partition(|it| {
                 self.current_cluster_identity().is_none_or(|cluster| is_cluster_member(cluster, it))

@@ -277,7 +277,7 @@ fn client_member(cluster: u64) -> Member {
 /// the Raft IDs of the servers to which the agent would send RPCs.
 fn called_server_ids(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
     binding.update_from_members(members, Now(second * 1_000));
-    binding.servers_to_call(members).unwrap().iter().map(|peer| peer.id).collect()
+    binding.select_servers_for_rpc(members).unwrap().iter().map(|peer| peer.id).collect()
 }
 
 /// Returns a server of another cluster, at a different address.

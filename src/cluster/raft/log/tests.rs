@@ -174,13 +174,16 @@ fn rows_are_deleted_only_after_durable_purge() {
     let purged = command_entry(5).log_id;
     shared.lock().purge(purged);
     assert!(
-        !matches!(writer.next_operation_when_idle(), Some((_, LogOperation::DeletePurged(_)))),
+        !matches!(writer.next_maintenance_operation(), Some((_, LogOperation::DeletePurged(_)))),
         "rows were deleted before the purge was durable"
     );
     writer
         .execute(LogOperation::Commit(CommitGroup { purged: Some(purged), ..Default::default() }))
         .unwrap();
-    assert!(matches!(writer.next_operation_when_idle(), Some((_, LogOperation::DeletePurged(6)))));
+    assert!(matches!(
+        writer.next_maintenance_operation(),
+        Some((_, LogOperation::DeletePurged(6)))
+    ));
 }
 
 /// An entry that is not yet durable can only be read from memory.

@@ -137,7 +137,7 @@ impl<J: LogBackend> LogWriter<J> {
             if state.is_closed {
                 return None;
             }
-            let Some((wait, operation)) = self.next_operation_when_idle() else {
+            let Some((wait, operation)) = self.next_maintenance_operation() else {
                 state = shared.wake_writer.wait(state).unwrap_or_else(PoisonError::into_inner);
                 continue;
             };
@@ -151,7 +151,7 @@ impl<J: LogBackend> LogWriter<J> {
 
     /// Returns the next operation to run while no jobs are queued (deleting purged entries, syncing
     /// the watermark file or compacting), and how long to wait for new jobs first.
-    pub(in crate::raft) fn next_operation_when_idle(&self) -> Option<(Duration, LogOperation)> {
+    pub(in crate::raft) fn next_maintenance_operation(&self) -> Option<(Duration, LogOperation)> {
         if self.health.has_failed() {
             return None;
         }

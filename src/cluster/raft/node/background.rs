@@ -20,11 +20,11 @@ use crate::raft::health::DiskRecovery;
 use crate::raft::node::command_queue::{CommandReceiver, submit_queued_commands};
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::failover::{campaign, election_delay, fail_over_on_leader_disconnect};
-use crate::raft::node::shedding::redirect_load_on_disk_problems;
+use crate::raft::node::shedding::shed_load_while_disk_unhealthy;
 use crate::raft::node::start::{initialize_and_enable_elections, open_storage_async};
 use crate::raft::node::{RaftNode, RaftNodeInner};
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
-use crate::raft::telemetry::count_state_changes;
+use crate::raft::telemetry::run_role_transition_counter;
 use crate::raft::types::Raft;
 
 impl RaftNode {
@@ -52,7 +52,7 @@ impl RaftNode {
         tasks.spawn(in_current_sim_process(fail_over_on_leader_disconnect(Arc::downgrade(
             &self.inner,
         ))));
-        tasks.spawn(in_current_sim_process(redirect_load_on_disk_problems(Arc::downgrade(
+        tasks.spawn(in_current_sim_process(shed_load_while_disk_unhealthy(Arc::downgrade(
             &self.inner,
         ))));
     }
@@ -83,7 +83,7 @@ impl RaftNode {
     /// should change.
     async fn adapt_timeouts_to_latency(&self, stable_since: &mut Option<Instant>) {
         let now = self.consensus().timing;
-        let needed = self.inner.monitor.slowest_required_timing(&self.consensus());
+        let needed = self.inner.monitor.timeouts_for_slowest_voter(&self.consensus());
         let members = self.metrics().membership_config;
         let is_alone = members.voter_ids().all(|voter| voter == self.inner.id);
         if is_alone || now == needed {
@@ -256,11 +256,17 @@ pub(super) fn spawn_consensus_tasks(
     let (consensus, mirror_writer, mut task) =
         (raft.clone(), Arc::clone(mirror_writer), TaskSupervisor::new("state", ended));
     tasks.spawn(in_current_sim_process(async move {
-        while task.should_restart_after(Arc::clone(&mirror_writer).run(consensus.clone())).await {}
+        while task
+            .run_and_back_off_on_panic(Arc::clone(&mirror_writer).run(consensus.clone()))
+            .await
+        {}
     }));
     let (consensus, mut task) = (raft.clone(), TaskSupervisor::new("proposals", ended));
     tasks.spawn(in_current_sim_process(async move {
-        while task.should_restart_after(submit_queued_commands(&consensus, &mut commands)).await {}
+        while task
+            .run_and_back_off_on_panic(submit_queued_commands(&consensus, &mut commands))
+            .await
+        {}
     }));
     tasks.spawn(in_current_sim_process(pause_elections_while_removed(raft.clone(), is_removed)));
     let (consensus, ended, mut task) =
@@ -271,7 +277,7 @@ pub(super) fn spawn_consensus_tasks(
             // prevent the election of a new one.
             biased;
             () = health.wait_for_failure() => drop(consensus.shutdown().await),
-            () = async { while task.should_restart_after(wait_for_consensus_exit(&consensus)).await {} } => {}
+            () = async { while task.run_and_back_off_on_panic(wait_for_consensus_exit(&consensus)).await {} } => {}
         }
         ended.cancel();
     }));
@@ -311,7 +317,7 @@ async fn wait_for_consensus_exit(raft: &Raft) {
     tokio::select! {
         // The metrics channel closes when openraft's core task exits.
         biased;
-        () = count_state_changes(raft.metrics()) => {}
+        () = run_role_transition_counter(raft.metrics()) => {}
         () = applying => {}
     }
 }

@@ -117,7 +117,7 @@ impl ClusterBootstrapper {
         promised.map_err(|rejected| bootstrap_error(rejected.to_string()))?;
         self.network
             .cluster
-            .get_or_persist(self.network.local_id)
+            .get_or_persist_cluster_id(self.network.local_id)
             .await
             .map_err(|cause| bootstrap_error(cause.to_string()))?;
         let servers = servers.into_iter().map(|server| {
@@ -184,7 +184,7 @@ impl ClusterBootstrapper {
         let local = self.join_cluster_if_none(remote_cluster).await?;
         if local != remote_cluster {
             let name = &self.local_node.name;
-            if self.record_foreign_cluster(remote_cluster) {
+            if self.note_foreign_cluster_if_new(remote_cluster) {
                 tracing::warn!(
                     own = local,
                     theirs = remote_cluster,
@@ -201,7 +201,7 @@ impl ClusterBootstrapper {
 
     /// Records a call from another cluster, and returns whether to log it. Each cluster is logged
     /// once, up to `FOREIGN_CLUSTERS_MAX` clusters.
-    fn record_foreign_cluster(&self, cluster: u64) -> bool {
+    fn note_foreign_cluster_if_new(&self, cluster: u64) -> bool {
         let mut clusters = lock(&self.foreign_clusters);
         clusters.len() < FOREIGN_CLUSTERS_MAX && clusters.insert(cluster)
     }
@@ -214,7 +214,7 @@ impl ClusterBootstrapper {
             return Ok(local);
         }
         self.enter_bootstrap_phase(cluster, 0, BootstrapPhase::Joined(cluster)).await?;
-        local.get_or_persist(cluster).await.map_err(refused_error)
+        local.get_or_persist_cluster_id(cluster).await.map_err(refused_error)
     }
 
     /// Moves to the bootstrap phase `next`, unless this server has already joined another cluster

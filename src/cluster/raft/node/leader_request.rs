@@ -128,12 +128,12 @@ impl RaftNode {
         let (index, result) = tokio::select! {
             biased;
             done = retry_write_while_safe(attempt, |_| self.wait_for_leader(deadline)) => done?,
-            error = shedding.wait_for_disk_stall_error(health) => return Err(to_unconfirmed_error::<O>(error)),
+            error = shedding.wait_for_disk_stall_error(health) => return Err(unconfirmed_unless_idempotent::<O>(error)),
         };
         if self.wait_until_entry_visible(index).await {
             return Ok(result);
         }
-        self.inner.health.ensure_writable().map_err(to_unconfirmed_error::<O>)?;
+        self.inner.health.ensure_writable().map_err(unconfirmed_unless_idempotent::<O>)?;
         tracing::warn!(
             index,
             "this server is too far behind the leader to reflect a completed request"
@@ -298,7 +298,7 @@ impl RaftNode {
 
 /// Converts `error` to `ProposeError::Unconfirmed` (outcome unknown) if the request is not
 /// idempotent, because the leader may already have executed it.
-fn to_unconfirmed_error<O: LeaderRequest>(error: ProposeError) -> ProposeError {
+fn unconfirmed_unless_idempotent<O: LeaderRequest>(error: ProposeError) -> ProposeError {
     if O::IS_IDEMPOTENT { error } else { ProposeError::Unconfirmed(error.to_string()) }
 }
 

@@ -25,10 +25,10 @@ impl RaftNodeInner {
     /// acknowledged. If in doubt, this returns `false` and the caller must query openraft.
     pub(super) fn holds_lease(&self) -> bool {
         let consensus = self.consensus.load();
-        self.holds_lease_given_metrics(&consensus, &consensus.metrics_rx.borrow_watched())
+        self.metrics_show_valid_leader_lease(&consensus, &consensus.metrics_rx.borrow_watched())
     }
 
-    fn holds_lease_given_metrics(
+    fn metrics_show_valid_leader_lease(
         &self,
         consensus: &Consensus,
         metrics: &RaftMetrics<TypeConfig>,
@@ -63,7 +63,7 @@ impl RaftNodeInner {
         let contact_timeout = consensus.timing.election_timeout_max();
         let has_leader =
             is_running && metrics.current_leader.is_some() && last_contact < contact_timeout;
-        let has_lease = is_running && self.holds_lease_given_metrics(&consensus, &metrics);
+        let has_lease = is_running && self.metrics_show_valid_leader_lease(&consensus, &metrics);
         if metrics.state == ServerState::Leader {
             self.contact.record_quorum_ack(last_contact);
         }

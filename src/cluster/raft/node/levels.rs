@@ -24,7 +24,7 @@ pub(super) struct PeerCommandLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
 impl PeerCommandLevels {
     /// Returns whether the server has been asked which version of the command set it supports,
     /// successfully or not.
-    pub(super) fn was_queried(&self, id: u64) -> bool {
+    pub(super) fn was_command_version_requested(&self, id: u64) -> bool {
         lock(&self.0).contains_key(&id)
     }
 
@@ -78,10 +78,10 @@ fn downgrade_for_oldest_server<'a>(
 ) -> Result<EncodedCommand, ProposeError> {
     let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
     match levels.min() {
-        Some((level, name)) if level < encoded.command().required_command_level() => {
+        Some((level, name)) if level < encoded.command().required_command_set_version() => {
             let command = encoded
                 .command()
-                .downgrade_to_level(level)
+                .downgrade_to_command_set_version(level)
                 .ok_or_else(|| outdated_server_error(name))?;
             EncodedCommand::new(command, encoded.timestamp())
         }

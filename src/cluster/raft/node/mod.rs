@@ -307,7 +307,8 @@ impl RaftNode {
 
     /// Builds the status report that this server sends to peers that poll it.
     fn local_status_report(&self) -> PeerReport {
-        let multiplier = self.inner.monitor.locally_required_timing(&self.consensus()).multiplier();
+        let multiplier =
+            self.inner.monitor.timeouts_for_local_latency(&self.consensus()).multiplier();
         let report = self.collect_cluster_status().build_own_status_report(self.inner.id);
         let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
         PeerReport { is_sound, pace: multiplier, ..report }

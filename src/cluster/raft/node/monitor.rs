@@ -75,18 +75,18 @@ impl PeerMonitor {
 
     /// Returns the heartbeat and election timeouts that this server's network and disk latency
     /// requires.
-    pub(super) fn locally_required_timing(&self, consensus: &Consensus) -> RaftTiming {
+    pub(super) fn timeouts_for_local_latency(&self, consensus: &Consensus) -> RaftTiming {
         self.timing.estimate_required_timing(consensus)
     }
 
     /// Returns the longest heartbeat and election timeouts that this server or any voter requires.
-    pub(super) fn slowest_required_timing(&self, consensus: &Consensus) -> RaftTiming {
+    pub(super) fn timeouts_for_slowest_voter(&self, consensus: &Consensus) -> RaftTiming {
         let members = consensus.metrics().membership_config;
         let reports = lock(&self.reports);
         let voters = reports.iter().map(|(report, _)| report);
         let voters = voters.filter(|report| members.voter_ids().any(|voter| voter == report.id));
         let others = voters.map(|report| RaftTiming::new(report.pace)).max();
-        let local = self.locally_required_timing(consensus);
+        let local = self.timeouts_for_local_latency(consensus);
         others.map_or(local, |others| local.max(others))
     }
 
@@ -102,14 +102,14 @@ impl PeerMonitor {
         if !encoded.is_supported() {
             return Err(outdated_server_error(&self.name));
         }
-        if encoded.command().required_command_level() == CommandLevel::BASE {
+        if encoded.command().required_command_set_version() == CommandLevel::BASE {
             return Ok(encoded);
         }
         let members = consensus.load().metrics().membership_config;
         let others = || members.nodes().filter(|(id, _)| **id != self.network.local_id);
         // Ask each server that the periodic poll has not queried yet, such as a newly added one,
         // which commands it supports.
-        let unqueried = others().filter(|(id, _)| !self.levels.was_queried(**id));
+        let unqueried = others().filter(|(id, _)| !self.levels.was_command_version_requested(**id));
         let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
         join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;
         self.levels.downgrade_command_for_servers(encoded, others())

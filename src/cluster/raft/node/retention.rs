@@ -79,7 +79,7 @@ fn compute_purge_bounds(
     if metrics.membership_config.nodes().all(|(id, _)| *id == metrics.id) {
         return PurgeBounds { snapshot, limit: Some(snapshot), ..PurgeBounds::default() };
     }
-    let (tail, limit) = mirror_writer.log_retention_indexes();
+    let (tail, limit) = mirror_writer.soft_and_hard_purge_indexes();
     // Only the leader knows the replication progress of the other servers.
     let matched = metrics.replication.as_ref();
     let followers = matched.and_then(|matched| {

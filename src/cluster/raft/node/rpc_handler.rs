@@ -20,7 +20,7 @@ use crate::raft::node::leader_request::{BarrierRequest, RenewSessionRequest};
 use crate::raft::node::monitor::ReportRequest;
 use crate::raft::node::peers::PeerChangeRequest;
 use crate::raft::node::propose::CommandRequest;
-use crate::raft::stall::hang_message;
+use crate::raft::stall::disk_hung_message;
 use crate::raft::types::{Raft, TypeConfig};
 
 type OpenraftError = openraft::errors::RaftError<TypeConfig>;
@@ -36,7 +36,7 @@ impl RpcHandler for RaftNode {
                 RpcMethod::Heartbeat | RpcMethod::Append | RpcMethod::InstallSnapshot
                     if self.inner.health.stalls.is_hung() =>
                 {
-                    Err(refused_error(hang_message()))
+                    Err(refused_error(disk_hung_message()))
                 }
                 RpcMethod::PreVote => {
                     let request = self.decode_request(&body).await?;

@@ -59,7 +59,7 @@ impl LoadShedding {
 
 /// Signals client agents to switch to another server, and transfers the leadership, whenever the
 /// disk is stalled or has failed. Runs until the node is dropped.
-pub(super) async fn redirect_load_on_disk_problems(inner: Weak<RaftNodeInner>) {
+pub(super) async fn shed_load_while_disk_unhealthy(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
         tokio::select! {

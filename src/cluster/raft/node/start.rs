@@ -222,7 +222,7 @@ async fn initialize_and_publish_catalog(
     }
     // The bootstrapping server's Raft ID becomes the cluster ID. This also adds the ID to data dirs
     // from early versions, which lack it.
-    node.inner.network.cluster.get_or_persist(*id).await?;
+    node.inner.network.cluster.get_or_persist_cluster_id(*id).await?;
     let mut is_elected = false;
     if is_new {
         match raft.initialize(BTreeMap::from([(*id, local_node.clone())])).await {

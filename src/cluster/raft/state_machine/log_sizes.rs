@@ -37,7 +37,7 @@ impl LogSizeIndex {
 
     /// Returns a log index that is followed by at least `bytes` bytes of entries, or `None` if the
     /// log is smaller. It is the highest such index, to a precision of about `CHECKPOINT_BYTES`.
-    pub(in crate::raft) fn index_before_last_bytes(&self, bytes: u64) -> Option<u64> {
+    pub(in crate::raft) fn purge_index_retaining_bytes(&self, bytes: u64) -> Option<u64> {
         let end = self.checkpoints.partition_point(|(_, total)| *total + bytes <= self.total_bytes);
         Some(self.checkpoints.get(end.checked_sub(1)?)?.0)
     }
@@ -53,15 +53,15 @@ mod tests {
     #[test]
     fn finds_index_before_tail_of_given_size() {
         let mut sizes = LogSizeIndex::default();
-        assert_eq!(sizes.index_before_last_bytes(0), None);
+        assert_eq!(sizes.purge_index_retaining_bytes(0), None);
         for index in 1..=1_000 {
             sizes.record_applied_bytes(index, 32 * 1024);
         }
         let mib = 1024 * 1024;
-        assert_eq!(sizes.index_before_last_bytes(0), Some(1_000));
-        assert_eq!(sizes.index_before_last_bytes(1_000 * mib), None);
+        assert_eq!(sizes.purge_index_retaining_bytes(0), Some(1_000));
+        assert_eq!(sizes.purge_index_retaining_bytes(1_000 * mib), None);
         // 32 entries make up 1 MiB, and the cumulative size is recorded only at every second entry.
-        let found = sizes.index_before_last_bytes(mib).unwrap();
+        let found = sizes.purge_index_retaining_bytes(mib).unwrap();
         assert!((966..=968).contains(&found), "{found}");
         assert!(sizes.checkpoints.len() < 510, "{}", sizes.checkpoints.len());
     }
@@ -73,6 +73,6 @@ mod tests {
             sizes.record_applied_bytes(index, 1024 * 1024);
         }
         assert_eq!(sizes.checkpoints.len(), 1_026);
-        assert!(sizes.index_before_last_bytes(LogSizeIndex::BYTES_MAX).is_some());
+        assert!(sizes.purge_index_retaining_bytes(LogSizeIndex::BYTES_MAX).is_some());
     }
 }

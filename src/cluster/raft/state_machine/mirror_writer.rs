@@ -94,7 +94,7 @@ impl MirrorWriter {
 
     /// Makes the log purge after only a few entries, for tests. With `purges_eagerly`, no entries
     /// are retained for other servers.
-    pub(in crate::raft) fn with_early_purge(self, purges_eagerly: bool) -> Self {
+    pub(in crate::raft) fn with_test_purge_threshold(self, purges_eagerly: bool) -> Self {
         let retention_bytes = if purges_eagerly { (0, 0) } else { RETENTION_IN_MEMORY };
         Self { purge_entries: 50, retention_bytes, ..self }
     }
@@ -144,14 +144,14 @@ impl MirrorWriter {
     /// Entries after the first index are always retained, so that a restarting server can catch up.
     /// Entries up to the second index are purged even if a lagging server needs them. An index is
     /// `None` if the log is smaller than the corresponding size.
-    pub(in crate::raft) fn log_retention_indexes(&self) -> (Option<u64>, Option<u64>) {
+    pub(in crate::raft) fn soft_and_hard_purge_indexes(&self) -> (Option<u64>, Option<u64>) {
         let (tail_bytes, bytes_max) = self.retention_bytes;
         // If disk space is low, do not retain extra entries for a lagging server.
         let bytes_max = if self.health.has_free_space(bytes_max) { bytes_max } else { tail_bytes };
         let pending = lock(&self.pending);
         (
-            pending.sizes.index_before_last_bytes(tail_bytes),
-            pending.sizes.index_before_last_bytes(bytes_max),
+            pending.sizes.purge_index_retaining_bytes(tail_bytes),
+            pending.sizes.purge_index_retaining_bytes(bytes_max),
         )
     }
 
@@ -283,7 +283,8 @@ impl MirrorWriter {
         // Any operation may rewrite the whole database, so the time after which it counts as
         // stalled depends on the catalog's size.
         let bytes = || self.latest_applied_state().catalog.estimated_bytes();
-        let done = self.health.stalls.await_large_write(spawn_blocking(locked), bytes).await;
+        let done =
+            self.health.stalls.await_write_and_detect_stall(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
     }
 

@@ -82,10 +82,7 @@ pub(in crate::raft) struct SnapshotDecoder {
 
 impl SnapshotDecoder {
     pub(in crate::raft) fn new() -> Self {
-        Self {
-            index_base: Vec::new(),
-            catalog: backup::BackupDecoder::including_unfinished_restore(),
-        }
+        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::for_raft_snapshot() }
     }
 
     /// Decodes the next bytes of the snapshot, which may be split at any offset.

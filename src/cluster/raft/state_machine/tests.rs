@@ -112,7 +112,7 @@ fn low_disk_space_reduces_log_retention() {
                 100 * 1024 * 1024,
             );
         }
-        mirror_writer.log_retention_indexes()
+        mirror_writer.soft_and_hard_purge_indexes()
     };
     assert_eq!(purge_bounds(Some(Path::new("/"))), (Some(2), Some(2)));
     // With enough disk space, all entries are retained for a lagging server.

@@ -118,7 +118,7 @@ impl ExcerptStore {
     /// Returns whether the cache has newer data about any node in `excerpt` than the server that
     /// sent it, which means that the server is lagging. `catalog` is the revision of that server's
     /// catalog.
-    pub(super) fn has_newer_node_data(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
+    pub(super) fn has_newer_nodes_than_server(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
         let is_newer = |node: &NodeExcerpt| {
             let name = &node.node.name;
             let node_excerpt = self.revision(&ExcerptKey::Node(name.clone()));

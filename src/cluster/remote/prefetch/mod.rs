@@ -137,7 +137,7 @@ impl Prefetcher {
         }
         self.due = Instant::now();
         if scope.instances_max == 0 {
-            return Some(self.pause_and_drop_services(PrefetchState::Off, Duration::ZERO));
+            return Some(self.pause_and_clear_prefetched_data(PrefetchState::Off, Duration::ZERO));
         }
         self.state = PrefetchState::Loading;
         Some(if self.store.set_acl_rules(scope.rules) {
@@ -183,20 +183,23 @@ impl Prefetcher {
         let agent_count = scope.agent_count;
         let retry = RETRY_MIN.max(RETRY_PER_AGENT.saturating_mul(agent_count));
         let Some(page) = page else {
-            return self.pause_and_drop_services(PrefetchState::Unsupported, retry);
+            return self.pause_and_clear_prefetched_data(PrefetchState::Unsupported, retry);
         };
         if page.is_over_limit {
-            return self.pause_and_drop_services(PrefetchState::TooManyInstances, retry);
+            return self.pause_and_clear_prefetched_data(PrefetchState::TooManyInstances, retry);
         }
         let has_changes = self.store.is_changed_by(&page);
         let is_incremental = self.store.known != Revision(0);
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
-        if !self.store.apply_changed_services(page.clone()) {
+        if !self.store.apply_page_and_verify_checksum(page.clone()) {
             tracing::debug!("the prefetched services differ from the catalog; fetching all again");
             return self.refetch_all_services();
         }
         if PREFETCH_BYTES_MAX < self.store.size_bytes() {
-            return self.pause_and_drop_services(PrefetchState::TooManyBytes, TOO_MANY_BYTES_RETRY);
+            return self.pause_and_clear_prefetched_data(
+                PrefetchState::TooManyBytes,
+                TOO_MANY_BYTES_RETRY,
+            );
         }
         if page.next.is_none() {
             self.state = PrefetchState::Complete;
@@ -221,7 +224,11 @@ impl Prefetcher {
 
     /// Enters `state`, pauses prefetching for the duration `retry`, and drops the prefetched
     /// services so that they cannot silently become stale.
-    fn pause_and_drop_services(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
+    fn pause_and_clear_prefetched_data(
+        &mut self,
+        state: PrefetchState,
+        retry: Duration,
+    ) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
         if is_new && let Some(notice) = state.warning_message() {
             tracing::warn!("{notice}");

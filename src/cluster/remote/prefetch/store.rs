@@ -86,7 +86,7 @@ impl PrefetchStore {
     /// Applies one server response with changed services. Returns `false` if the stored services
     /// then do not match the server's checksum, which is verified only if the update fits into a
     /// single response.
-    pub(in crate::remote) fn apply_changed_services(&mut self, page: PrefetchPage) -> bool {
+    pub(in crate::remote) fn apply_page_and_verify_checksum(&mut self, page: PrefetchPage) -> bool {
         let is_only_page = self.pass.is_none() && page.next.is_none();
         let pass_revision =
             self.pass.take().map_or(page.revision, |(pass_revision, _)| pass_revision);

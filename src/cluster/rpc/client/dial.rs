@@ -114,7 +114,7 @@ pub(super) async fn connect_with_retry<D: Dialer>(
             Err(RpcConnectError { reason, is_refused }) => {
                 tracing::debug!(%to, lane = ?hello.lane, reason, "cannot open an RPC connection");
                 if is_refused {
-                    queue.fail_client_agent_calls(&reason);
+                    queue.fail_calls_that_can_fail_over(&reason);
                 }
                 queue.record_connect_result(Some(reason));
             }

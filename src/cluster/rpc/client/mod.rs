@@ -89,7 +89,7 @@ impl<D: Dialer> RpcClient<D> {
         tasks.spawn(in_current_sim_process(async move {
             let mut supervisor = TaskSupervisor::new("RPC client", &CancellationToken::new());
             while supervisor
-                .should_restart_after(shared.maintain_connection(to, lane, &queue))
+                .run_and_back_off_on_panic(shared.maintain_connection(to, lane, &queue))
                 .await
             {
                 queue.fail_sent_calls("the connection task panicked");

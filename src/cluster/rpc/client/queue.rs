@@ -141,7 +141,7 @@ impl CallQueue {
     /// After a refused connection, fails the queued calls whose methods are open to client agents,
     /// so that the callers can try another server immediately. Calls of server-only methods stay
     /// queued until the peer is back.
-    pub(super) fn fail_client_agent_calls(&self, reason: &str) {
+    pub(super) fn fail_calls_that_can_fail_over(&self, reason: &str) {
         let refused = {
             let mut state = self.lock();
             let queued = std::mem::take(&mut state.queued).into_iter();

@@ -100,7 +100,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
                 biased;
                 Some(answer) = self.calls.next_response() => self.framed.queue_frame(answer),
                 permit = reserve_call_memory(&mut self.lane_budget, bytes), if needs_permit && can_start => self.permit = permit,
-                progress = self.framed.drive_io(!needs_permit) => self.reset_ticks_after_io(progress?),
+                progress = self.framed.drive_io(!needs_permit) => self.reset_idle_and_stall_timers(progress?),
                 _ = self.ticks.tick(), if is_busy => self.check_timeouts_and_send_keepalive(needs_permit)?,
                 () = stop.cancelled(), if !is_stopping => {}
             }
@@ -133,7 +133,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
         Ok(NextFrame::Incomplete)
     }
 
-    fn reset_ticks_after_io(&mut self, progress: IoProgress) {
+    fn reset_idle_and_stall_timers(&mut self, progress: IoProgress) {
         if progress.has_written {
             (self.silent_ticks, self.write_stall_ticks) = (0, 0);
             self.owes_reply = false;

@@ -110,7 +110,7 @@ impl ForwardCache {
     }
 
     /// Records that a recursor has recovered, so that failed queries can be retried immediately.
-    pub(in crate::forward) fn record_recovery(&self, now: Now) {
+    pub(in crate::forward) fn record_recursor_recovery(&self, now: Now) {
         self.recovered_ms.fetch_max(now.0, Ordering::Relaxed);
     }
 

@@ -108,7 +108,7 @@ fn recovery_clears_cached_failures() {
         |now| ["a.", "b."].map(|name| format_lookup(&cache.lookup(&a_query(name), Now(now))));
     let later = "stale 2s Later NoError A 30 |  | ";
     assert_eq!(found(3_000), [later, "failed Unreachable"]);
-    cache.record_recovery(Now(3_000));
+    cache.record_recursor_recovery(Now(3_000));
     assert_eq!(found(3_000), ["stale 2s Due NoError A 30 |  | ", "missing"]);
     cache.insert_failure(a_query("b."), UpstreamError::Unreachable, Now(3_000));
     assert_eq!(found(3_001)[1], "failed Unreachable", "this failure came after the recovery");

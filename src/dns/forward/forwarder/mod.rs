@@ -125,7 +125,7 @@ impl Forwarder {
             (Arc::clone(&shared), TaskSupervisor::new("recursor loop detection", &shared.stop));
         shared.spawn(async move {
             while component
-                .should_restart_after(prober::run_prober(Arc::clone(&prober_shared)))
+                .run_and_back_off_on_panic(prober::run_prober(Arc::clone(&prober_shared)))
                 .await
             {}
         });
@@ -243,7 +243,7 @@ impl Forwarder {
             return false;
         };
         if lock(&self.shared.upstreams.load().selector)
-            .set_loop_status(recursor, ForwardingPath::Loop)
+            .record_forwarding_loop_status(recursor, ForwardingPath::Loop)
         {
             tracing::warn!(
                 %recursor,

@@ -189,7 +189,7 @@ impl RecursorSelector {
 
     /// Records whether a recursor sends forwarded queries back to this agent. Returns `true` if
     /// that differs from the previous state.
-    pub(in crate::forward) fn set_loop_status(
+    pub(in crate::forward) fn record_forwarding_loop_status(
         &mut self,
         address: SocketAddr,
         path: ForwardingPath,

@@ -63,17 +63,23 @@ fn random_strategy_puts_failed_recursor_last() {
 fn looping_recursor_is_excluded_until_loop_ends() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     assert!(!selector.are_all_recursors_looping());
-    assert!(selector.set_loop_status(address(2), ForwardingPath::Loop), "the path changed");
-    assert!(!selector.set_loop_status(address(2), ForwardingPath::Loop), "the path is unchanged");
+    assert!(
+        selector.record_forwarding_loop_status(address(2), ForwardingPath::Loop),
+        "the path changed"
+    );
+    assert!(
+        !selector.record_forwarding_loop_status(address(2), ForwardingPath::Loop),
+        "the path is unchanged"
+    );
     assert_eq!(ports_in_order(&selector, 0), [1, 3]);
-    selector.set_loop_status(address(1), ForwardingPath::Loop);
-    selector.set_loop_status(address(3), ForwardingPath::Loop);
+    selector.record_forwarding_loop_status(address(1), ForwardingPath::Loop);
+    selector.record_forwarding_loop_status(address(3), ForwardingPath::Loop);
     assert!(selector.are_all_recursors_looping());
     assert_eq!(ports_in_order(&selector, 0), [0_u16; 0]);
-    assert!(selector.set_loop_status(address(3), ForwardingPath::Onward));
+    assert!(selector.record_forwarding_loop_status(address(3), ForwardingPath::Onward));
     assert_eq!(ports_in_order(&selector, 0), [3]);
     assert!(
-        !selector.set_loop_status(address(9), ForwardingPath::Loop),
+        !selector.record_forwarding_loop_status(address(9), ForwardingPath::Loop),
         "unknown recursors are ignored"
     );
     assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).are_all_recursors_looping());
@@ -124,7 +130,7 @@ fn probe_detects_recovery() {
 fn statuses_report_each_recursor() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     selector.record_failure(address(1), Now(0));
-    selector.set_loop_status(address(2), ForwardingPath::Loop);
+    selector.record_forwarding_loop_status(address(2), ForwardingPath::Loop);
     let status = |now| selector.statuses(now).into_iter().map(|(_, s)| s).collect::<Vec<_>>();
     assert_eq!(status(Now(0)), [RecursorStatus::Lame, RecursorStatus::Loops, RecursorStatus::Good]);
     let later = Now(0).after(Duration::from_secs(2));

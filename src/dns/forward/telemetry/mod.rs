@@ -12,7 +12,7 @@ pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
     let outcome = match fetched {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
         UpstreamResult::Answered(_) => "cached",
-        UpstreamResult::Failed(failure) => failure_label(*failure),
+        UpstreamResult::Failed(failure) => upstream_error_metric_label(*failure),
     };
     count_outcome(outcome);
 }
@@ -24,7 +24,7 @@ pub(in crate::forward) fn count_cache_miss(fetched: &UpstreamResult) {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
         UpstreamResult::Answered(answer) if answer.rcode == ResponseCode::NXDomain => "nxdomain",
         UpstreamResult::Answered(_) => "told",
-        UpstreamResult::Failed(failure) => failure_label(*failure),
+        UpstreamResult::Failed(failure) => upstream_error_metric_label(*failure),
     };
     count_outcome(outcome);
 }
@@ -57,7 +57,7 @@ fn count_outcome(outcome: &'static str) {
     metrics::counter!("lictor.forward.queries", "outcome" => outcome).increment(1);
 }
 
-fn failure_label(failure: UpstreamError) -> &'static str {
+fn upstream_error_metric_label(failure: UpstreamError) -> &'static str {
     match failure {
         UpstreamError::Unreachable => "unreachable",
         UpstreamError::Useless => "useless",

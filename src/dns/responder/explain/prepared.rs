@@ -75,7 +75,7 @@ pub(super) fn describe_query(executed: &PreparedQueryMatch<'_>, viewer: &Authori
     let query = &executed.found.query;
     // An unnamed query needs no ACL check: it can only be looked up by its id, so the caller
     // already knows the id.
-    let is_visible = query.acl_name().is_none_or(|name| viewer.can_read_query(name));
+    let is_visible = query.name_for_acl_rules().is_none_or(|name| viewer.can_read_query(name));
     if !is_visible {
         return "a query that your token may not read".to_owned();
     }

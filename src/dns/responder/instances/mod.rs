@@ -129,10 +129,10 @@ impl AnswerContext<'_> {
     /// that equals the query name, the CNAME would point to itself, so the node's address is used
     /// instead.
     fn instance_address<'i>(&self, instance: &'i Instance) -> EffectiveAddress<'i> {
-        let address = EffectiveAddress::for_instance(instance, self.client_lan_or_wan());
+        let address = EffectiveAddress::for_instance(instance, self.network_scope_for_client());
         match address.cname_target().and_then(parse_host_name) {
             Some(name) if self.is_question_name(&name) => {
-                EffectiveAddress::for_node(&instance.node, self.client_lan_or_wan())
+                EffectiveAddress::for_node(&instance.node, self.network_scope_for_client())
             }
             Some(_) | None => address,
         }
@@ -277,8 +277,10 @@ impl AnswerContext<'_> {
 
     fn collect_srv_fields<'i>(&self, instance: &'i Arc<Instance>) -> SrvCandidate<'i> {
         let service = &instance.service;
-        let port =
-            self.client_lan_or_wan().tagged_port(&service.tagged_addresses).unwrap_or(service.port);
+        let port = self
+            .network_scope_for_client()
+            .tagged_port(&service.tagged_addresses)
+            .unwrap_or(service.port);
         let weight = instance.weight();
         SrvCandidate { instance, address: self.instance_address(instance), weight, port }
     }

@@ -51,7 +51,7 @@ impl LiveZone<'_> {
         visit: &mut impl FnMut(Vec<ResourceRecord>),
     ) -> Option<&ServiceName> {
         let QueryContext { view, acl, config, .. } = self.context;
-        self.visit_name_servers(visit);
+        self.visit_apex_ns_rrset(visit);
         // Use DNAME records for equivalent name forms, such as `service.DC.DOMAIN` for
         // `service.DOMAIN`. Listing every name in each form would triple the size of the zone.
         let datacenter = config.datacenter.folded();
@@ -95,7 +95,7 @@ impl LiveZone<'_> {
         !target::is_lookup_keyword(self.context.config.datacenter.folded())
     }
 
-    fn visit_name_servers(&self, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
+    fn visit_apex_ns_rrset(&self, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
         let (domain, servers) = (self.domain, resolve::name_server_nodes(self.context));
         let mut names: Vec<_> = servers
             .iter()

@@ -60,7 +60,7 @@ struct ZoneCopy {
 impl ServedZones {
     /// Replaces the zones loaded from files. They are served after the next call of
     /// `sync_with_catalog`.
-    pub fn set_files(&mut self, files: &ZoneSet) {
+    pub fn set_file_backed_zones(&mut self, files: &ZoneSet) {
         self.files = files.iter().map(|zone| (zone.folded_apex(), Arc::clone(zone))).collect();
         self.inputs = None;
     }
@@ -104,7 +104,7 @@ impl ServedZones {
 
     /// Returns the zone files whose apex is also in `dns_zones`, by lowercase apex.
     #[must_use]
-    pub fn dynamic_zone_files(
+    pub fn seed_files_of_dynamic_zones(
         &self,
         config: &ResponderConfig,
     ) -> BTreeMap<String, Arc<StaticZone>> {

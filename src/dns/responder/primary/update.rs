@@ -201,7 +201,8 @@ fn match_case_of_stored_rdata(
             forms.push(record.data.clone());
         }
         matched.extend(forms.into_iter().map(|data| {
-            let record = ZoneRecord::new(record.kind, record.ttl, data, record.original_data());
+            let record =
+                ZoneRecord::new(record.kind, record.ttl, data, record.rdata_in_original_case());
             UpdateRecord { name: name.clone(), class, record }
         }));
     }
@@ -217,10 +218,10 @@ fn parse_prerequisites(
     for UpdateRecord { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
         match (class, ttl, data.is_empty()) {
             (CLASS_ANY, 0, true) => {
-                all.push((name, UpdatePrerequisite::Present(type_unless_any(kind))));
+                all.push((name, UpdatePrerequisite::Present(record_type_or_none_for_any(kind))));
             }
             (CLASS_NONE, 0, true) => {
-                all.push((name, UpdatePrerequisite::Absent(type_unless_any(kind))));
+                all.push((name, UpdatePrerequisite::Absent(record_type_or_none_for_any(kind))));
             }
             (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
             _ => {
@@ -241,7 +242,7 @@ fn parse_change(
     UpdateRecord { name, class, record }: &UpdateRecord,
 ) -> Result<ZoneChange, PrimaryError> {
     let ZoneRecord { kind, ttl, data, spelling } = record.clone();
-    let is_parsable = decode_rdata(kind, record.original_data()).is_some();
+    let is_parsable = decode_rdata(kind, record.rdata_in_original_case()).is_some();
     // RFC 4592 §4.2: a delegation at a wildcard has no defined meaning.
     let is_wildcard_delegation = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
     match (*class, ttl) {
@@ -264,7 +265,7 @@ fn parse_change(
             spelling,
         })),
         (CLASS_ANY, 0) if data.is_empty() && !(128..255).contains(&kind) => {
-            Ok(ZoneChange::DeleteSets(type_unless_any(kind)))
+            Ok(ZoneChange::DeleteSets(record_type_or_none_for_any(kind)))
         }
         (CLASS_NONE, 0) if is_parsable => Ok(ZoneChange::DeleteRecord(kind, data)),
         _ => Err(malformed_update_error(format!(
@@ -300,7 +301,7 @@ fn restrict_to_allowed_types(
     }
 }
 
-fn type_unless_any(kind: u16) -> Option<u16> {
+fn record_type_or_none_for_any(kind: u16) -> Option<u16> {
     Some(kind).filter(|kind| RecordType::from(*kind) != RecordType::ANY)
 }
 

@@ -164,7 +164,7 @@ fn resolve_by_zone_kind<'k>(
             if client.dnssec_ok {
                 found.proof = zone.dnssec_proof(&found);
             }
-            reverse_zone::fall_back_to_catalog(zone, found, question, client, context)
+            reverse_zone::fall_back_to_catalog_ptr(zone, found, question, client, context)
         }
         MatchedZone::Unloaded(_) if context.config.server_zones.is_empty() => {
             LookupOutcome::NotReady(ExtendedErrorKind::NotReady)
@@ -190,7 +190,7 @@ fn resolve_by_zone_kind<'k>(
             LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age))
         }
         MatchedZone::Domain(_) if !context.view.has_entire_catalog() => {
-            remote::resolve_if_not_cached_locally(question, target, client, context)
+            remote::remote_outcome_on_cache_miss(question, target, client, context)
                 .unwrap_or_else(|| resolve_in_catalog(question, target, client, context))
         }
         MatchedZone::Domain(_) => resolve_in_catalog(question, target, client, context),

@@ -16,7 +16,7 @@ use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome};
 
 /// Falls back to the catalog if a zone lookup found no record for a reverse name. The zone's own
 /// records take precedence.
-pub(super) fn fall_back_to_catalog<'k>(
+pub(super) fn fall_back_to_catalog_ptr<'k>(
     zone: &'k StaticZone,
     found: ZoneAnswer<'k>,
     question: &QuestionSection<'_>,

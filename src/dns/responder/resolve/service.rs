@@ -44,9 +44,10 @@ pub(super) fn resolve_service<'k>(
         }
     }
     if let Some(tag) = tag
-        && service.instances.values().any(|instance| {
-            is_eligible(instance, context) && has_tag_with_dotted_suffix(instance, tag)
-        })
+        && service
+            .instances
+            .values()
+            .any(|instance| is_eligible(instance, context) && has_tag_below_name(instance, tag))
     {
         return LookupOutcome::NoData;
     }
@@ -86,7 +87,7 @@ pub(in crate::responder) fn is_eligible(instance: &Instance, context: &QueryCont
 /// Returns whether an instance has a tag that ends in a dot followed by `folded_tag`, such as `a.b`
 /// for `b`. The name `b.web.service.consul` is then an empty non-terminal. Tags that are too long
 /// for a DNS name are ignored.
-fn has_tag_with_dotted_suffix(instance: &Instance, folded_tag: &str) -> bool {
+fn has_tag_below_name(instance: &Instance, folded_tag: &str) -> bool {
     instance
         .service
         .tags

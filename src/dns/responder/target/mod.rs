@@ -127,8 +127,8 @@ pub(super) fn classify_name<'a>(
             labels
         });
     }
-    let soa_labels = zone.label_count()
-        + soa_owner_labels_below_apex(question, labels.as_deref(), zone, context);
+    let soa_labels =
+        zone.label_count() + soa_owner_depth_below_apex(question, labels.as_deref(), zone, context);
     let kind = match (labels, zone) {
         (_, MatchedZone::Outside | MatchedZone::Static(_) | MatchedZone::Unloaded(_)) => {
             NameKind::Elsewhere
@@ -146,7 +146,7 @@ pub(super) fn classify_name<'a>(
 
 /// Returns how many labels the owner of the SOA record has in addition to the zone's apex, for
 /// example 1 for `service.consul` in `consul`.
-fn soa_owner_labels_below_apex(
+fn soa_owner_depth_below_apex(
     question: &QuestionSection<'_>,
     labels: Option<&[Cow<'_, str>]>,
     zone: MatchedZone<'_>,
@@ -156,9 +156,9 @@ fn soa_owner_labels_below_apex(
     match (zone, labels) {
         // RFC 4035 §3.1.4.1: the parent zone answers for DS records.
         (MatchedZone::Domain(_), [_, parent @ ..]) if question.qtype == RecordType::DS => {
-            subzone::count_soa_owner_labels(parent, context)
+            subzone::soa_owner_depth_below_domain(parent, context)
         }
-        (MatchedZone::Domain(_), _) => subzone::count_soa_owner_labels(labels, context),
+        (MatchedZone::Domain(_), _) => subzone::soa_owner_depth_below_domain(labels, context),
         _ => reverse::count_reverse_zone_labels(labels, zone),
     }
 }

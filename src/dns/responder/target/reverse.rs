@@ -78,7 +78,9 @@ fn parse_reverse_v4(labels: &[Cow<'_, str>]) -> ReverseName {
     if labels.len() == octets.len() {
         return ReverseName::Address(address);
     }
-    classify_prefix(labels.len(), REVERSE4_ZONE_LABELS, || IpNet::new(address, REVERSE4_ZONE_BITS))
+    classify_partial_reverse_name(labels.len(), REVERSE4_ZONE_LABELS, || {
+        IpNet::new(address, REVERSE4_ZONE_BITS)
+    })
 }
 
 /// Parses up to 32 nibbles in reverse order (RFC 3596 §2.5).
@@ -94,13 +96,13 @@ fn parse_reverse_v6(labels: &[Cow<'_, str>]) -> ReverseName {
     if labels.len() == NIBBLES {
         return ReverseName::Address(Ipv6Addr::from(bits).into());
     }
-    classify_prefix(labels.len(), REVERSE6_ZONE_LABELS, || {
+    classify_partial_reverse_name(labels.len(), REVERSE6_ZONE_LABELS, || {
         IpNet::new(Ipv6Addr::from(bits << REVERSE6_ZONE_BITS).into(), REVERSE6_ZONE_BITS)
     })
 }
 
 /// Classifies an incomplete reverse name by its number of labels.
-fn classify_prefix(
+fn classify_partial_reverse_name(
     labels: usize,
     zone_labels: usize,
     network: impl FnOnce() -> Result<IpNet, PrefixLenError>,

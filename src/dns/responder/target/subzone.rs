@@ -19,7 +19,10 @@ use crate::responder::target::{DatacenterSuffix, NameKeyword, parse_datacenter_s
 /// Returns how many labels the SOA owner for a query name has in addition to the domain, for
 /// example 2 for `service.dc1.consul`. `labels` are the query name's labels to the left of the
 /// domain.
-pub(super) fn count_soa_owner_labels(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
+pub(super) fn soa_owner_depth_below_domain(
+    labels: &[Cow<'_, str>],
+    context: &QueryContext<'_>,
+) -> usize {
     let mut suffixes = (1..=LABELS_MAX).rev().filter_map(|count| {
         let start = labels.len().checked_sub(count)?;
         labels.get(start..)

@@ -62,7 +62,7 @@ impl<'c> MatchedZone<'c> {
             _ => None,
         };
         let within = |zones: &'c ZoneSet| {
-            zones.find_zone_with_max_labels(&name.to_name(), labels).map(Self::Static)
+            zones.find_enclosing_zone_up_to_depth(&name.to_name(), labels).map(Self::Static)
         };
         let loaded = Some(&**context.zones).filter(|zones| !zones.is_empty()).and_then(within);
         let unloaded = context.config.find_dynamic_zone(name, labels).map(Self::Unloaded);

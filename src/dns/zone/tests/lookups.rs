@@ -449,7 +449,7 @@ fn longest_matching_apex_wins() {
     let zones = ZoneSet::new(apexes.map(zone_at));
     assert_eq!(zones.iter().count(), 4);
     let within = |name_text: &str, labels| {
-        let zone = zones.find_zone_with_max_labels(&name(name_text), labels);
+        let zone = zones.find_enclosing_zone_up_to_depth(&name(name_text), labels);
         zone.map_or("none".to_owned(), |zone| format_name(zone.apex()))
     };
     for (qname, expected) in [

@@ -87,13 +87,13 @@ impl DatacenterRouter {
         &self,
         body: Bytes,
     ) -> Option<Result<Bytes, RpcError>> {
-        let route = self.route_to_primary()?;
+        let route = self.route_to_primary_datacenter()?;
         Some(route.forward_subscription_to_primary_dc(&*self.0.transport, body).await)
     }
 
     /// Returns the route to the primary datacenter's servers, or `None` if this datacenter is the
     /// primary.
-    pub(in crate::server) fn route_to_primary(&self) -> Option<ServerRoute> {
+    pub(in crate::server) fn route_to_primary_datacenter(&self) -> Option<ServerRoute> {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }
 

@@ -112,7 +112,7 @@ impl DnsResponder {
     /// one batch of queries only, because it keeps old versions of them in memory.
     pub(in crate::server) fn snapshot(&self) -> ResponderSnapshot {
         let now = clock::now();
-        let (acl, needs_token_lookup) = self.token.current_authorizer(now);
+        let (acl, needs_token_lookup) = self.token.authorizer_and_is_lookup_due(now);
         ResponderSnapshot {
             view: self.reader.load(),
             acl,
@@ -126,7 +126,7 @@ impl DnsResponder {
 
     /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions instead of
     /// those of this agent's DNS token.
-    pub(in crate::server::dns) fn snapshot_for_caller(
+    pub(in crate::server::dns) fn state_with_forwarded_acl(
         &self,
         caller: Option<&DnsCaller>,
     ) -> ResponderSnapshot {
@@ -205,7 +205,7 @@ impl DnsResponder {
         // transfer requests, because the forwarding agent could claim any client address.
         if responder::primary::is_signed_update(&incoming) {
             let mut replies =
-                self.start_request_with_update_nonce(&incoming, nonce).ok_or_else(refused)?.await;
+                self.start_signed_request_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
         let is_outdated = !self.reader.load().is_ready()

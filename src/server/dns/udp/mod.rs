@@ -52,7 +52,7 @@ impl UdpSockets {
             let mut supervisor = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
             threads.push(thread.spawn(move || {
                 // Restart after a panic, because the kernel keeps routing clients to this socket.
-                while supervisor.should_restart_after_blocking(|| {
+                while supervisor.run_sync_and_back_off_on_panic(|| {
                     serve(&socket, &responder, &deferred, &is_stopping);
                 }) {}
             })?);

@@ -78,7 +78,7 @@ impl CatalogChangeLogger {
 
     fn log_changes_since_last_poll(&mut self, now: Now) {
         self.log_leader_change();
-        for invalidated in self.reader.take_invalidated_lock_holders() {
+        for invalidated in self.reader.take_ended_sessions_with_locks() {
             if self
                 .repeats
                 .record_and_should_log(&LogSubject::Locks(invalidated.session.node.clone()), now)

@@ -33,7 +33,7 @@ pub fn update_cached_node(
     after: Option<&NodeExcerpt>,
 ) -> Changes {
     let mut changes = Changes::default();
-    match after.filter(|after| !was_node_renamed_since(catalog, &after.node)) {
+    match after.filter(|after| !is_superseded_by_node_rename(catalog, &after.node)) {
         Some(after) => replace_cached_node(catalog, revision, after, &mut changes),
         None => remove_node(catalog, revision, name, &mut changes),
     }
@@ -133,7 +133,7 @@ fn upsert_node_attributes(
 
 /// Returns whether the cache has a newer entry for the same node ID under another name. If so, the
 /// node was renamed, and `node` comes from a server response that predates the rename.
-fn was_node_renamed_since(catalog: &Catalog, node: &Node) -> bool {
+fn is_superseded_by_node_rename(catalog: &Catalog, node: &Node) -> bool {
     other_node_with_id(catalog, node)
         .is_some_and(|other| node.modify_revision < other.modify_revision)
 }

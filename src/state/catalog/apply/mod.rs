@@ -71,7 +71,7 @@ pub fn apply(
     let before = DnsTables::from_catalog(catalog);
     let reply = command.execute(catalog, revision, &mut changes);
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
-        serial::advance_discovery_soa_serial(catalog);
+        serial::advance_catalog_zone_serial(catalog);
     }
     for entry in &mut changes.history {
         (entry.revision, entry.time) = (revision, now);
@@ -96,7 +96,7 @@ commands! {
     /// Like `Register`, but if the node already exists, its address and other attributes are left
     /// unchanged. This avoids overwriting what the node's own agent registered.
     Welcome(Box<Registration>) {
-        handler: registration::register_keeping_node(it),
+        handler: registration::register_without_node_update(it),
         metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
@@ -171,7 +171,7 @@ commands! {
     }
     /// Uploads one chunk of a backup. The catalog buffers the chunks until a `Restore` command.
     StagePart(StageRestorePart) {
-        handler: restore::stage_part(it),
+        handler: restore::store_uploaded_backup_chunk(it),
         metrics: None,
         description: "a part of a restore",
     }
@@ -184,7 +184,7 @@ commands! {
     }
     /// Aborts a restore and discards the backup chunks uploaded so far.
     DropStaged(AbortRestore) {
-        handler: restore::drop_staged(it),
+        handler: restore::abort_restore(it),
         metrics: None,
         description: "a part of a restore",
     }
@@ -281,7 +281,7 @@ commands! {
     /// Advances the SOA serial of the service discovery domain after a server's DNS settings
     /// changed.
     DnsSettingsChanged(DnsSettingsChanged) {
-        handler: serial::record_dns_settings(it.digest),
+        handler: serial::store_dns_settings_digest(it.digest),
         metrics: None,
         description: "record new DNS settings",
     }

@@ -54,7 +54,7 @@ pub(super) fn delete(
 }
 
 /// Deletes the queries that are bound to a session.
-pub(super) fn delete_for_session(
+pub(super) fn delete_queries_of_session(
     catalog: &mut Catalog,
     revision: Revision,
     session: SessionId,

@@ -42,7 +42,7 @@ pub(super) fn register(
 }
 
 /// Like `register`, but leaves the attributes of an existing node unchanged.
-pub(super) fn register_keeping_node(
+pub(super) fn register_without_node_update(
     catalog: &mut Catalog,
     revision: Revision,
     registration: &Registration,
@@ -145,7 +145,7 @@ fn upsert_node(
         if after.id.is_empty() {
             after.id.clone_from(&before.id);
         }
-        if after == *before && after.name.is_spelled_like(&before.name) {
+        if after == *before && after.name.is_equal_including_case(&before.name) {
             return;
         }
         after.modify_revision = revision;
@@ -313,7 +313,7 @@ pub(super) fn remove_node(
         remove_check(catalog, revision, node, id, changes);
     }
     coordinates::remove_coordinates(catalog, revision, node, changes);
-    catalog.remove_node_without_services(node);
+    catalog.remove_empty_node(node);
     changes.history.push(HistoryEntry::for_node(node, "deregistered"));
     catalog.tables.nodes = revision;
     catalog.tables.node_extinction = revision;

@@ -93,18 +93,18 @@ impl Catalog {
     }
 }
 
-pub(super) fn advance_discovery_soa_serial(catalog: &mut Catalog) {
+pub(super) fn advance_catalog_zone_serial(catalog: &mut Catalog) {
     catalog.tables.dns_serial = Some(catalog.next_soa_serial(catalog.dns_serial()));
 }
 
-pub(super) fn record_dns_settings(
+pub(super) fn store_dns_settings_digest(
     catalog: &mut Catalog,
     revision: Revision,
     digest: u64,
     _: &mut Changes,
 ) -> Reply {
     catalog.tables.dns_settings = Some(digest);
-    advance_discovery_soa_serial(catalog);
+    advance_catalog_zone_serial(catalog);
     Reply::Done(revision)
 }
 

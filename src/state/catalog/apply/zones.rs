@@ -62,7 +62,7 @@ fn apply_zone_update_atomically(
     if let Some(unmet) = update
         .prerequisites
         .iter()
-        .find_map(|(name, it)| check_prerequisite(before.records_at(name), it))
+        .find_map(|(name, it)| find_prerequisite_failure(before.records_at(name), it))
     {
         return unmet;
     }
@@ -71,7 +71,7 @@ fn apply_zone_update_atomically(
     let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
     for (number, (name, change)) in update.changes.iter().enumerate() {
         let records = edited.entry(name).or_insert_with(|| before.records_at(name).to_vec());
-        if !apply_record_change(records, change, name == apex) {
+        if !try_apply_record_change(records, change, name == apex) {
             outcome = UpdateOutcome::DoneWithout(number);
         }
     }
@@ -154,7 +154,7 @@ pub(super) fn advance_zone_serials_after_restore(
     }
 }
 
-fn check_prerequisite(
+fn find_prerequisite_failure(
     records: &[ZoneRecord],
     prerequisite: &UpdatePrerequisite,
 ) -> Option<UpdateOutcome> {
@@ -185,7 +185,11 @@ fn is_same_ignoring_case(one: &[ZoneRecord], other: &[ZoneRecord]) -> bool {
 
 /// Changes the records of a name. Returns `false` and changes nothing if a CNAME would coexist with
 /// other types.
-fn apply_record_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: bool) -> bool {
+fn try_apply_record_change(
+    records: &mut Vec<ZoneRecord>,
+    change: &ZoneChange,
+    is_apex: bool,
+) -> bool {
     let is_protected = |record_type| is_apex && matches!(record_type, SOA | NS);
     match change {
         ZoneChange::Add(new)

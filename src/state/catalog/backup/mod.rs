@@ -42,7 +42,7 @@ pub fn encode(catalog: &Catalog) -> Vec<u8> {
 /// # Errors
 /// Returns `BackupError` if the backup is truncated, corrupt or followed by extra bytes.
 pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupError> {
-    let mut decoder = BackupDecoder::including_unfinished_restore();
+    let mut decoder = BackupDecoder::for_raft_snapshot();
     decoder.push(bytes)?;
     decoder.finish()
 }
@@ -98,7 +98,7 @@ impl BackupDecoder {
     /// Creates a decoder for a Raft snapshot from another server. It also decodes the backup chunks
     /// that were uploaded for an unfinished restore, so that this server can complete that restore.
     #[must_use]
-    pub fn including_unfinished_restore() -> Self {
+    pub fn for_raft_snapshot() -> Self {
         Self { includes_staged: true, ..Self::default() }
     }
 

@@ -225,7 +225,7 @@ tables! {
             let bytes = staged.parts.get(number)?.clone();
             StageRestorePart { restore: staged.id.clone(), number: *number, bytes }
         },
-        load: |part| catalog.append_restore_part(&part)?,
+        load: |part| catalog.try_append_backup_chunk(&part)?,
     }
 }
 

@@ -19,7 +19,7 @@ fn import_update(lines: &str, mac: u64) -> ZoneUpdate {
 #[test]
 fn file_is_served_until_imported_and_imported_once() {
     let mut primary = TestPrimary::new();
-    primary.served.set_files(&ZoneSet::new([Arc::new(zone_file(ZONE_LINES))]));
+    primary.served.set_file_backed_zones(&ZoneSet::new([Arc::new(zone_file(ZONE_LINES))]));
     primary.served.sync_with_catalog(&View::not_ready(), &primary.config);
     assert!(primary.served.zones().is_empty(), "the catalog may have newer records");
     let file_listing = fixture::format_zone(&zone_file(ZONE_LINES));

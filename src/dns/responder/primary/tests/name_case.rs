@@ -49,7 +49,7 @@ fn fill_template(template: &str, name: &str) -> String {
 /// Returns the stored RDATA of `x.z.`, in the letter case in which it is served.
 fn stored_rdata(primary: &TestPrimary) -> Vec<String> {
     let records = primary.catalog.dynamic_zone("z.").unwrap().records_at("x.z.").iter();
-    records.map(|record| format_rdata(record.kind, record.original_data())).collect()
+    records.map(|record| format_rdata(record.kind, record.rdata_in_original_case())).collect()
 }
 
 fn formatted_rdata(text: &str) -> String {

@@ -104,7 +104,7 @@ impl ConnectionSlots {
     pub(super) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionSlot> {
         let client = ClientNetwork::new(address);
         let mut table = self.lock();
-        if !self.evict_idle_connection_if_full(&table, client) {
+        if !self.try_make_room_for_connection(&table, client) {
             metrics::counter!("lictor.dns.tcp.refused").increment(1);
             return None;
         }
@@ -126,7 +126,7 @@ impl ConnectionSlots {
 
     /// Evicts an idle connection if a limit is reached. Returns whether `client` may open another
     /// connection.
-    fn evict_idle_connection_if_full(&self, table: &SlotTable, client: ClientNetwork) -> bool {
+    fn try_make_room_for_connection(&self, table: &SlotTable, client: ClientNetwork) -> bool {
         let client_slots = table.clients.get(&client);
         let (count, client_count) = (table.slots.len(), client_slots.map_or(0, BTreeSet::len));
         if self.max + self.evicting_max <= count

@@ -19,7 +19,7 @@ use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
 
 /// Buffers one chunk of the backup that is being restored. Chunk 0 starts a new restore and
 /// discards the chunks of any earlier one.
-pub(super) fn stage_part(
+pub(super) fn store_uploaded_backup_chunk(
     catalog: &mut Catalog,
     revision: Revision,
     part: &StageRestorePart,
@@ -28,7 +28,7 @@ pub(super) fn stage_part(
     if part.number == 0 {
         discard_uploaded_backup_chunks(catalog, changes);
     }
-    if catalog.append_restore_part(part).is_none() {
+    if catalog.try_append_backup_chunk(part).is_none() {
         return Reply::Rejected(Rejection::RestoreLost);
     }
     changes.rows.insert(RowKey::Staged(part.number));
@@ -105,7 +105,7 @@ pub(super) fn restore(
 }
 
 /// Aborts a restore and discards the backup chunks uploaded for it.
-pub(super) fn drop_staged(
+pub(super) fn abort_restore(
     catalog: &mut Catalog,
     revision: Revision,
     drop: &AbortRestore,
@@ -125,7 +125,7 @@ fn discard_uploaded_backup_chunks(catalog: &mut Catalog, changes: &mut Changes) 
 impl Catalog {
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of
     /// sequence or belongs to another restore.
-    pub(in crate::catalog) fn append_restore_part(
+    pub(in crate::catalog) fn try_append_backup_chunk(
         &mut self,
         part: &StageRestorePart,
     ) -> Option<()> {

@@ -148,7 +148,7 @@ fn invalidate_session(
             changes.rows.insert(RowKey::LockDelay(key));
         }
     }
-    prepared_query::delete_for_session(catalog, revision, id, changes);
+    prepared_query::delete_queries_of_session(catalog, revision, id, changes);
 }
 
 fn record_session_change(

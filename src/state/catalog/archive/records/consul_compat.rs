@@ -17,7 +17,7 @@ use crate::catalog::archive::records::packed::{ConsulCodec, field, map, map_entr
 
 /// Encodes `value` as a single-entry map. The key is `name` if Consul accepts the value. Otherwise
 /// it is `Lictor{name}`, which Consul ignores.
-pub(super) fn pack_hiding_if_rejected(
+pub(super) fn pack_under_consul_or_lictor_key(
     name: &str,
     value: &impl ConsulCodec,
     is_accepted: bool,
@@ -28,30 +28,34 @@ pub(super) fn pack_hiding_if_rejected(
 
 /// Unpacks the map entry `Lictor{name}`, which holds a value that Consul would reject, or else the
 /// entry `name`.
-pub(super) fn unpack_possibly_hidden<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
+pub(super) fn unpack_from_lictor_or_consul_key<T: ConsulCodec>(
+    map: &Value,
+    name: &str,
+) -> Result<T, String> {
     let lictor_name = format!("Lictor{name}");
     field(map, if map_entry(map, &lictor_name).is_nil() { name } else { &lictor_name })
 }
 
-pub(super) fn accepts_node_id(id: &str) -> bool {
+pub(super) fn consul_accepts_node_id(id: &str) -> bool {
     id.is_empty() || UuidText::new(id).is_ok()
 }
 
-pub(super) fn accepts_service_meta(meta: &Meta) -> bool {
+pub(super) fn consul_accepts_service_meta(meta: &Meta) -> bool {
     meta::parse(meta.clone()).is_ok()
 }
 
 /// Returns whether Consul can restore a service's `Proxy` settings: the `Config` of the proxy and
 /// of each upstream must be a JSON object. The other fields were type-checked at registration.
-pub(super) fn accepts_proxy(settings: &Json) -> bool {
+pub(super) fn consul_accepts_proxy_settings(settings: &Json) -> bool {
     let mut upstreams = settings.get("Upstreams").and_then(Json::as_array).into_iter().flatten();
-    settings.get("Config").is_none_or(Json::is_object) && upstreams.all(accepts_proxy)
+    settings.get("Config").is_none_or(Json::is_object)
+        && upstreams.all(consul_accepts_proxy_settings)
 }
 
 /// Returns whether Consul can compile a prepared query's template. That is assumed only if every
 /// `${…}` is a plain variable or `match(n)`, and the regular expression uses only syntax common to
 /// Go and Rust.
-pub(super) fn accepts_prepared_query(query: &PreparedQuery) -> bool {
+pub(super) fn consul_accepts_prepared_query(query: &PreparedQuery) -> bool {
     let [variable, unportable, count] = &*PATTERNS;
     let service_json = serde_json::to_string(&query.service).unwrap_or_default();
     let regexp = &query.template.regexp;

@@ -10,7 +10,7 @@ use rmpv::Value;
 use serde_json::Value as Json;
 
 use crate::catalog::archive::records::consul_compat::{
-    self, pack_hiding_if_rejected, unpack_possibly_hidden,
+    self, pack_under_consul_or_lictor_key, unpack_from_lictor_or_consul_key,
 };
 use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 
@@ -61,9 +61,9 @@ struct NodeUuid(String);
 struct ServiceMeta(Meta);
 
 packed! {
-    NodeUuid: |it| pack_hiding_if_rejected("ID", &it.0, consul_compat::accepts_node_id(&it.0)), |node| unpack_possibly_hidden(node, "ID").map(Self);
-    ServiceMeta: |it| pack_hiding_if_rejected("Meta", &it.0, consul_compat::accepts_service_meta(&it.0)),
-        |service| unpack_possibly_hidden(service, "Meta").map(Self);
+    NodeUuid: |it| pack_under_consul_or_lictor_key("ID", &it.0, consul_compat::consul_accepts_node_id(&it.0)), |node| unpack_from_lictor_or_consul_key(node, "ID").map(Self);
+    ServiceMeta: |it| pack_under_consul_or_lictor_key("Meta", &it.0, consul_compat::consul_accepts_service_meta(&it.0)),
+        |service| unpack_from_lictor_or_consul_key(service, "Meta").map(Self);
     // Services registered before Consul 1.2.3 have no weights, so use the defaults.
     Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
         |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());
@@ -118,8 +118,9 @@ struct MeshFields(Option<Box<MeshConfig>>);
 impl ConsulCodec for MeshFields {
     fn pack(&self) -> Value {
         let Some(mesh) = &self.0 else { return Value::Nil };
-        let proxy =
-            serde_json::from_str::<Json>(&mesh.proxy).ok().filter(consul_compat::accepts_proxy);
+        let proxy = serde_json::from_str::<Json>(&mesh.proxy)
+            .ok()
+            .filter(consul_compat::consul_accepts_proxy_settings);
         map([
             ("Kind", mesh.kind.pack()),
             ("Proxy", proxy.pack()),

@@ -89,7 +89,7 @@ fn to_consul_record(
         RowKey::PreparedQuery(id) => {
             let query = catalog
                 .prepared_query(id)
-                .filter(|it| consul_compat::accepts_prepared_query(it))?;
+                .filter(|it| consul_compat::consul_accepts_prepared_query(it))?;
             (record_type::PREPARED_QUERY, query.pack())
         }
         RowKey::Autopilot => (record_type::AUTOPILOT, catalog.autopilot.as_ref()?.pack()),

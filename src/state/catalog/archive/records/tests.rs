@@ -174,7 +174,7 @@ fn unportable_templates_are_hidden_from_consul() {
             "Template": { "Type": "name_prefix_match", "Regexp": regexp },
             "Service": { "Service": service },
         });
-        consul_compat::accepts_prepared_query(&PreparedQuery::unpack(&query.pack()).unwrap())
+        consul_compat::consul_accepts_prepared_query(&PreparedQuery::unpack(&query.pack()).unwrap())
     };
     for regexp in ["", r"^geo-(.*?)-([^\-]+?)$", r"(?i)(?:\w{1,63})\.[a-z]+"] {
         assert!(accepts(regexp, "${match(1)}-${name.suffix}"), "{regexp}");
