@@ -162,7 +162,7 @@ mod tests {
         report[0].pid = None;
         assert_eq!(describe_no_leader(&report), "there is no leader");
         report[1].pid = None;
-        let text = "there is no leader: 1 of 3 servers run, and 2 are needed";
+        let text = "there is no leader: 1 of 3 servers are running, but 2 are needed";
         assert_eq!(describe_no_leader(&report), text);
     }
 

@@ -351,7 +351,7 @@ impl Membership {
     }
 
     pub(super) fn retry_liveness_check(&mut self, name: &NodeName) {
-        if let Some(identity) = self.detector.member_to_recheck_or_end_check(name, &self.swim) {
+        if let Some(identity) = self.detector.next_member_to_recheck(name, &self.swim) {
             self.send_liveness_check(&identity);
         }
     }

@@ -82,7 +82,7 @@ impl FailureDetector {
 
     /// Returns the identity of the member whose liveness check must be repeated. If the member is
     /// down or has a new identity, ends the check and returns `None`.
-    pub(super) fn member_to_recheck_or_end_check(
+    pub(super) fn next_member_to_recheck(
         &mut self,
         name: &NodeName,
         swim: &Swim,
