@@ -71,18 +71,9 @@ pub(super) fn page_title(topic: &str) -> String {
 pub(super) fn table_of_contents() -> String {
     let width = topics().map(str::len).max().unwrap_or_default();
     let groups = GROUPS.iter().map(|(group, pages)| {
-        let lines = pages.iter().map(|(topic, _)| {
-            format!(
-                "
-    {topic:width$}  {}",
-                page_title(topic)
-            )
-        });
-        format!(
-            "
-  {group}{}",
-            lines.collect::<String>()
-        )
+        let lines =
+            pages.iter().map(|(topic, _)| format!("\n    {topic:width$}  {}", page_title(topic)));
+        format!("\n  {group}{}", lines.collect::<String>())
     });
     format!("Manual pages, shown by `lictor help PAGE`:{}", groups.collect::<String>())
 }
