@@ -113,10 +113,10 @@ fn unexpected_outcomes(outcomes: &BTreeMap<&str, &str>, known_failures: &str) ->
         match (*outcome, listed.contains_key(id)) {
             ("PASSED", false) | ("FAILED", true) => {}
             ("PASSED", true) => {
-                mismatches.push(format!("{id} passes but is listed as a known failure"))
+                mismatches.push(format!("{id} passes but is listed as a known failure"));
             }
             (outcome, _) => {
-                mismatches.push(format!("{id}: {outcome}, but not listed as a known failure"))
+                mismatches.push(format!("{id}: {outcome}, but not listed as a known failure"));
             }
         }
     }
