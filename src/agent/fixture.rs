@@ -11,13 +11,15 @@ use std::time::Duration;
 use lictor_base::model::address::Address;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::named_port::NamedPorts;
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::NodeAttributes;
-use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
+use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View, apply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer,
     ReadConsistency,
@@ -49,6 +51,7 @@ pub(crate) fn node_info() -> NodeAttributes {
         address: Address::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        locality: None,
     }
 }
 
@@ -67,6 +70,9 @@ pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefiniti
         weights: Weights::default(),
         enable_tag_override: false,
         mesh: None,
+        priority: Priority::default(),
+        locality: None,
+        ports: NamedPorts::default(),
         checks: checks.map(with_service).collect(),
         token: String::new(),
     }
@@ -147,6 +153,8 @@ pub(crate) struct FakeCluster {
     pub(crate) applied: Mutex<Vec<Command>>,
     /// If set, the next proposal panics.
     pub(crate) should_panic: AtomicBool,
+    /// The command level of the oldest server.
+    pub(crate) level: Mutex<CommandLevel>,
 }
 
 impl FakeCluster {
@@ -156,7 +164,8 @@ impl FakeCluster {
         let state = Mutex::new((Catalog::default(), publisher));
         let has_leader = AtomicBool::new(true);
         let (applied, should_panic) = (Mutex::default(), AtomicBool::new(false));
-        (Arc::new(Self { state, has_leader, applied, should_panic }), reader)
+        let level = Mutex::new(CommandLevel::CURRENT);
+        (Arc::new(Self { state, has_leader, applied, should_panic, level }), reader)
     }
 
     pub(crate) fn apply(&self, command: Command) -> Reply {
@@ -187,7 +196,9 @@ impl Proposer for FakeCluster {
             if !self.has_leader.load(Ordering::SeqCst) {
                 return Err(ProposeError::NoLeader);
             }
-            Ok(self.apply(command))
+            let level = *self.level.lock().unwrap();
+            let command = command.downgrade_to_command_set_version(level);
+            Ok(self.apply(command.ok_or_else(|| ProposeError::Peers("old server".to_owned()))?))
         })
     }
 
@@ -277,6 +288,7 @@ pub(crate) struct HarnessOptions<'a> {
     pub(crate) is_leaderless: bool,
     pub(crate) runs_remote_jobs: bool,
     pub(crate) discard_check_output: bool,
+    pub(crate) locality: Option<Arc<Locality>>,
     /// Defaults to 300 seconds.
     pub(crate) check_update_interval_s: Option<u64>,
 }
@@ -291,7 +303,7 @@ impl AgentHarness {
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
         let options = AgentOptions {
             node: node("n1"),
-            node_info: node_info(),
+            node_info: NodeAttributes { locality: setup.locality, ..node_info() },
             datacenter: Datacenter::new("dc1").unwrap(),
             data_dir: setup.data_dir.map(Path::to_owned),
             script_policy: setup.script_policy.unwrap_or(ScriptPolicy::Never),

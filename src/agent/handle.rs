@@ -131,6 +131,7 @@ impl Agent {
             clock,
             baseline: None,
             log: Mutex::default(),
+            dropped_fields: Mutex::default(),
         };
         let (stop_sync, mut component) =
             (stop.clone(), TaskSupervisor::new("synchronisation", &stop));

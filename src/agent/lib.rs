@@ -183,6 +183,17 @@ pub struct LocalCheck {
     pub status: HealthStatus,
     /// The latest output, truncated to the check's size limit.
     pub output: String,
+    /// Whether this critical check was passing or warning earlier. The catalog records the same,
+    /// but forgets it when the agent leaves the cluster.
+    pub has_passed_before: bool,
+}
+
+impl LocalCheck {
+    fn set_status(&mut self, status: HealthStatus) {
+        let has_passed = self.status != HealthStatus::Critical || self.has_passed_before;
+        self.has_passed_before = has_passed && status == HealthStatus::Critical;
+        self.status = status;
+    }
 }
 
 /// A snapshot of the services and checks registered with this agent, immutable once published.

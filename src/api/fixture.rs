@@ -276,6 +276,7 @@ fn build_test_api(
         ui: lictor_config::UiSettings::new(false),
         node,
         node_id: "876bacbc-fc10-d865-ab0c-9d369d5ce926".to_owned(),
+        locality: None,
         datacenter: Datacenter::new("dc1").unwrap(),
         is_server: true,
         pretty: false,
@@ -333,6 +334,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         address: Address::new("127.0.0.1").unwrap(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        locality: None,
     };
     let options = AgentOptions {
         node: node.clone(),

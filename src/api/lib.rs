@@ -76,6 +76,7 @@ use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::{DnsExplanation, ExplainRequest};
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::history::HistoryLog;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
@@ -242,6 +243,8 @@ pub struct ApiOptions {
     pub node: NodeName,
     /// The node's UUID.
     pub node_id: String,
+    /// The agent's locality, which its services inherit.
+    pub locality: Option<Arc<Locality>>,
     pub datacenter: Datacenter,
     /// The primary datacenter, whose tokens are also valid here. `None` if this is the primary.
     pub primary_datacenter: Option<Datacenter>,

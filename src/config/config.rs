@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::autopilot::AutopilotConfig;
@@ -13,6 +14,7 @@ use lictor_base::model::limits::{
     BLOCKING_WAIT_DEFAULT_MS, BLOCKING_WAIT_MAX_MS, CHECK_OUTPUT_BYTES_MAX, KV_VALUE_BYTES_MAX,
     RPC_CONNECTIONS_PER_CLIENT_MAX, SESSION_TTL_MIN,
 };
+use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::primary_config::PrimaryConfig;
@@ -51,6 +53,8 @@ pub struct Config {
     /// The node's hyphenated UUID. If `None`, the agent generates and persists one.
     pub node_id: Option<String>,
     pub node_meta: Meta,
+    /// The node's region and zone, which services without their own inherit.
+    pub locality: Option<Arc<Locality>>,
     /// Additional node addresses, keyed by network name.
     pub tagged_addresses: BTreeMap<String, String>,
     /// The DNS domain of the catalog, in lowercase and without a trailing dot.
@@ -197,6 +201,7 @@ impl Config {
             node_name: None,
             node_id: None,
             node_meta: Meta::new(),
+            locality: None,
             tagged_addresses: BTreeMap::new(),
             domain: "consul".to_owned(),
             alt_domain: None,

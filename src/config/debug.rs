@@ -34,6 +34,10 @@ impl Config {
                 all.extend(part);
             }
         }
+        if let Some(locality) = &self.locality {
+            let locality = json!({ "Region": locality.region, "Zone": locality.zone });
+            all.insert("Locality".to_owned(), locality);
+        }
         let warnings = self.unprotected_listener_warnings();
         if !warnings.is_empty() {
             all.insert("Warnings".to_owned(), json!(warnings));

@@ -145,7 +145,6 @@ static OTHER_KEYS: Schema = Schema {
         silently_ignored_key("enable_central_service_config"),
         silently_ignored_key("enable_xds_load_balancing"),
         silently_ignored_key("experiments"),
-        silently_ignored_key("locality"),
         silently_ignored_key("peering"),
         silently_ignored_key("primary_gateways"),
         silently_ignored_key("primary_gateways_interval"),

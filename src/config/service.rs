@@ -2,15 +2,18 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use lictor_base::model::address::{Address, AddressError};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::limits::{ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_TAGS_MAX};
+use lictor_base::model::locality::Locality;
 use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::meta;
 use lictor_base::model::name::{ServiceId, ServiceName, Tag};
+use lictor_base::model::named_port::{NamedPort, NamedPorts, NamedPortsError};
 use lictor_base::model::node::Meta;
-use lictor_base::model::number::{Weights, parse_port};
+use lictor_base::model::number::{Priority, Weights, parse_port};
 use lictor_base::model::service::{TaggedAddress, TagsError, parse_tags};
 
 use crate::check::{self, CheckContext};
@@ -47,15 +50,19 @@ pub(crate) fn read_service(
     let address = read_address(diagnostics, value);
     let meta = read_meta(diagnostics, value, &name);
     let weights = read_weights(diagnostics, value, &name);
+    let (port, ports) = read_ports(diagnostics, value, &name);
     Some(ServiceDefinition {
         tags: read_tags(diagnostics, value, &name),
         address,
         tagged_addresses: read_tagged_addresses(diagnostics, value),
         meta,
-        port: read_port(diagnostics, find_default_port_block(value)),
+        port,
         weights,
         enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),
         mesh: read_service_mesh_config(diagnostics, value, &name),
+        priority: read_priority(diagnostics, value, &name),
+        locality: read_locality(diagnostics, value),
+        ports,
         checks: read_service_checks(diagnostics, value, &id, &name),
         token: read::get_str(value, "token").to_owned(),
         id,
@@ -215,12 +222,67 @@ fn read_tagged_addresses(
     addresses
 }
 
-/// Returns the object whose `port` key is the service's port: the service itself if it sets `port`,
-/// and otherwise the entry of `ports` with `default = true`, or else the first entry.
-fn find_default_port_block(value: &ConfigValue) -> &ConfigValue {
-    let ports = read::get_list(value, "ports");
-    let default = ports.iter().find(|port| read::get_bool(port, "default") == Some(true));
-    default.or(ports.first()).filter(|_| value.get("port").is_none()).unwrap_or(value)
+/// Returns the service's port and its named ports.
+///
+/// Definitions that version 0.3.0 accepted stay valid, unless they have two default ports: the
+/// first entry is the default if none is marked, and an invalid list only provides the port.
+fn read_ports(
+    diagnostics: &mut Diagnostics,
+    value: &ConfigValue,
+    name: &ServiceName,
+) -> (u16, NamedPorts) {
+    let entries = read::get_list(value, "ports");
+    let is_marked = |entry: &ConfigValue| read::get_bool(entry, "default") == Some(true);
+    let default_index = entries.iter().position(is_marked).unwrap_or(0);
+    let port = match (read_port(diagnostics, value), entries.get(default_index)) {
+        (0, Some(default)) => read_port(diagnostics, default),
+        (port, _) => port,
+    };
+    let ports = entries.iter().enumerate().map(|(index, entry)| NamedPort {
+        name: read::get_str(entry, "name").to_owned(),
+        port: parse_port(read::get_integer(entry, "port").unwrap_or(0)).unwrap_or(0),
+        is_default: index == default_index || is_marked(entry),
+    });
+    let ports = NamedPorts::new(ports.collect(), port).unwrap_or_else(|error| {
+        let location = read::key_location(value, "ports");
+        if matches!(error, NamedPortsError::TwoDefaults(..)) {
+            let text = format!("invalid ports of service `{name}`: {error}");
+            diagnostics.report(ConfigError::at(location, text), format!("Invalid Ports: {error}"));
+        } else {
+            let text = format!("service `{name}` gets port {port} and no named ports: {error}");
+            diagnostics.warn(location, text);
+        }
+        NamedPorts::default()
+    });
+    (port, ports)
+}
+
+fn read_priority(
+    diagnostics: &mut Diagnostics,
+    value: &ConfigValue,
+    name: &ServiceName,
+) -> Priority {
+    let Some(number) = read::get_integer(value, "priority") else { return Priority::default() };
+    Priority::try_from(number).unwrap_or_else(|error| {
+        let text = format!("invalid priority of service `{name}`: {error}");
+        let at = ConfigError::at(read::key_location(value, "priority"), text);
+        diagnostics.report(at, format!("Invalid Priority: {error}"));
+        Priority::default()
+    })
+}
+
+/// Reads the `locality` block of a service or of the agent.
+pub(crate) fn read_locality(
+    diagnostics: &mut Diagnostics,
+    parent: &ConfigValue,
+) -> Option<Arc<Locality>> {
+    let value = parent.get("locality")?;
+    let (region, zone) = (read::get_str(value, "region"), read::get_str(value, "zone"));
+    Locality::new(region, zone).unwrap_or_else(|error| {
+        let at = ConfigError::at(&value.location, format!("invalid locality: {error}"));
+        diagnostics.report(at, format!("Invalid Locality: {error}"));
+        None
+    })
 }
 
 fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
@@ -357,6 +419,8 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
         supported_key("checks", SchemaType::Objects(&CHECK_SCHEMA)),
         supported_key("token", SchemaType::Text),
         supported_key("weights", SchemaType::Object(&WEIGHTS_SCHEMA)),
+        supported_key("priority", SchemaType::Integer),
+        supported_key("locality", SchemaType::Object(&LOCALITY_SCHEMA)),
         supported_key("enable_tag_override", SchemaType::Bool),
         supported_key("kind", SchemaType::Text),
         supported_key("proxy", SchemaType::Any),
@@ -365,7 +429,6 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
         silently_ignored_key("socket_path"),
         silently_ignored_key("namespace"),
         silently_ignored_key("partition"),
-        silently_ignored_key("locality"),
         silently_ignored_key("peer_name"),
     ],
 };
@@ -378,6 +441,11 @@ static PORT_SCHEMA: Schema = Schema {
         supported_key("port", SchemaType::Integer),
         supported_key("default", SchemaType::Bool),
     ],
+};
+
+static LOCALITY_SCHEMA: Schema = Schema {
+    matching: KeyMatching::Loose,
+    keys: &[supported_key("region", SchemaType::Text), supported_key("zone", SchemaType::Text)],
 };
 
 static TAGGED_ADDRESS_SCHEMA: Schema = Schema {

@@ -136,6 +136,7 @@ pub(in crate::server) fn node_attributes(
         address: Address::Ip(identity.advertised),
         tagged_addresses,
         meta,
+        locality: config.locality.clone(),
     }
 }
 
@@ -220,6 +221,7 @@ pub(in crate::server) fn build_api_options(
     ApiOptions {
         node: identity.node.clone(),
         node_id: identity.id.clone(),
+        locality: config.locality.clone(),
         datacenter: config.datacenter.clone(),
         is_server: config.server,
         pretty: config.dev,

@@ -101,6 +101,18 @@ class Snapshots(Site):
         back.stop()
         self.assertEqual(sample.answers(back.start().ready()), sample.answers(self.old))
 
+    def test_consul_restores_the_default_of_named_ports(self):
+        locality = {"Region": "eu", "Zone": "eu-a"}
+        ports = [{"Name": "admin", "Port": 81}, {"Name": "sql", "Port": 5432, "Default": True}]
+        service = {"Service": "multi", "Ports": ports, "Priority": 0, "Locality": locality}
+        for status in ["passing", "critical"]:
+            self.new.put("catalog/register", {"Node": "multi", "Address": "10.0.0.7", "Locality": locality,
+                                              "Service": service, "Check": {"Name": "c", "Status": status}})
+        before = self.new.get("health/service/multi")
+        self.assertEqual(self.go_back().get("catalog/service/multi")[0]["ServicePort"], 5432)
+        self.new.run("snapshot", "restore", self.folder + "/back.snap")
+        self.assertEqual(self.new.get("health/service/multi"), before)
+
     def test_consul_survives_what_only_lictor_takes(self):
         odd = [("POST", "query", {"Name": f"t{number}", "Service": {"Service": text},
                                   "Template": {"Type": "name_prefix_match", "Regexp": regexp}})

@@ -89,7 +89,7 @@ pub(crate) fn reevaluate_alias_checks(
         let Some(check) = local.checks.get_mut(&id) else { continue };
         if check.status != state.status || check.output != state.output {
             let check = Arc::make_mut(check);
-            check.status = state.status;
+            check.set_status(state.status);
             check.output = state.output;
             is_changed = true;
         }

@@ -137,8 +137,9 @@ pub(crate) fn upsert_check(
     let status = before.map(|check| check.status).or(definition.initial_status);
     let output = before.map(|check| check.output.clone()).unwrap_or_default();
     let definition = reuse_arc_if_equal(before.map(|check| &check.definition), definition);
-    let after =
-        LocalCheck { definition, origin, status: status.unwrap_or(HealthStatus::Critical), output };
+    let status = status.unwrap_or(HealthStatus::Critical);
+    let has_passed_before = before.is_some_and(|check| check.has_passed_before);
+    let after = LocalCheck { definition, origin, status, output, has_passed_before };
     if before.is_none_or(|before| **before != after) {
         local.checks.insert(id, Arc::new(after));
     }
@@ -195,7 +196,7 @@ pub(crate) fn set_check_result(
         _ => CheckChange::FailureOutput,
     };
     let check = Arc::make_mut(check);
-    check.status = status;
+    check.set_status(status);
     check.output = output;
     change
 }

@@ -42,6 +42,7 @@ pub async fn import_consul_state(
             status,
             output,
             until: Some(until),
+            has_passed_before: false,
         });
     }
     let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
@@ -93,7 +94,8 @@ async fn run_checks_for_initial_status(
         let bytes_max = check.output_bytes_max.unwrap_or(options.check_output_bytes_max);
         let ProbeResult { status, output } = prober.run(Arc::new(check.clone()), bytes_max).await?;
         let output = if options.discard_check_output { String::new() } else { output };
-        Some((check.id.clone(), PersistedCheckState { status, output, until: None }))
+        let state = PersistedCheckState { status, output, until: None, has_passed_before: false };
+        Some((check.id.clone(), state))
     });
     let results = stream::iter(runs).buffer_unordered(options.check_concurrency.scripts_max.max(1));
     results

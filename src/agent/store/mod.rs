@@ -70,6 +70,9 @@ pub(crate) struct PersistedCheckState {
     /// ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<Now>,
+    /// See [`LocalCheck::has_passed_before`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_passed_before: bool,
 }
 
 /// Identifies the service or check that a file contains.
@@ -265,7 +268,8 @@ pub(crate) async fn write_check_states(
     let write = move || {
         let state = |(id, check): (_, &Arc<LocalCheck>)| {
             let (status, output) = (check.status, check.output.clone());
-            (id, PersistedCheckState { status, output, until: expiries.get(id).copied() })
+            let (until, has_passed_before) = (expiries.get(id).copied(), check.has_passed_before);
+            (id, PersistedCheckState { status, output, until, has_passed_before })
         };
         let persisted: BTreeMap<&CheckId, PersistedCheckState> =
             local.checks.iter().map(state).collect();

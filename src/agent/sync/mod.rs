@@ -18,6 +18,8 @@ mod timer;
 
 mod deferral;
 
+pub(crate) mod old_servers;
+
 mod log;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,6 +85,9 @@ pub(crate) struct SyncScope {
     /// Services that were registered again on this agent and have not been synced successfully
     /// since. Their local tags overwrite those in the catalog even if `enable_tag_override` is set.
     reregistered: BTreeSet<ServiceId>,
+    /// Whether to skip a node or service that differs only in the fields that the servers dropped.
+    /// See [`old_servers`].
+    skips_dropped_fields: bool,
 }
 
 impl SyncScope {
@@ -98,6 +103,7 @@ impl SyncScope {
             services: services.chain(local.services.keys()).cloned().collect(),
             checks: checks.chain(local.checks.keys()).cloned().collect(),
             reregistered: BTreeSet::new(),
+            skips_dropped_fields: false,
         }
     }
 
@@ -183,7 +189,7 @@ pub(crate) fn plan_sync(
     scope: &SyncScope,
 ) -> SyncPlan {
     let mut diff = SyncPlan::default();
-    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, desired.node_info)) {
+    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, desired.node_info, scope)) {
         diff.node_registration = Some(build_register_command(
             desired,
             Some(desired.node_info.clone()),
@@ -204,11 +210,17 @@ pub(crate) fn plan_sync(
             diff.adopted.push(AdoptedTags { before, after: Arc::new(after) });
         }
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
-        let service = to_catalog_service(&local.definition, tags, before);
+        let mut service = to_catalog_service(&local.definition, tags, before);
+        service.locality = service.locality.or_else(|| desired.node_info.locality.clone());
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
         // `service` has the same create and modify revisions as the catalog's entry, so the two
         // structs can be compared as a whole, including any fields that are added later.
-        let is_same = before.is_some_and(|before| before.eq_case_sensitive(&service));
+        let is_same = before.is_some_and(|before| {
+            before.eq_case_sensitive(&service)
+                || (scope.skips_dropped_fields
+                    && !scope.reregistered.contains(id)
+                    && old_servers::lacks_only_selection_fields(before, &service))
+        });
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
             let mut chunks = split_checks_by_command_size(checks).into_iter();
@@ -277,8 +289,17 @@ fn split_checks_by_command_size(checks: Vec<CheckRegistration>) -> Vec<Vec<Check
 /// Returns an upper bound on the encoded size of a check. Strings are encoded without escaping.
 fn encoded_size_max(check: &CheckRegistration) -> usize {
     // `definition` is ignored because the agent never sets it; only external registrations do.
-    let CheckRegistration { id, name, status: _, notes, output, service_id, kind, definition: _ } =
-        check;
+    let CheckRegistration {
+        id,
+        name,
+        status: _,
+        notes,
+        output,
+        service_id,
+        kind,
+        definition: _,
+        has_passed: _,
+    } = check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
     let texts = [id.as_str(), name, notes, output, kind];
     CHECK_FRAME_BYTES + service_id + texts.iter().map(|text| text.len()).sum::<usize>()
@@ -324,12 +345,13 @@ fn build_register_command(
     Command::Register(Box::new(Registration { node, node_info, service, checks }))
 }
 
-fn has_same_node_info(node: &Node, node_info: &NodeAttributes) -> bool {
-    let NodeAttributes { id, address, tagged_addresses, meta } = node_info;
+fn has_same_node_info(node: &Node, node_info: &NodeAttributes, scope: &SyncScope) -> bool {
+    let NodeAttributes { id, address, tagged_addresses, meta, locality } = node_info;
     (id.is_empty() || node.id == *id)
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
         && node.meta == *meta
+        && (node.locality == *locality || (scope.skips_dropped_fields && node.locality.is_none()))
 }
 
 /// Converts a local service definition to a catalog `Service` with the given `tags`. The create and
@@ -350,6 +372,9 @@ fn to_catalog_service(
         weights: definition.weights,
         enable_tag_override: definition.enable_tag_override,
         mesh: definition.mesh.clone(),
+        priority: definition.priority,
+        locality: definition.locality.clone(),
+        ports: definition.ports.clone(),
         create_revision: before.map(|before| before.create_revision).unwrap_or_default(),
         modify_revision: before.map(|before| before.modify_revision).unwrap_or_default(),
     }
@@ -366,6 +391,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         service_id: definition.service_id.clone(),
         kind: definition.probe.kind().to_owned(),
         definition: None,
+        has_passed: local.has_passed_before.then_some(true),
     }
 }
 

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
+use crate::sync::old_servers::{self, DroppedFields};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
@@ -66,6 +67,7 @@ pub(crate) struct CatalogSyncer {
     /// The state at the previous sync. `None` if the node was not in the catalog then.
     pub(crate) baseline: Option<Box<SyncBaseline>>,
     pub(crate) log: Mutex<SyncLog>,
+    pub(crate) dropped_fields: Mutex<DroppedFields>,
 }
 
 /// Receives the request to leave the cluster, which carries a channel for the result.
@@ -86,8 +88,10 @@ pub(crate) async fn run(
     let mut restored = syncer.reader.register_waiter(vec![Topic::Restore]);
     loop {
         let mut is_restored = false;
-        let next =
-            [Some(timer.next_deadline()), deferred.next_deadline()].into_iter().flatten().min();
+        // Each incremental sync postpones the timer, so dropped fields need their own deadline.
+        let retry_at = lock(&syncer.dropped_fields).retry_at();
+        let full_at = retry_at.map_or(timer.next_deadline(), |at| at.min(timer.next_deadline()));
+        let next = [Some(full_at), deferred.next_deadline()].into_iter().flatten().min();
         tokio::select! {
             biased;
             // Poll shutdown and leave first, so that a stream of changes cannot starve them.
@@ -114,7 +118,7 @@ pub(crate) async fn run(
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
         let due = deferred.checks_due_for_sync(now);
-        let is_full = is_restored || timer.next_deadline() <= now;
+        let is_full = is_restored || full_at <= now;
         let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
         let compared = tokio::select! {
             biased;
@@ -259,6 +263,10 @@ impl CatalogSyncer {
             scope.extend(before.pending);
         }
         scope.extend(SyncScope::from_checks(due));
+        if extent == SyncExtent::Full {
+            lock(&self.dropped_fields).cancel_retry();
+        }
+        scope.skips_dropped_fields = lock(&self.dropped_fields).retry_at().is_some();
         let desired = DesiredState {
             node: &self.options.node,
             node_info: &self.options.node_info,
@@ -301,7 +309,7 @@ impl CatalogSyncer {
     async fn propose_and_log_command(&self, command: Command) -> SyncOutcome {
         let (result, subject) = (SyncedItem::from_command(&command), describe_command(&command));
         let principal = self.select_acl_principal(&command);
-        match self.propose_with_agent_token_retry(&principal, command).await {
+        match self.propose_with_old_server_fallback(&principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => {
                     if let Some(result) = result {
@@ -336,6 +344,28 @@ impl CatalogSyncer {
                 SyncOutcome::Refused
             }
         }
+    }
+
+    /// Proposes a command. If a server is too old for the service's priority or named ports,
+    /// registers the service without them, so that it still resolves.
+    async fn propose_with_old_server_fallback(
+        &self,
+        principal: &Principal,
+        command: Command,
+    ) -> Result<Reply, ProposeError> {
+        let registration = old_servers::registration_with_selection_fields(&command);
+        let mut result = self.propose_with_agent_token_retry(principal, command).await;
+        let Some(registration) = registration else { return result };
+        if matches!(result, Err(ProposeError::Peers(_)))
+            && let Some(command) = old_servers::without_selection_fields(&registration)
+        {
+            result = self.propose_with_agent_token_retry(principal, command).await;
+        }
+        if matches!(result, Ok(Reply::Done(_))) {
+            let (view, now) = (self.reader.load(), self.clock.now());
+            lock(&self.dropped_fields).verify_write(&registration, &view, now);
+        }
+        result
     }
 
     /// Proposes a command as `principal`. If that is `Principal::Services` (the default identity

@@ -193,6 +193,7 @@ fn encoded_size_estimate_is_upper_bound() {
         service_id: Some(service_id(&text)),
         kind: "maintenance".to_owned(),
         definition: None,
+        has_passed: None,
     };
     let bytes = rmp_serde::to_vec_named(&state).unwrap().len();
     assert!(bytes <= encoded_size_max(&state), "{bytes}");
@@ -223,6 +224,7 @@ fn leader_owned_entries_are_not_removed() {
         service_id,
         kind: String::new(),
         definition: None,
+        has_passed: None,
     };
     let meta = [("raft_version".to_owned(), "3".to_owned())].into();
     let leaders = ServiceDefinition { meta, ..service("consul", Vec::new()) };

@@ -337,6 +337,9 @@ fn restore_local_view(
     restore_checks(&mut view, persisted.checks, options);
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
+        if let Some(check) = view.checks.get_mut(&id).filter(|_| state.has_passed_before) {
+            Arc::make_mut(check).has_passed_before = true;
+        }
     }
     // If the catalog has a status for a check, prefer it to the persisted one. On a server the
     // catalog is updated before an API call returns, while `states.json` is written up to a second

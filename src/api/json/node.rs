@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::address::Address;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::node::{Meta, Node};
 use lictor_base::model::number::Revision;
 use serde::{Serialize, Serializer};
@@ -22,6 +23,8 @@ pub(crate) struct NodeJson<'a> {
     datacenter: &'a str,
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     meta: Option<&'a Meta>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<LocalityJson<'a>>,
     create_index: Revision,
     modify_index: Revision,
 }
@@ -35,9 +38,24 @@ impl<'a> NodeJson<'a> {
             datacenter,
             tagged_addresses: non_empty_map(&node.tagged_addresses),
             meta: non_empty_map(&node.meta),
+            locality: node.locality.as_deref().map(LocalityJson::new),
             create_index: node.create_revision,
             modify_index: node.modify_revision,
         }
+    }
+}
+
+/// The region and zone of a node or a service.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LocalityJson<'a> {
+    region: &'a str,
+    zone: &'a str,
+}
+
+impl<'a> LocalityJson<'a> {
+    pub(crate) fn new(locality: &'a Locality) -> Self {
+        Self { region: &locality.region, zone: &locality.zone }
     }
 }
 

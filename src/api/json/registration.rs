@@ -1,14 +1,17 @@
 //! Parses the bodies of `/v1/catalog/register` and `/v1/catalog/deregister` into commands.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use lictor_base::model::address::{Address, AddressError};
 use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECKS_MAX, META_ENTRIES_MAX, NAME_BYTES_MAX};
+use lictor_base::model::locality::Locality;
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
-use lictor_base::model::number::{Revision, Weights, parse_port};
+use lictor_base::model::named_port::{NamedPort, NamedPorts};
+use lictor_base::model::number::{Priority, Revision, Weights, parse_port};
 use lictor_base::model::service::{Service, TaggedAddress, parse_tags};
 use lictor_config::parse_service_mesh_config;
 use lictor_state::catalog::Command;
@@ -125,6 +128,7 @@ pub(crate) fn parse_node_attributes(
             meta::parse_lenient(root.get_string_map(meta_key)?),
             meta_key,
         )?,
+        locality: parse_locality(root)?,
     })
 }
 
@@ -163,6 +167,9 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
             "failed inserting service: Invalid Service Meta for {context}: {error}"
         ))
     })?;
+    let port = parse_service_port(object)?;
+    let ports = parse_named_ports(object, port)?;
+    let priority = object.get_i64("Priority")?.map(Priority::try_from).transpose();
     Ok(Service {
         id,
         name: map_err_to_invalid_input(ServiceName::new(service), "service name")?,
@@ -170,7 +177,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         address,
         tagged_addresses: parse_tagged_addresses(object)?,
         meta,
-        port: parse_service_port(object)?,
+        port: ports.default_port().unwrap_or(port),
         weights: parse_weights(object)?,
         enable_tag_override: object.get_bool("EnableTagOverride")?,
         mesh: {
@@ -180,6 +187,9 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
                 "Proxy",
             )?
         },
+        priority: map_err_to_invalid_input(priority, "Priority")?.unwrap_or_default(),
+        locality: parse_locality(object)?,
+        ports,
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
@@ -207,6 +217,26 @@ fn parse_service_port(object: &JsonObject<'_>) -> Result<u16, ApiError> {
     // Treat an out-of-range port as no port (0), because some clients send -1 for a service without
     // one.
     Ok(parse_port(number).unwrap_or(0))
+}
+
+fn parse_named_ports(service: &JsonObject<'_>, service_port: u16) -> Result<NamedPorts, ApiError> {
+    let mut ports = Vec::new();
+    for entry in service.get_objects("Ports", "ServicePort")? {
+        let entry = entry.reject_unknown_fields(&["Name", "Port", "Default"])?;
+        ports.push(NamedPort {
+            name: entry.get_str("Name")?.to_owned(),
+            port: parse_service_port(&entry)?,
+            is_default: entry.get_bool("Default")?,
+        });
+    }
+    map_err_to_invalid_input(NamedPorts::new(ports, service_port), "Ports")
+}
+
+/// Parses the `Locality` field of a node or a service.
+fn parse_locality(parent: &JsonObject<'_>) -> Result<Option<Arc<Locality>>, ApiError> {
+    let Some(object) = parent.get_object("Locality", "Locality")? else { return Ok(None) };
+    let locality = Locality::new(object.get_str("Region")?, object.get_str("Zone")?);
+    map_err_to_invalid_input(locality, "Locality")
 }
 
 fn parse_weights(object: &JsonObject<'_>) -> Result<Weights, ApiError> {
@@ -271,6 +301,7 @@ pub(crate) fn parse_check(
         service_id,
         kind: parse_check_type(object, definition.as_ref())?,
         definition: (external != ExternalCheckDefinition::default()).then(|| Box::new(external)),
+        has_passed: None,
     })
 }
 
@@ -374,6 +405,8 @@ pub(crate) const SERVICE_KEYS: &[&str] = &[
     "TaggedAddresses",
     "Meta",
     "Port",
+    "Ports",
+    "Priority",
     "SocketPath",
     "Weights",
     "EnableTagOverride",

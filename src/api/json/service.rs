@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::name::Tag;
+use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::node::Meta;
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_state::catalog::Instance;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::json::check::CheckJson;
-use crate::json::node::NodeJson;
+use crate::json::node::{LocalityJson, NodeJson};
 use crate::json::{AsDisplay, EmptyObject, non_empty_map};
 
 /// Serializes tags in the order in which they were registered.
@@ -62,6 +64,34 @@ struct TaggedAddressJson<'a> {
     /// An IP address or host name.
     address: &'a str,
     port: u16,
+}
+
+/// A service's named ports. The field is omitted if there are none.
+struct PortsJson<'a>(&'a NamedPorts);
+
+impl PortsJson<'_> {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Serialize for PortsJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let ports = self.0.iter();
+        serializer.collect_seq(ports.map(|it| PortJson {
+            name: &it.name,
+            port: it.port,
+            default: it.is_default,
+        }))
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct PortJson<'a> {
+    name: &'a str,
+    port: u16,
+    default: bool,
 }
 
 /// An instance's relative share of traffic, depending on its health.
@@ -142,6 +172,12 @@ pub(crate) struct ServiceJson<'a> {
     /// or `{}` depending on how the service was registered, so clients accept both.
     meta: &'a Meta,
     port: u16,
+    #[serde(skip_serializing_if = "PortsJson::is_empty")]
+    ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "Priority::is_default")]
+    priority: Priority,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<LocalityJson<'a>>,
     weights: WeightsJson,
     /// If true, tags in the catalog take precedence over the agent's.
     enable_tag_override: bool,
@@ -163,6 +199,9 @@ impl<'a> ServiceJson<'a> {
             tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             meta: &service.meta,
             port: service.port,
+            ports: PortsJson(&service.ports),
+            priority: service.priority,
+            locality: service.locality.as_deref().map(LocalityJson::new),
             weights: WeightsJson::new(service.weights),
             enable_tag_override: service.enable_tag_override,
             proxy: ProxyJson(mesh),
@@ -199,6 +238,12 @@ pub(crate) struct CatalogServiceJson<'a> {
     service_weights: WeightsJson,
     service_meta: &'a Meta,
     service_port: u16,
+    #[serde(skip_serializing_if = "PortsJson::is_empty")]
+    service_ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "Priority::is_default")]
+    service_priority: Priority,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_locality: Option<LocalityJson<'a>>,
     /// If true, tags in the catalog take precedence over the agent's.
     service_enable_tag_override: bool,
     service_proxy: ProxyJson<'a>,
@@ -227,6 +272,9 @@ impl<'a> CatalogServiceJson<'a> {
             service_weights: WeightsJson::new(service.weights),
             service_meta: &service.meta,
             service_port: service.port,
+            service_ports: PortsJson(&service.ports),
+            service_priority: service.priority,
+            service_locality: service.locality.as_deref().map(LocalityJson::new),
             service_enable_tag_override: service.enable_tag_override,
             service_proxy: ProxyJson(mesh),
             service_connect: ConnectJson::new(mesh),
@@ -279,6 +327,12 @@ pub(crate) struct AgentServiceJson<'a> {
     tags: TagsJson<'a>,
     meta: &'a Meta,
     port: u16,
+    #[serde(skip_serializing_if = "PortsJson::is_empty")]
+    ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "Priority::is_default")]
+    priority: Priority,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<LocalityJson<'a>>,
     address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
@@ -298,7 +352,11 @@ pub(crate) struct AgentServiceJson<'a> {
 }
 
 impl<'a> AgentServiceJson<'a> {
-    pub(crate) fn new(service: &'a ServiceDefinition, datacenter: &'a str) -> Self {
+    pub(crate) fn new(
+        service: &'a ServiceDefinition,
+        datacenter: &'a str,
+        agent_locality: Option<&'a Locality>,
+    ) -> Self {
         let mesh = service.mesh.as_deref();
         Self {
             kind: mesh_kind(mesh),
@@ -307,6 +365,9 @@ impl<'a> AgentServiceJson<'a> {
             tags: TagsJson(&service.tags),
             meta: &service.meta,
             port: service.port,
+            ports: PortsJson(&service.ports),
+            priority: service.priority,
+            locality: service.locality.as_deref().or(agent_locality).map(LocalityJson::new),
             address: ServiceAddressJson(service.address.as_ref()),
             tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             weights: WeightsJson::new(service.weights),

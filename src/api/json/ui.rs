@@ -14,6 +14,7 @@ use lictor_state::catalog::Instance;
 use serde::Serialize;
 
 use crate::json::check::CheckJson;
+use crate::json::node::LocalityJson;
 use crate::json::service::ServiceJson;
 use crate::json::{AsDisplay, EmptyObject, non_empty_map};
 
@@ -28,6 +29,8 @@ pub(crate) struct NodeDumpJson<'a> {
     address: AsDisplay<'a, Address>,
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     meta: Option<&'a Meta>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<LocalityJson<'a>>,
     services: Vec<ServiceJson<'a>>,
     /// The node's checks, including those of its services.
     checks: Vec<CheckJson<'a>>,
@@ -45,6 +48,7 @@ impl<'a> NodeDumpJson<'a> {
             address: AsDisplay(&node.address),
             tagged_addresses: non_empty_map(&node.tagged_addresses),
             meta: non_empty_map(&node.meta),
+            locality: node.locality.as_deref().map(LocalityJson::new),
             services: services.map(ServiceJson::new).collect(),
             checks: checks.map(CheckJson::new).collect(),
         }

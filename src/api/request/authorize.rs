@@ -113,12 +113,13 @@ fn registration_modifies_node(
 ) -> bool {
     let Some(entry) = entry else { return true };
     let Some(attributes) = &registration.node_info else { return false };
-    let NodeAttributes { id, address, tagged_addresses, meta } = attributes;
+    let NodeAttributes { id, address, tagged_addresses, meta, locality } = attributes;
     let node = &entry.node;
     let is_unchanged = node.id == *id
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
-        && node.meta == *meta;
+        && node.meta == *meta
+        && node.locality == *locality;
     !skip_node_update && !is_unchanged
 }
 

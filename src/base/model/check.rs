@@ -37,6 +37,10 @@ pub struct Check {
     /// instead of an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
+    /// Whether this critical check was passing or warning earlier. Always `false` for other checks;
+    /// use [`Check::has_passed`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_passed_before: bool,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
     /// if it was not recorded.
     #[serde(default)]
@@ -48,6 +52,12 @@ pub struct Check {
 }
 
 impl Check {
+    /// Returns whether the check is passing or warning, or has been since it was registered.
+    #[must_use]
+    pub fn has_passed(&self) -> bool {
+        self.status != HealthStatus::Critical || self.has_passed_before
+    }
+
     /// Returns whether this is the `serfHealth` check, which the leader maintains to show whether a
     /// node's agent is alive. An agent may register its own check with the same ID; that one is
     /// distinguished by its non-empty `kind`.

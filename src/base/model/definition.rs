@@ -2,16 +2,19 @@
 //! they reach the catalog.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
 use crate::model::health::HealthStatus;
+use crate::model::locality::Locality;
 use crate::model::mesh::MeshConfig;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
+use crate::model::named_port::NamedPorts;
 use crate::model::node::Meta;
-use crate::model::number::Weights;
+use crate::model::number::{Priority, Weights};
 use crate::model::service::TaggedAddress;
 use crate::model::time::Now;
 
@@ -42,6 +45,14 @@ pub struct ServiceDefinition {
     pub enable_tag_override: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Box<MeshConfig>>,
+    #[serde(default, skip_serializing_if = "Priority::is_default")]
+    pub priority: Priority,
+    /// `None` if the service inherits the agent's locality.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locality: Option<Arc<Locality>>,
+    /// If there are named ports, `port` holds the default one.
+    #[serde(default, skip_serializing_if = "NamedPorts::is_empty")]
+    pub ports: NamedPorts,
     /// The service's checks, each with [`CheckDefinition::service_id`] set to this service. A
     /// check's ID defaults to `service:<id>` if it is the only one, and otherwise to
     /// `service:<id>:<n>`, counting from 1.

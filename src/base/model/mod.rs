@@ -30,6 +30,10 @@ pub mod address;
 
 pub mod health;
 
+pub mod locality;
+
+pub mod named_port;
+
 pub mod node;
 
 pub mod meta;

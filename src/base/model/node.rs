@@ -1,10 +1,12 @@
 //! Defines a node, the catalog's entry for a host that runs services.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
+use crate::model::locality::Locality;
 use crate::model::name::NodeName;
 use crate::model::number::Revision;
 
@@ -25,6 +27,8 @@ pub struct Node {
     pub tagged_addresses: BTreeMap<String, String>,
     #[serde(default)]
     pub meta: Meta,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locality: Option<Arc<Locality>>,
     #[serde(default)]
     pub create_revision: Revision,
     #[serde(default)]

@@ -27,6 +27,53 @@ impl fmt::Display for Revision {
 #[serde(transparent)]
 pub struct Ttl(pub u32);
 
+/// An instance's SRV priority (RFC 2782). Clients prefer the lowest number. The default is 1, and 0
+/// is a valid value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Priority(pub u16);
+
+impl Priority {
+    pub const DEFAULT: Self = Self(1);
+
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Default for Priority {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
+impl TryFrom<i64> for Priority {
+    type Error = PriorityError;
+
+    fn try_from(number: i64) -> Result<Self, PriorityError> {
+        u16::try_from(number).map(Self).map_err(|_| PriorityError(number))
+    }
+}
+
+impl fmt::Display for Priority {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(out)
+    }
+}
+
+/// The error for an out-of-range priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PriorityError(pub i64);
+
+impl fmt::Display for PriorityError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} is not between 0 and {}", self.0, u16::MAX)
+    }
+}
+
+impl std::error::Error for PriorityError {}
+
 /// An instance's SRV weights (RFC 2782), which set its share of traffic for each health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Weights {

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
 use crate::model::limits::{SERVICE_TAGS_BYTES_MAX, SERVICE_TAGS_MAX};
+use crate::model::locality::Locality;
 use crate::model::mesh::MeshConfig;
 use crate::model::name::{NameError, ServiceId, ServiceName, Tag};
+use crate::model::named_port::NamedPorts;
 use crate::model::node::Meta;
-use crate::model::number::{Revision, Weights};
+use crate::model::number::{Priority, Revision, Weights};
 
 /// ID of the service that the leader registers on server nodes. It matches Consul's because clients
 /// look for it.
@@ -112,6 +115,14 @@ pub struct Service {
     pub enable_tag_override: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Box<MeshConfig>>,
+    #[serde(default, skip_serializing_if = "Priority::is_default")]
+    pub priority: Priority,
+    /// `None` if the instance has its node's locality.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locality: Option<Arc<Locality>>,
+    /// If there are named ports, `port` holds the default one.
+    #[serde(default, skip_serializing_if = "NamedPorts::is_empty")]
+    pub ports: NamedPorts,
     #[serde(default)]
     pub create_revision: Revision,
     #[serde(default)]
@@ -124,6 +135,20 @@ impl Service {
     #[must_use]
     pub fn is_leader_managed(&self) -> bool {
         self.id.folded() == CONSUL_SERVICE && self.meta.contains_key(SERVER_META_KEY)
+    }
+
+    /// Returns whether the instance sets a priority, a locality or named ports. DNS selects
+    /// instances and ports by these fields, and servers before version 0.4.0 cannot store them.
+    #[must_use]
+    pub fn has_selection_fields(&self) -> bool {
+        !self.priority.is_default() || self.locality.is_some() || !self.ports.is_empty()
+    }
+
+    /// Resets the priority, the locality and the named ports. `port` keeps the default port.
+    pub fn clear_selection_fields(&mut self) {
+        self.priority = Priority::default();
+        self.locality = None;
+        self.ports = NamedPorts::default();
     }
 
     /// Returns whether two instances are equal, including the case of the ID and name.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::imported_node::IMPORTED_META_KEY;
 use lictor_base::model::service::CONSUL_SERVICE;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::cli::migration::{array_field, str_field};
 
@@ -54,13 +54,9 @@ impl CatalogDump {
 
 impl DumpedNode {
     fn new(node: &Value) -> Self {
-        let by_id = |list, id, fields| {
-            array_field(node, list)
-                .iter()
-                .map(|item| {
-                    (str_field(item, id).to_lowercase(), select_non_empty_fields(item, fields))
-                })
-                .collect()
+        let by_id = |list, id, normalize: fn(&Value) -> Value| {
+            let items = array_field(node, list).iter();
+            items.map(|item| (str_field(item, id).to_lowercase(), normalize(item))).collect()
         };
         let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();
         Self {
@@ -70,18 +66,43 @@ impl DumpedNode {
                 .iter()
                 .any(|it| str_field(it, "ID") == CONSUL_SERVICE),
             meta,
-            services: by_id("Services", "ID", SERVICE_FIELDS),
-            checks: by_id(
-                "Checks",
-                "CheckID",
-                "CheckID Name Status Notes Output ServiceID Definition",
-            ),
+            services: by_id("Services", "ID", normalize_service),
+            checks: by_id("Checks", "CheckID", |check| {
+                select_non_empty_fields(check, CHECK_FIELDS)
+            }),
         }
     }
 
     pub(super) fn name(&self) -> &str {
         str_field(&self.attributes, "Node")
     }
+}
+
+/// Returns a service in the form in which lictor reports it after a registration.
+fn normalize_service(service: &Value) -> Value {
+    let mut service = service.clone();
+    let is_default = |port: &&Value| port.get("Default") == Some(&Value::Bool(true));
+    let default_port = array_field(&service, "Ports").iter().find(is_default);
+    let default_port = default_port.and_then(|port| port.get("Port")).cloned();
+    let locality = service.get("Locality").and_then(|locality| {
+        let name = |key: &str| {
+            let value = locality.get(key).or_else(|| locality.get(key.to_ascii_lowercase()));
+            value.and_then(Value::as_str).unwrap_or_default()
+        };
+        let (region, zone) = (name("Region"), name("Zone"));
+        (!region.is_empty()).then(|| json!({ "Region": region, "Zone": zone }))
+    });
+    if let Value::Object(fields) = &mut service {
+        // Consul may report port 0 for a service with named ports.
+        fields.extend(default_port.map(|port| ("Port".to_owned(), port)));
+        fields.insert("Locality".to_owned(), locality.into());
+    }
+    let mut selected = select_non_empty_fields(&service, SERVICE_FIELDS);
+    // A priority of 0 is not an empty field.
+    if let (Value::Object(fields), Some(priority)) = (&mut selected, service.get("Priority")) {
+        fields.insert("Priority".to_owned(), priority.clone());
+    }
+    selected
 }
 
 /// Returns an object with only the given space-separated fields. Empty fields are omitted, because
@@ -104,4 +125,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-const SERVICE_FIELDS: &str = "ID Service Tags Address TaggedAddresses Meta Port Weights EnableTagOverride Kind Proxy Connect";
+const SERVICE_FIELDS: &str = "ID Service Tags Address TaggedAddresses Meta Port Weights \
+                              EnableTagOverride Kind Proxy Connect Ports Locality";
+
+const CHECK_FIELDS: &str = "CheckID Name Status Notes Output ServiceID Definition";

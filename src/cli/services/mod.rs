@@ -46,6 +46,9 @@ pub(super) struct RegisterFlags {
     /// Port of the service
     #[arg(long)]
     port: Option<u16>,
+    /// Priority in DNS; the lowest number is preferred, and the default is 1
+    #[arg(long)]
+    priority: Option<u16>,
     /// A tag; may be repeated
     #[arg(long)]
     tag: Vec<String>,
@@ -163,6 +166,7 @@ fn registration_body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Val
         ("ID", flags.id.as_ref().map(|id| json!(id))),
         ("Address", flags.address.as_ref().map(|address| json!(address))),
         ("Port", flags.port.map(|port| json!(port))),
+        ("Priority", flags.priority.map(|priority| json!(priority))),
         ("Tags", (!flags.tag.is_empty()).then(|| json!(flags.tag))),
         ("Meta", (!flags.meta.is_empty()).then(|| json!(split_key_value_pairs(&flags.meta)))),
         ("TaggedAddresses", parse_tagged_addresses(&flags.tagged_address)?),

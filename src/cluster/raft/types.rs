@@ -102,7 +102,7 @@ impl EncodedCommand {
     /// Returns [`ProposeError::TooLarge`] if the encoding exceeds [`COMMAND_BYTES_MAX`].
     pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(COMMAND_BYTES_TYPICAL);
-        let encoded = match command.required_command_set_version() {
+        let encoded = match command.log_entry_level() {
             min_level if CommandLevel::ZONES < min_level => {
                 write_named(&mut bytes, &LeveledCommand { min_level, command: &command })
             }

@@ -106,6 +106,7 @@ fn read_node_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config:
             ),
         }
     }
+    config.locality = service::read_locality(diagnostics, root);
     match meta::parse(read::get_string_map(root, "node_meta")) {
         Ok(meta) => config.node_meta = meta,
         Err(error) => {

@@ -30,6 +30,10 @@ settings! {
         "node_id": Text, "random, stored in `data_dir`", Restart;
         /// node metadata that clients can filter on
         "node_meta": Map, "none", Restart;
+        /// region of this node, and of its services that set no locality
+        "locality.region": Text, "none", Restart;
+        /// availability zone within that region
+        "locality.zone": Text, "none", Restart;
         /// run as a server: vote in Raft and store the catalog
         "server": Bool, "`false`", Restart;
         /// bootstrap a cluster with only this server; equivalent to `bootstrap_expect = 1`

@@ -7,8 +7,9 @@ use lictor_base::fixture::scaled;
 use lictor_base::model::address::Address;
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
+use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::node::Meta;
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::{AclsDisabled, Authorizer};
@@ -36,6 +37,9 @@ pub(super) fn test_service(name: &str) -> Service {
         weights: Weights::default(),
         enable_tag_override: false,
         mesh: None,
+        priority: Priority::default(),
+        locality: None,
+        ports: NamedPorts::default(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     }
@@ -44,8 +48,13 @@ pub(super) fn test_service(name: &str) -> Service {
 /// Registers one node with one instance of `web`.
 fn register(catalog: &mut Catalog, revision: u64, at: u32, meta: Meta) {
     let address = Address::Ip(Ipv4Addr::from(0x0a00_0000 + at).into());
-    let node_input =
-        NodeAttributes { id: String::new(), address, tagged_addresses: BTreeMap::new(), meta };
+    let node_input = NodeAttributes {
+        id: String::new(),
+        address,
+        tagged_addresses: BTreeMap::new(),
+        meta,
+        locality: None,
+    };
     let registration = Registration {
         node: NodeName::new(&format!("n{at}")).unwrap(),
         node_info: Some(node_input),

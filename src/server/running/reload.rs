@@ -146,5 +146,7 @@ fn changed_setting_names(before: &Config, after: &Config) -> Vec<String> {
         return Vec::new();
     };
     let others = after.keys().filter(|key| before.get(*key) != after.get(*key)).cloned();
-    key.into_iter().chain(others).collect()
+    // The JSON omits an unset locality.
+    let is_removed = before.contains_key("Locality") && !after.contains_key("Locality");
+    key.into_iter().chain(others).chain(is_removed.then(|| "Locality".to_owned())).collect()
 }

@@ -5,6 +5,7 @@
 //! [`CommandLevel`](crate::catalog::CommandLevel).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
@@ -41,6 +43,13 @@ pub struct Registration {
 }
 
 impl Registration {
+    /// Returns whether the registration sets a priority, a locality or named ports.
+    #[must_use]
+    pub fn has_selection_fields(&self) -> bool {
+        self.node_info.as_ref().is_some_and(|node| node.locality.is_some())
+            || self.service.as_ref().is_some_and(Service::has_selection_fields)
+    }
+
     pub(in crate::catalog) fn describe(&self) -> String {
         match &self.service {
             Some(service) => format!("register service `{}` on node `{}`", service.id, self.node),
@@ -59,6 +68,8 @@ pub struct NodeAttributes {
     pub tagged_addresses: BTreeMap<String, String>,
     #[serde(default)]
     pub meta: Meta,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locality: Option<Arc<Locality>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -83,6 +94,11 @@ pub struct CheckRegistration {
     /// such as consul-esm, which run the check themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
+    /// Whether the sender knows that this critical check was passing or warning earlier. With
+    /// `Some(false)`, the check's previous status in the catalog decides. With `None`, the catalog
+    /// records nothing, like a server before version 0.4.0. See [`Command::track_check_history`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_passed: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -206,6 +222,12 @@ pub struct CommitRestore {
     /// cluster. `None` selects the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Duration>,
+    /// Whether the backup contains a priority, a locality or named ports.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_selection_fields: bool,
+    /// Whether the restored checks keep `has_passed_before`. See [`Command::track_check_history`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_check_history: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

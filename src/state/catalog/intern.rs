@@ -17,6 +17,9 @@ impl Catalog {
         // Look for equal tag strings in just one existing instance. That is cheap and usually
         // enough, since the instances of a service tend to have the same tags.
         let Some(other) = service_entry.instances.values().next() else { return };
+        if service.locality == other.service.locality {
+            service.locality.clone_from(&other.service.locality);
+        }
         for tag in &mut service.tags {
             let same = other.service.tags.iter().find(|other| other.as_str() == tag.as_str());
             if let Some(same) = same {

@@ -5,10 +5,13 @@
 //! `CommandLevel`. The leader proposes a command only if every server supports the level that the
 //! command requires.
 
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Command;
+use crate::catalog::command::Registration;
+use crate::catalog::operation::TxnOperation;
 
 /// The version of the command set. A server supports the commands of its own level and of all lower
 /// levels.
@@ -23,8 +26,11 @@ impl CommandLevel {
     pub const ZONES: Self = Self(2);
     /// Preserves the letter case of names in dynamic records. Supported since version 0.2.0.
     pub const RECORD_CASE: Self = Self(3);
+    /// Adds the fields by which DNS selects instances: priority, locality, named ports, and whether
+    /// a critical check has passed before. Supported since version 0.4.0.
+    pub const SELECTION: Self = Self(4);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::RECORD_CASE;
+    pub const CURRENT: Self = Self::SELECTION;
 }
 
 impl Command {
@@ -32,7 +38,23 @@ impl Command {
     /// correctly.
     #[must_use]
     pub fn required_command_set_version(&self) -> CommandLevel {
+        let mut checks = self.registrations().flat_map(|registration| &registration.checks);
+        let has_check_history = checks.any(|check| check.has_passed.is_some())
+            || matches!(self, Self::Restore(restore) if restore.keeps_check_history);
+        if has_check_history { CommandLevel::SELECTION } else { self.log_entry_level() }
+    }
+
+    /// Returns the level below which a server must stop at this command in its Raft log.
+    ///
+    /// It disregards the check history, which every cluster writes and which changes no other
+    /// state. A single failing check would otherwise prevent the rollback of a server.
+    #[must_use]
+    pub fn log_entry_level(&self) -> CommandLevel {
+        if self.registrations().any(Registration::has_selection_fields) {
+            return CommandLevel::SELECTION;
+        }
         match self {
+            Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
             }
@@ -79,6 +101,9 @@ impl Command {
     /// Rewrites the command for servers that only support command set version `level`, by dropping
     /// newer optional fields. Returns `None` if that version lacks the command. This keeps writes
     /// working during a rolling upgrade.
+    ///
+    /// A priority and named ports are never dropped, because a standby would silently become a
+    /// primary. A locality is dropped, since older versions accept and ignore it.
     #[must_use]
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
@@ -91,7 +116,64 @@ impl Command {
             });
             added.chain(&mut update.seed).for_each(|record| record.spelling = None);
         }
+        if level < CommandLevel::SELECTION {
+            command.drop_locality_and_check_history();
+        }
         (command.required_command_set_version() <= level).then_some(command)
+    }
+
+    /// Makes the command record whether its critical checks have passed before. A server calls this
+    /// on every command that it proposes, before it downgrades the command for older servers.
+    pub fn track_check_history(&mut self) {
+        if let Self::Restore(restore) = self {
+            restore.keeps_check_history = true;
+        }
+        let checks = self.registrations_mut().flat_map(|registration| &mut registration.checks);
+        for check in checks.filter(|check| check.status == HealthStatus::Critical) {
+            check.has_passed.get_or_insert(false);
+        }
+    }
+
+    fn drop_locality_and_check_history(&mut self) {
+        if let Self::Restore(restore) = self {
+            restore.keeps_check_history = false;
+        }
+        for registration in self.registrations_mut() {
+            if let Some(node) = &mut registration.node_info {
+                node.locality = None;
+            }
+            if let Some(service) = &mut registration.service {
+                service.locality = None;
+            }
+            for check in &mut registration.checks {
+                check.has_passed = None;
+            }
+        }
+    }
+
+    /// Returns the command's own registration, or those of its transaction.
+    fn registrations(&self) -> impl Iterator<Item = &Registration> {
+        let (own, operations): (_, &[TxnOperation]) = match self {
+            Self::Register(it) | Self::Welcome(it) => (Some(&**it), &[]),
+            Self::Transact(transaction) => (None, &transaction.operations),
+            _ => (None, &[]),
+        };
+        own.into_iter().chain(operations.iter().filter_map(|operation| match operation {
+            TxnOperation::Register { registration, .. } => Some(&**registration),
+            _ => None,
+        }))
+    }
+
+    fn registrations_mut(&mut self) -> impl Iterator<Item = &mut Registration> {
+        let (own, operations): (_, &mut [TxnOperation]) = match self {
+            Self::Register(it) | Self::Welcome(it) => (Some(&mut **it), &mut []),
+            Self::Transact(transaction) => (None, &mut transaction.operations),
+            _ => (None, &mut []),
+        };
+        own.into_iter().chain(operations.iter_mut().filter_map(|operation| match operation {
+            TxnOperation::Register { registration, .. } => Some(&mut **registration),
+            _ => None,
+        }))
     }
 }
 
@@ -101,4 +183,111 @@ fn added_records(update: &ZoneUpdate) -> impl Iterator<Item = &ZoneRecord> {
         ZoneChange::DeleteSets(_) | ZoneChange::DeleteRecord(..) => None,
     });
     added.chain(&update.seed)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::catalog::fixture::restore::{
+        apply_and_audit, commit_restore_command, upload_backup_chunk_command,
+    };
+    use crate::catalog::{Catalog, backup};
+
+    const OLD: CommandLevel = CommandLevel::RECORD_CASE;
+
+    /// Builds a registration on node `n1` with additional fields.
+    fn register(mut fields: Value) -> Command {
+        fields["op"] = "register".into();
+        fields["node"] = "n1".into();
+        fields["machine"]["address"] = "192.0.2.1".into();
+        serde_json::from_value(fields).unwrap()
+    }
+
+    fn register_check(status: &str) -> Command {
+        register(json!({ "checks": [{ "id": "c", "status": status }] }))
+    }
+
+    fn in_transaction(command: &Command) -> Command {
+        let registration = command.registrations().next();
+        let operation =
+            json!({ "op": "register", "subject": { "node": "n1" }, "registration": registration });
+        serde_json::from_value(json!({ "op": "transact", "operations": [operation] })).unwrap()
+    }
+
+    /// Applies a command as a cluster does whose oldest server has `level`, and returns whether the
+    /// check `c` has passed.
+    fn propose(catalog: &mut Catalog, mut command: Command, level: CommandLevel) -> bool {
+        command.track_check_history();
+        apply_and_audit(catalog, &command.downgrade_to_command_set_version(level).unwrap());
+        catalog.nodes.get("n1").unwrap().checks.get("c").unwrap().has_passed()
+    }
+
+    #[test]
+    fn old_server_drops_locality_and_refuses_priority_and_ports() {
+        let locality = json!({ "region": "eu" });
+        let service = |key: &str, value: Value| {
+            register(json!({ "service": { "id": "db", "name": "db", key: value } }))
+        };
+        let ports = json!([{ "name": "sql", "port": 1, "is_default": true }]);
+        let cases = [
+            (register(json!({ "machine": { "locality": locality } })), Some(register(json!({})))),
+            (service("locality", locality), Some(service("port", 0.into()))),
+            (service("priority", 0.into()), None),
+            (service("ports", ports), None),
+        ];
+        for (command, expected) in cases {
+            assert_eq!(command.log_entry_level(), CommandLevel::SELECTION);
+            let transaction = in_transaction(&command).downgrade_to_command_set_version(OLD);
+            assert_eq!(transaction, expected.as_ref().map(in_transaction));
+            assert_eq!(command.downgrade_to_command_set_version(OLD), expected);
+        }
+    }
+
+    #[test]
+    fn check_history_is_recorded_only_if_all_servers_support_it() {
+        let statuses = ["critical", "critical", "warning", "critical", "critical"];
+        for (level, expected) in [
+            (CommandLevel::CURRENT, [false, false, true, true, true]),
+            (OLD, [false, false, true, false, false]),
+        ] {
+            for wrap in [Command::clone, in_transaction] {
+                let mut catalog = Catalog::default();
+                let found =
+                    statuses.map(|it| propose(&mut catalog, wrap(&register_check(it)), level));
+                assert_eq!(found, expected);
+            }
+        }
+    }
+
+    #[test]
+    fn check_history_does_not_prevent_rollback() {
+        let mut command = register_check("critical");
+        command.track_check_history();
+        assert_eq!(command.required_command_set_version(), CommandLevel::SELECTION);
+        assert_eq!(command.log_entry_level(), CommandLevel::BASE);
+    }
+
+    #[test]
+    fn restore_keeps_check_history_only_if_all_servers_support_it() {
+        let mut saved = Catalog::default();
+        for status in ["passing", "critical"] {
+            propose(&mut saved, register_check(status), CommandLevel::CURRENT);
+        }
+        let upload = upload_backup_chunk_command("r", 0, &backup::encode(&saved));
+        for (level, expected) in [(CommandLevel::CURRENT, true), (OLD, false)] {
+            let mut catalog = Catalog::default();
+            apply_and_audit(&mut catalog, &upload);
+            assert_eq!(propose(&mut catalog, commit_restore_command("r", 1), level), expected);
+        }
+    }
+
+    #[test]
+    fn old_server_refuses_restore_with_selection_fields() {
+        let restore =
+            json!({ "op": "restore", "restore": "r", "parts": 1, "has_selection_fields": true });
+        let restore: Command = serde_json::from_value(restore).unwrap();
+        assert_eq!(restore.downgrade_to_command_set_version(OLD), None);
+    }
 }

@@ -11,6 +11,7 @@ use lictor_base::model::autopilot::AutopilotEntry;
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
@@ -207,6 +208,12 @@ impl Instance {
     #[must_use]
     pub fn address(&self) -> &Address {
         self.service.address.as_ref().unwrap_or(&self.node.address)
+    }
+
+    /// Returns the service's locality, falling back to the node's locality.
+    #[must_use]
+    pub fn locality(&self) -> Option<&Locality> {
+        self.service.locality.as_deref().or(self.node.locality.as_deref())
     }
 
     /// Returns the load-balancing weight for the instance's current health, or 0 if it is critical.

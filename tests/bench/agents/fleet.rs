@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::named_port::NamedPorts;
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
@@ -66,7 +67,8 @@ impl AgentFleet {
         let [high, low] = number.to_be_bytes();
         let address = Address::Ip(Ipv4Addr::new(10, 0, high, low).into());
         let (tagged_addresses, meta) = (BTreeMap::new(), BTreeMap::new());
-        let node_info = NodeAttributes { id: String::new(), address, tagged_addresses, meta };
+        let node_info =
+            NodeAttributes { id: String::new(), address, tagged_addresses, meta, locality: None };
         let service = Service {
             id: ServiceId::new(SERVICE).map_err(io::Error::other)?,
             name: service_name(),
@@ -78,6 +80,9 @@ impl AgentFleet {
             weights: Weights::default(),
             enable_tag_override: false,
             mesh: None,
+            priority: Priority::default(),
+            locality: None,
+            ports: NamedPorts::default(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };

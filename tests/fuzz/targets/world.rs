@@ -9,7 +9,8 @@ use lictor_base::model::address::Address;
 use lictor_base::model::dns_config::{DnsConfig, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
-use lictor_base::model::number::{Revision, Ttl, Weights};
+use lictor_base::model::named_port::NamedPorts;
+use lictor_base::model::number::{Priority, Revision, Ttl, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_dns::responder::upstream::UpstreamSource;
@@ -151,8 +152,13 @@ struct Builder {
 impl Builder {
     fn node(&mut self, name: &str, address: &str, meta: BTreeMap<String, String>) {
         let address = Address::new(address).unwrap();
-        let machine =
-            NodeAttributes { id: String::new(), address, tagged_addresses: BTreeMap::new(), meta };
+        let machine = NodeAttributes {
+            id: String::new(),
+            address,
+            tagged_addresses: BTreeMap::new(),
+            meta,
+            locality: None,
+        };
         self.register(name, |registration| registration.node_info = Some(machine));
     }
 
@@ -168,6 +174,9 @@ impl Builder {
             weights: Weights { passing: 3, warning: 1 },
             enable_tag_override: false,
             mesh: None,
+            priority: Priority::default(),
+            locality: None,
+            ports: NamedPorts::default(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
@@ -184,6 +193,7 @@ impl Builder {
             service_id: Some(ServiceId::new(service).unwrap()),
             kind: String::new(),
             definition: None,
+            has_passed: None,
         };
         self.register(node, |registration| registration.checks.push(check));
     }

@@ -1,5 +1,10 @@
 //! Parses a `.dns` conformance file into steps, without running them.
 
+use lictor_base::model::locality::Locality;
+use lictor_base::model::named_port::{NamedPort, NamedPorts};
+use lictor_base::model::number::Priority;
+use std::sync::Arc;
+
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use lictor_dns::responder::upstream::UpstreamQuery;
@@ -31,6 +36,7 @@ pub(super) enum ConformanceStep {
         address: String,
         meta: KeyValuePairs,
         tagged: KeyValuePairs,
+        locality: Option<Arc<Locality>>,
     },
     Service(Box<ServiceLine>),
     Check {
@@ -81,6 +87,9 @@ pub(super) struct ServiceLine {
     pub(super) tags: Vec<String>,
     pub(super) tagged_addresses: KeyValuePairs,
     pub(super) weights: Option<(u16, u16)>,
+    pub(super) priority: Priority,
+    pub(super) locality: Option<Arc<Locality>>,
+    pub(super) ports: NamedPorts,
     pub(super) meta: KeyValuePairs,
 }
 
@@ -226,6 +235,10 @@ fn parse_step(line: &str) -> Result<ConformanceStep, String> {
             address: (*address).to_owned(),
             meta: parse_pairs("meta", pairs)?,
             tagged: parse_pairs("tagged", pairs)?,
+            locality: match pairs.chunks(2).find(|pair| pair.first() == Some(&"locality")) {
+                Some([_, text]) => parse_locality(text)?,
+                _ => None,
+            },
         }),
         ["node", ..] => Err("a node needs a name and an address".to_owned()),
         ["service", name, "on", node, rest @ ..] => parse_service(name, node, rest),
@@ -265,7 +278,7 @@ fn split_words(line: &str) -> Result<Vec<String>, String> {
 /// Returns the `KEY=VALUE` pairs that follow `keyword`, which is `meta` or `tagged`.
 fn parse_pairs(keyword: &str, words: &[&str]) -> Result<KeyValuePairs, String> {
     let mut pairs = Vec::new();
-    for pair in words.chunks(2) {
+    for pair in words.chunks(2).filter(|pair| !matches!(pair, ["locality", _])) {
         let [word @ ("meta" | "tagged"), entry] = pair else {
             return Err(
                 "a node's address can only be followed by `meta KEY=VALUE` or `tagged KEY=ADDRESS`"
@@ -279,6 +292,23 @@ fn parse_pairs(keyword: &str, words: &[&str]) -> Result<KeyValuePairs, String> {
         }
     }
     Ok(pairs)
+}
+
+/// Parses `REGION` or `REGION/ZONE`.
+fn parse_locality(text: &str) -> Result<Option<Arc<Locality>>, String> {
+    let (region, zone) = text.split_once('/').unwrap_or((text, ""));
+    Locality::new(region, zone).map_err(|error| error.to_string())
+}
+
+/// Parses `NAME:PORT,…`. The first port is the default.
+fn parse_named_ports(text: &str) -> Result<NamedPorts, String> {
+    let mut ports = Vec::new();
+    for entry in text.split(',') {
+        let (name, port) = entry.split_once(':').ok_or("expected `NAME:PORT`")?;
+        let (name, port) = (name.to_owned(), parse_number("ports", port)?);
+        ports.push(NamedPort { name, port, is_default: ports.is_empty() });
+    }
+    NamedPorts::new(ports, 0).map_err(|error| error.to_string())
 }
 
 fn parse_recursor(name: &str, qtype: &str, words: &[&str]) -> Result<ConformanceStep, String> {
@@ -312,6 +342,12 @@ fn parse_service(name: &str, node: &str, rest: &[&str]) -> Result<ConformanceSte
         match key {
             "id" => service.id = Some(value.to_owned()),
             "port" => service.port = parse_number(key, value)?,
+            "ports" => {
+                service.ports = parse_named_ports(value)?;
+                service.port = service.ports.default_port().unwrap_or(0);
+            }
+            "priority" => service.priority = Priority(parse_number(key, value)?),
+            "locality" => service.locality = parse_locality(value)?,
             "addr" => service.address = Some(value.to_owned()),
             "tags" => service.tags = value.split(',').map(str::to_owned).collect(),
             "tagged" | "meta" => {

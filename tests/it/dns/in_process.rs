@@ -82,6 +82,7 @@ impl InProcessServer {
             address: Address::new("127.0.0.1").map_err(|error| error.to_string())?,
             tagged_addresses: BTreeMap::new(),
             meta: BTreeMap::from([("consul-network-segment".to_owned(), String::new())]),
+            locality: None,
         };
         let line = ServiceLine {
             name: "consul".to_owned(),
@@ -105,12 +106,13 @@ impl InProcessServer {
                 self.scripts.push(script.clone());
             }
             ConformanceStep::Age(seconds) => self.age = Duration::from_secs(*seconds),
-            ConformanceStep::Node { name, address, meta, tagged } => {
+            ConformanceStep::Node { name, address, meta, tagged, locality } => {
                 let attributes = NodeAttributes {
                     id: String::new(),
                     address: Address::new(address).map_err(|error| error.to_string())?,
                     tagged_addresses: tagged.iter().cloned().collect(),
                     meta: meta.iter().cloned().collect(),
+                    locality: locality.clone(),
                 };
                 self.register(name, Some(attributes), None, Vec::new())?;
             }
@@ -131,6 +133,7 @@ impl InProcessServer {
                         .map_err(|error| error.to_string())?,
                     kind: String::new(),
                     definition: None,
+                    has_passed: None,
                 };
                 self.register(node, None, None, vec![check])?;
             }
@@ -163,7 +166,9 @@ impl InProcessServer {
     ) -> Result<(), String> {
         let node = NodeName::new(node).map_err(|error| error.to_string())?;
         let registration = Registration { node, node_info: attributes, service, checks };
-        self.apply(&Command::Register(Box::new(registration)))
+        let mut command = Command::Register(Box::new(registration));
+        command.track_check_history();
+        self.apply(&command)
     }
 
     /// Validates and stores a prepared query, with an ID derived from the current revision.
@@ -453,6 +458,9 @@ fn build_service(line: &ServiceLine) -> Result<Service, String> {
         weights: Weights { passing, warning },
         enable_tag_override: false,
         mesh: None,
+        priority: line.priority,
+        locality: line.locality.clone(),
+        ports: line.ports.clone(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })

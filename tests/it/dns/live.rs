@@ -131,11 +131,11 @@ fn registration_request(step: &ConformanceStep) -> Option<(&'static str, &'stati
         | ConformanceStep::Recursor(_)
         | ConformanceStep::Age(_)
         | ConformanceStep::Question(_) => None,
-        ConformanceStep::Node { name, address, meta, tagged } => Some((
+        ConformanceStep::Node { name, address, meta, tagged, locality } => Some((
             put,
             path,
             json!({
-                "Node": name, "Address": address,
+                "Node": name, "Address": address, "Locality": locality,
                 "NodeMeta": pairs_to_json(meta), "TaggedAddresses": pairs_to_json(tagged),
             }),
         )),
@@ -185,10 +185,15 @@ fn service_json(line: &ServiceLine) -> Value {
         .iter()
         .map(|(tag, address)| (tag.clone(), json!({ "Address": address, "Port": line.port })));
     let tagged: Value = tagged.collect();
+    let ports = line.ports.iter();
+    let ports: Value = ports
+        .map(|it| json!({ "Name": it.name, "Port": it.port, "Default": it.is_default }))
+        .collect();
     json!({
         "TaggedAddresses": tagged, "Meta": pairs_to_json(&line.meta),
         "ID": line.id, "Service": line.name, "Port": line.port, "Address": line.address,
         "Tags": line.tags, "Weights": { "Passing": passing, "Warning": warning },
+        "Priority": line.priority, "Locality": line.locality, "Ports": ports,
     })
 }
 

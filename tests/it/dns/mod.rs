@@ -22,10 +22,12 @@
 //!   the recursor never responds. Unscripted questions get SERVFAIL. In-process, the responder
 //!   receives these responses on request, and its upstream queries are listed in order before the
 //!   answer, as `ask NAME TYPE [do] [cd]`. The real agent queries a recursor on loopback.
-//! - `node NAME ADDRESS [meta KEY=VALUE]… [tagged KEY=ADDRESS]…`, `service NAME on NODE [id=ID]
-//!   [port=N] [addr=ADDRESS] [tags=A,B] [tagged=KEY=ADDRESS]… [meta=KEY=VALUE]…
-//!   [weight=PASSING/WARNING]` and `check ID on NODE [service=ID] STATUS` register catalog entries,
-//!   which only later queries see. Use double quotes for a value that contains spaces.
+//! - `node NAME ADDRESS [meta KEY=VALUE]… [tagged KEY=ADDRESS]… [locality REGION/ZONE]`, `service
+//!   NAME on NODE [id=ID] [port=N] [ports=NAME:N,…] [addr=ADDRESS] [tags=A,B] [tagged=KEY=ADDRESS]…
+//!   [meta=KEY=VALUE]… [weight=PASSING/WARNING] [priority=N] [locality=REGION/ZONE]` and `check ID
+//!   on NODE [service=ID] STATUS` register catalog entries, which only later queries see. Use
+//!   double quotes for a value that contains spaces. The first of `ports` is the default, and
+//!   `/ZONE` is optional. Repeat a `check` line to change the check's status.
 //! - `query NAME for SERVICE [template] [regexp=R] [ttl=DURATION] [tags=A,!B] [near=NODE]
 //!   [nodemeta=KEY=VALUE] [ignore=CHECK] [passing] [connect]` stores a prepared query. The name `-`
 //!   means the empty name.

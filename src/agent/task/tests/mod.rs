@@ -2,6 +2,8 @@ mod persistence;
 
 mod panics;
 
+mod selection_fields;
+
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -507,6 +509,7 @@ fn foreign_check() -> CheckRegistration {
         service_id: None,
         kind: String::new(),
         definition: None,
+        has_passed: None,
     }
 }
 
@@ -589,6 +592,7 @@ async fn aliases_follow_local_and_remote_checks() {
             address: Address::new("10.0.0.2").unwrap(),
             tagged_addresses: [].into(),
             meta: [].into(),
+            locality: None,
         }),
         service: None,
         checks: Vec::new(),

@@ -111,7 +111,11 @@ fn evaluate_service_health<'a>(
     let (node, datacenter) = (options.node.as_str(), options.datacenter.folded());
     let health = LocalHealthJson {
         aggregated_status: aggregated.as_str(),
-        service: Some(AgentServiceJson::new(&service.definition, datacenter)),
+        service: Some(AgentServiceJson::new(
+            &service.definition,
+            datacenter,
+            options.locality.as_deref(),
+        )),
         checks: Some(checks.into_iter().map(|c| CheckJson::from_local(c, local, node)).collect()),
     };
     (aggregated, health)

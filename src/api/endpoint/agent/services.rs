@@ -8,7 +8,6 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use lictor_base::model::name::ServiceId;
 
-use crate::Api;
 use crate::endpoint::agent::maintenance_reason_if_enabling;
 use crate::error::ApiError;
 use crate::json::service::AgentServiceJson;
@@ -21,7 +20,8 @@ use crate::request::guard::deny_unless;
 use crate::response::{
     self, CONTENT_HASH, empty_ok_response, json_response_with_headers, to_json_bytes,
 };
-use lictor_agent::{AgentError, LocalView};
+use crate::{Api, ApiOptions};
+use lictor_agent::{AgentError, LocalService, LocalView};
 
 /// Returns the local services that the caller may read, keyed by ID.
 pub(crate) async fn list_local_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
@@ -29,8 +29,7 @@ pub(crate) async fn list_local_services(api: Api, call: ApiCall) -> Result<Respo
     let local = api.services.agent.local();
     let services = local.services.values();
     let visible = services.filter(|local| call.can_see_service(&local.definition.name));
-    let datacenter = api.options.datacenter.folded();
-    let visible = visible.map(|local| AgentServiceJson::new(&local.definition, datacenter));
+    let visible = visible.map(|local| service_json(local, &api.options));
     let filtered = filter.retain_matching(visible)?;
     let by_id: BTreeMap<&str, &AgentServiceJson<'_>> =
         filtered.iter().map(|service| (service.id, service)).collect();
@@ -44,7 +43,7 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let block = call.parse_hash_blocking_options(&api.options)?;
     let unknown = || ApiError::NotFound(format!("unknown service ID: {text}"));
     let id = ServiceId::new(&text).map_err(|_| unknown())?;
-    let (agent, datacenter) = (&api.services.agent, api.options.datacenter.folded());
+    let (agent, options) = (&api.services.agent, &api.options);
     let service_name =
         agent.local().services.get(&id).map(|service| service.definition.name.clone());
     deny_unless(service_name.is_none_or(|name| call.acl.can_read_service(&name)))?;
@@ -52,7 +51,7 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let mut watcher = agent.watch_local_view();
     if let Some((client_hash, wait)) = block {
         let changed = async {
-            while hash_local_service(&agent.local(), &id, datacenter)?
+            while hash_local_service(&agent.local(), &id, options)?
                 .is_some_and(|hash| hash == client_hash)
             {
                 watcher.changed().await;
@@ -64,23 +63,28 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let local = agent.local();
     let service = local.services.get(&id).ok_or_else(unknown)?;
     deny_unless(call.acl.can_read_service(&service.definition.name))?;
-    let hash = hash_local_service(&local, &id, datacenter)?.unwrap_or_default();
+    let hash = hash_local_service(&local, &id, options)?.unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Ok(value) = HeaderValue::from_str(&hash) {
         headers.insert(CONTENT_HASH, value);
     }
-    let visible = AgentServiceJson::new(&service.definition, datacenter).with_content_hash(hash);
+    let visible = service_json(service, options).with_content_hash(hash);
     json_response_with_headers(call.pretty, StatusCode::OK, headers, &visible)
+}
+
+fn service_json<'a>(service: &'a LocalService, options: &'a ApiOptions) -> AgentServiceJson<'a> {
+    let datacenter = options.datacenter.folded();
+    AgentServiceJson::new(&service.definition, datacenter, options.locality.as_deref())
 }
 
 /// Returns the content hash of a local service, or `None` if it is not registered.
 fn hash_local_service(
     local: &LocalView,
     id: &ServiceId,
-    datacenter: &str,
+    options: &ApiOptions,
 ) -> Result<Option<String>, ApiError> {
     let Some(service) = local.services.get(id) else { return Ok(None) };
-    let bytes = to_json_bytes(false, &AgentServiceJson::new(&service.definition, datacenter))?;
+    let bytes = to_json_bytes(false, &service_json(service, options))?;
     Ok(Some(format!("{:016x}", fnv1a(&bytes))))
 }
 

@@ -4,7 +4,6 @@
 //! which take effect only when a final command commits the restore.
 
 use std::io::{self, Read as _};
-use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
@@ -58,11 +57,18 @@ pub(crate) async fn restore_snapshot(
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot { index, provenance, parts } = decoded?;
+    let ValidatedSnapshot { index, provenance, parts, has_selection_fields } = decoded?;
     let id = uuid::Uuid::new_v4().to_string();
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
     let started = Instant::now();
-    let restored = replicate_and_commit_snapshot(&api, &call, &id, parts, grace).await;
+    let commit = CommitRestore {
+        restore: id.clone(),
+        parts: u32::try_from(parts.len()).unwrap_or(u32::MAX),
+        grace,
+        has_selection_fields,
+        keeps_check_history: true,
+    };
+    let restored = replicate_and_commit_snapshot(&api, &call, parts, commit).await;
     if restored.is_err() {
         // Discard the snapshot chunks that were already replicated. If this fails too, the leader
         // discards them after a timeout.
@@ -97,6 +103,7 @@ struct ValidatedSnapshot {
     provenance: ArchiveProvenance,
     /// The serialized catalog, split into chunks that each fit in one Raft command.
     parts: Vec<Bytes>,
+    has_selection_fields: bool,
 }
 
 /// Decodes and validates an uploaded snapshot, and serializes its catalog into chunks for Raft. The
@@ -118,7 +125,8 @@ fn decode_snapshot(
         let mut part = Vec::with_capacity(RESTORE_CHUNK_BYTES);
         let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
         if read.map_err(ArchiveError::Io).map_err(refused)? == 0 {
-            return Ok(ValidatedSnapshot { index: description.index, provenance, parts });
+            let (index, has_selection_fields) = (description.index, catalog.has_selection_fields());
+            return Ok(ValidatedSnapshot { index, provenance, parts, has_selection_fields });
         }
         parts.push(part.into());
     }
@@ -168,26 +176,14 @@ async fn send_body_to_decoder(
 async fn replicate_and_commit_snapshot(
     api: &Api,
     call: &ApiCall,
-    id: &str,
     parts: Vec<Bytes>,
-    grace: Option<Duration>,
+    commit: CommitRestore,
 ) -> Result<(), ApiError> {
-    let restore = || id.to_owned();
-    let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
     for (number, bytes) in (0..).zip(parts) {
-        propose_restore_command(
-            api,
-            call,
-            Command::StagePart(StageRestorePart { restore: restore(), number, bytes }),
-        )
-        .await?;
+        let part = StageRestorePart { restore: commit.restore.clone(), number, bytes };
+        propose_restore_command(api, call, Command::StagePart(part)).await?;
     }
-    propose_restore_command(
-        api,
-        call,
-        Command::Restore(CommitRestore { restore: restore(), parts: count, grace }),
-    )
-    .await
+    propose_restore_command(api, call, Command::Restore(commit)).await
 }
 
 async fn propose_restore_command(

@@ -128,7 +128,7 @@ fn resolve_selector(
             FieldKind::ObjectMap(fields) => (Some(FieldKind::Object(fields)), true),
             FieldKind::StrMap => (Some(FieldKind::Str), true),
             FieldKind::StrListMap => (Some(FieldKind::StrList), true),
-            FieldKind::Str | FieldKind::Number | FieldKind::Bool | FieldKind::StrList => {
+            FieldKind::Str | FieldKind::Number { .. } | FieldKind::Bool | FieldKind::StrList => {
                 (None, false)
             }
         };
@@ -152,7 +152,7 @@ fn compile_predicate(
         |reason| FilterError::InvalidValue { value: value.clone(), selector: selector(), reason };
     match (parsed.operator.kind, kind) {
         (OperatorKind::Equal, FieldKind::Str) => Ok(FilterPredicate::EqualsString(value.clone())),
-        (OperatorKind::Equal, FieldKind::Number) => {
+        (OperatorKind::Equal, FieldKind::Number { .. }) => {
             parse_number(value).map(FilterPredicate::EqualsNumber).map_err(invalid_value)
         }
         (OperatorKind::Equal, FieldKind::Bool) => {
@@ -214,7 +214,9 @@ impl FilterPredicate {
             Self::EqualsString(text) => text.is_empty(),
             // An empty string contains the empty substring, but an empty list contains no element.
             Self::Contains(text) => text.is_empty() && kind == FieldKind::Str,
-            Self::EqualsNumber(number) => *number == 0,
+            Self::EqualsNumber(number) => {
+                matches!(kind, FieldKind::Number { default } if i64::from(default) == *number)
+            }
             Self::EqualsBool(flag) => !flag,
             Self::Empty => true,
             Self::Matches(regex) => regex.is_match(""),

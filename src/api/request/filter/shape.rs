@@ -2,6 +2,8 @@
 //!
 //! The fields match Consul's, including the service mesh fields, which are always empty here.
 
+use lictor_base::model::number::Priority;
+
 /// The filterable fields of an endpoint's items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterSchema(&'static [FilterField]);
@@ -16,7 +18,10 @@ pub(in crate::request::filter) struct FilterField {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) enum FieldKind {
     Str,
-    Number,
+    Number {
+        /// The value of the field if an item omits it.
+        default: u16,
+    },
     Bool,
     StrList,
     StrMap,
@@ -68,7 +73,11 @@ const fn string(name: &'static str) -> FilterField {
 }
 
 const fn number(name: &'static str) -> FilterField {
-    FilterField { name, kind: FieldKind::Number }
+    FilterField { name, kind: FieldKind::Number { default: 0 } }
+}
+
+const fn priority(name: &'static str) -> FilterField {
+    FilterField { name, kind: FieldKind::Number { default: Priority::DEFAULT.0 } }
 }
 
 const fn boolean(name: &'static str) -> FilterField {
@@ -102,6 +111,7 @@ const NODE: &[FilterField] = &[
     string("Datacenter"),
     string_map("TaggedAddresses"),
     string_map("Meta"),
+    object("Locality", LOCALITY),
 ];
 
 const CHECK: &[FilterField] = &[
@@ -126,6 +136,9 @@ const SERVICE: &[FilterField] = &[
     object_map("TaggedAddresses", ADDRESS_AND_PORT),
     string_map("Meta"),
     number("Port"),
+    object_list("Ports", NAMED_PORT),
+    priority("Priority"),
+    object("Locality", LOCALITY),
     object("Weights", WEIGHTS),
     boolean("EnableTagOverride"),
     object("Proxy", PROXY),
@@ -148,6 +161,9 @@ const CATALOG_SERVICE: &[FilterField] = &[
     object("ServiceWeights", WEIGHTS),
     string_map("ServiceMeta"),
     number("ServicePort"),
+    object_list("ServicePorts", NAMED_PORT),
+    priority("ServicePriority"),
+    object("ServiceLocality", LOCALITY),
     boolean("ServiceEnableTagOverride"),
     object("ServiceProxy", PROXY),
     object("ServiceConnect", CONNECT),
@@ -162,6 +178,7 @@ const NODE_DUMP: &[FilterField] = &[
     string("Address"),
     string_map("TaggedAddresses"),
     string_map("Meta"),
+    object("Locality", LOCALITY),
     object_list("Services", SERVICE),
     object_list("Checks", CHECK),
 ];
@@ -187,6 +204,10 @@ const SERVICE_ACCOUNT: &[FilterField] =
     &[object("serviceaccount", &[string("namespace"), string("name"), string("uid")])];
 
 const ADDRESS_AND_PORT: &[FilterField] = &[string("Address"), number("Port")];
+
+const NAMED_PORT: &[FilterField] = &[string("Name"), number("Port"), boolean("Default")];
+
+const LOCALITY: &[FilterField] = &[string("Region"), string("Zone")];
 
 const WEIGHTS: &[FilterField] = &[number("Passing"), number("Warning")];
 

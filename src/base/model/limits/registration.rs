@@ -2,6 +2,9 @@
 
 pub const SERVICE_TAGS_MAX: usize = 512;
 
+/// Maximum number of named ports of a service instance.
+pub const SERVICE_PORTS_MAX: usize = 64;
+
 /// Maximum length of a service tag. It is large because reverse proxies such as Traefik are
 /// configured through tags, which then hold routing rules, headers and password lists.
 pub const TAG_BYTES_MAX: usize = 64 * 1024;

@@ -37,6 +37,20 @@ pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
         body.insert("Proxy".to_owned(), proxy);
         body.insert("Connect".to_owned(), json!({ "Native": mesh.is_native }));
     }
+    // Include these fields only if set, because older agents do not know them.
+    let ports = service.ports.iter();
+    let ports =
+        ports.map(|it| json!({ "Name": it.name, "Port": it.port, "Default": it.is_default }));
+    let locality = service.locality.as_ref();
+    let optional_fields = [
+        ("Ports", (!service.ports.is_empty()).then(|| ports.collect())),
+        ("Priority", (!service.priority.is_default()).then(|| json!(service.priority))),
+        ("Locality", locality.map(|it| json!({ "Region": it.region, "Zone": it.zone }))),
+    ];
+    if let Value::Object(body) = &mut body {
+        let present = optional_fields.into_iter();
+        body.extend(present.filter_map(|(key, value)| Some((key.to_owned(), value?))));
+    }
     body
 }
 

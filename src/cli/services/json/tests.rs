@@ -9,7 +9,8 @@ use lictor_base::model::definition::{
 };
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
-use lictor_base::model::number::Weights;
+use lictor_base::model::named_port::NamedPorts;
+use lictor_base::model::number::{Priority, Weights};
 
 use crate::cli::services::json::service_to_json;
 
@@ -28,6 +29,9 @@ fn definition_serializes_with_consul_field_names() {
         weights: Weights { passing: 3, warning: 0 },
         enable_tag_override: true,
         mesh: None,
+        priority: Priority::default(),
+        locality: None,
+        ports: NamedPorts::default(),
         checks: vec![
             check_definition(Probe::Ttl { ttl: Duration::from_secs(5) }),
             check_definition(Probe::Tcp { address: "a:1".to_owned(), tls: None, timing }),

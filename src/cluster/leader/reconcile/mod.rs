@@ -11,7 +11,8 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName};
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::named_port::NamedPorts;
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
@@ -138,6 +139,7 @@ fn node_attributes_from_member(member: &Member, id: &str) -> NodeAttributes {
         address: Address::Ip(member.address),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        locality: None,
     }
 }
 
@@ -177,6 +179,9 @@ fn build_consul_service(member: &Member) -> Option<Service> {
         weights: Weights::default(),
         enable_tag_override: false,
         mesh: None,
+        priority: Priority::default(),
+        locality: None,
+        ports: NamedPorts::default(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
@@ -195,6 +200,7 @@ fn build_serf_health_check(
         service_id: None,
         kind: String::new(),
         definition: None,
+        has_passed: None,
     })
 }
 

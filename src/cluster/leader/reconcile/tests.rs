@@ -57,6 +57,7 @@ fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
         service_id: None,
         kind: String::new(),
         definition: None,
+        has_passed: None,
     });
     let registration = Registration {
         node: node_name(name),
@@ -65,6 +66,7 @@ fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
             address: Address::new("10.9.9.9").unwrap(),
             tagged_addresses: BTreeMap::new(),
             meta: [("rack".to_owned(), "7".to_owned())].into(),
+            locality: None,
         }),
         service: None,
         checks: checks.collect(),
@@ -294,7 +296,13 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
     let mut catalog = Catalog::default();
     for command in [
         Command::StagePart(StageRestorePart { restore: restore.clone(), number: 0, bytes }),
-        Command::Restore(CommitRestore { restore, parts: 1, grace }),
+        Command::Restore(CommitRestore {
+            restore,
+            parts: 1,
+            grace,
+            has_selection_fields: false,
+            keeps_check_history: false,
+        }),
     ] {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, _) = apply::apply(&mut catalog, revision, now, &command);

@@ -27,6 +27,7 @@ fn catalog_with_node() -> Catalog {
         address: Address::new("10.0.0.1").unwrap(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        locality: None,
     };
     let (machine, service, checks) = (Some(machine), None, Vec::new());
     let registration = Registration { node: node_name(), node_info: machine, service, checks };

@@ -143,6 +143,20 @@ mod tests {
     }
 
     #[test]
+    fn selection_fields_survive_encoding() {
+        let service = serde_json::json!({
+            "id": "db", "name": "db", "priority": 0, "locality": { "region": "eu" },
+            "ports": [{ "name": "sql", "port": 1, "is_default": true }],
+        });
+        let checks = serde_json::json!([{ "id": "c", "status": "critical", "has_passed": true }]);
+        let command = serde_json::json!({ "op": "register", "node": "n", "service": service, "checks": checks });
+        let encoded =
+            EncodedCommand::new(serde_json::from_value(command).unwrap(), Now(0)).unwrap();
+        let decoded = EncodedCommand::decode(encoded.bytes().clone(), Now(0)).unwrap();
+        assert_eq!(decoded.command(), encoded.command());
+    }
+
+    #[test]
     fn unsupported_command_error_names_old_server() {
         let message = downgrade_update(Some(CommandLevel::BASE)).unwrap_err();
         assert!(message.starts_with("server `n3` does not support this write"), "{message}");

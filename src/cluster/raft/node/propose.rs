@@ -64,7 +64,7 @@ impl RaftNode {
     async fn encode_and_propose(
         &self,
         principal: &Principal,
-        command: Command,
+        mut command: Command,
     ) -> Result<Reply, ProposeError> {
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
@@ -72,6 +72,7 @@ impl RaftNode {
         // Reject the write if this server's disk has failed, because the server could not apply the
         // write and the client's later reads would miss it.
         self.inner.health.ensure_writable()?;
+        command.track_check_history();
         let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
         let encoded =
             self.inner.monitor.downgrade_command_for_peers(&self.inner.consensus, encoded).await?;

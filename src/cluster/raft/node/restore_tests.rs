@@ -39,7 +39,13 @@ async fn stage_backup(node: &RaftNode, bytes: &[u8]) -> u32 {
 }
 
 async fn restore(node: &RaftNode, part_count: u32) -> Revision {
-    let restore = CommitRestore { restore: "r".to_owned(), parts: part_count, grace: None };
+    let restore = CommitRestore {
+        restore: "r".to_owned(),
+        parts: part_count,
+        grace: None,
+        has_selection_fields: false,
+        keeps_check_history: false,
+    };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,
         other => panic!("{other:?}"),

@@ -26,7 +26,7 @@ fn view_with_instances(instances: u32, addresses: u32) -> View {
         let (id, tagged_addresses, meta) = Default::default();
         let registration = Registration {
             node: NodeName::new(&format!("n{at}")).unwrap(),
-            node_info: Some(NodeAttributes { id, address, tagged_addresses, meta }),
+            node_info: Some(NodeAttributes { id, address, tagged_addresses, meta, locality: None }),
             service: Some(test_service("web")),
             checks: Vec::new(),
         };

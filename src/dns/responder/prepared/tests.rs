@@ -53,8 +53,13 @@ fn parse_command(line: &str, has_query: bool) -> Command {
         [name, "on", node, address] => {
             let (tagged_addresses, meta) = Default::default();
             let address = Address::new(address).unwrap();
-            let node_input =
-                Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
+            let node_input = Some(NodeAttributes {
+                id: String::new(),
+                address,
+                tagged_addresses,
+                meta,
+                locality: None,
+            });
             let service = Some(test_service(name));
             let (node, checks) = (NodeName::new(node).unwrap(), Vec::new());
             Command::Register(Box::new(Registration {

@@ -136,6 +136,7 @@ fn upsert_node(
         address: node_info.address.clone(),
         tagged_addresses: node_info.tagged_addresses.clone(),
         meta: node_info.meta.clone(),
+        locality: node_info.locality.clone(),
         create_revision: revision,
         modify_revision: revision,
     };
@@ -235,6 +236,8 @@ fn register_check(
 ) {
     let Some(entry) = catalog.nodes.get(node) else { return };
     let service = state.service_id.as_ref().and_then(|id| entry.services.get(id));
+    let before = entry.checks.get(&state.id).cloned();
+    let has_passed_before = has_passed_before(before.as_deref(), state);
     let mut after = Check {
         node: entry.node.name.clone(),
         id: state.id.clone(),
@@ -249,11 +252,12 @@ fn register_check(
         }),
         kind: state.kind.clone(),
         definition: state.definition.clone(),
+        has_passed_before: before.as_ref().is_some_and(|before| before.has_passed_before),
         status_since: catalog.tables.clock,
         create_revision: revision,
         modify_revision: revision,
     };
-    if let Some(before) = entry.checks.get(&state.id).cloned() {
+    if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
         if after.status == before.status {
@@ -272,7 +276,19 @@ fn register_check(
     } else if after.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
+    // Set this field only after the comparison, so that it never causes a write. Revisions then
+    // stay equal even on a server that was rolled back and ignores the field.
+    after.has_passed_before = has_passed_before;
     store_check(catalog, revision, &Arc::new(after), changes);
+}
+
+/// Returns whether `state` registers a critical check that was passing or warning earlier.
+fn has_passed_before(before: Option<&Check>, state: &CheckRegistration) -> bool {
+    state.status == HealthStatus::Critical
+        && match state.has_passed {
+            Some(is_known) => is_known || before.is_some_and(Check::has_passed),
+            None => before.is_some_and(|before| before.has_passed_before),
+        }
 }
 
 pub(super) fn store_check(

@@ -19,8 +19,13 @@ fn parse_command(line: &str) -> Command {
         "node" => {
             let (tagged_addresses, meta) = Default::default();
             let address = Address::new("10.0.0.1").unwrap();
-            let node_info =
-                Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
+            let node_info = Some(NodeAttributes {
+                id: String::new(),
+                address,
+                tagged_addresses,
+                meta,
+                locality: None,
+            });
             let (service, checks) = (None, Vec::new());
             Command::Register(Box::new(Registration { node, node_info, service, checks }))
         }

@@ -5,7 +5,8 @@ use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::named_port::NamedPorts;
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::prepared_query::{QueryTemplate, ServiceQuery, TemplateKind};
 use lictor_base::model::service::Service;
 use lictor_base::model::session::{Session, SessionBehavior};
@@ -49,8 +50,13 @@ fn parse_command(line: &str) -> Command {
         ["node", name] => {
             let address = Address::new("192.0.2.1").unwrap();
             let (tagged_addresses, meta) = Default::default();
-            let node_info =
-                Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
+            let node_info = Some(NodeAttributes {
+                id: String::new(),
+                address,
+                tagged_addresses,
+                meta,
+                locality: None,
+            });
             let (node, checks) = (NodeName::new(name).unwrap(), Vec::new());
             Command::Register(Box::new(Registration { node, node_info, service: None, checks }))
         }
@@ -315,6 +321,7 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             address: Address::new(&format!("192.0.2.{octet}")).unwrap(),
             tagged_addresses: BTreeMap::new(),
             meta: meta("rack", rack),
+            locality: None,
         };
         let service = Service {
             id: ServiceId::new("web").unwrap(),
@@ -327,6 +334,9 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             weights: Weights::default(),
             enable_tag_override: false,
             mesh: None,
+            priority: Priority::default(),
+            locality: None,
+            ports: NamedPorts::default(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
@@ -340,6 +350,7 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             service_id: Some(service.id.clone()),
             kind,
             definition: None,
+            has_passed: None,
         };
         let registration = Registration {
             node: NodeName::new(node).unwrap(),

@@ -9,10 +9,12 @@ use lictor_base::model::address::Address;
 use lictor_base::model::check::{Check, CheckedService};
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
+use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Node;
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Instance;
@@ -36,7 +38,7 @@ fn all_filters(fields: &'static [FilterField], prefix: &str) -> Vec<String> {
         };
         match field.kind {
             FieldKind::Str => expand(&["S == a", "S != a", "a in S", "a not in S", "S matches a"]),
-            FieldKind::Number => expand(&["S == 1", "S != 1"]),
+            FieldKind::Number { .. } => expand(&["S == 1", "S != 1"]),
             FieldKind::Bool => expand(&["S == true", "S != true"]),
             FieldKind::StrList => expand(&["a in S", "a not in S", "S is empty"]),
             FieldKind::StrMap => expand(&["a in S", "S is empty", "S.k == a", "S.none == a"]),
@@ -77,6 +79,7 @@ fn sample_node(is_full: bool) -> Node {
         address: Address::new("10.0.0.1").unwrap(),
         tagged_addresses: map.iter().cloned().collect(),
         meta: map.into_iter().collect(),
+        locality: Locality::new(if is_full { "eu" } else { "" }, "").unwrap(),
         create_revision: Revision(1),
         modify_revision: Revision(2),
     }
@@ -84,6 +87,7 @@ fn sample_node(is_full: bool) -> Node {
 
 fn sample_service(is_full: bool) -> Service {
     let tagged = TaggedAddress { address: "a".to_owned(), port: 1 };
+    let port = NamedPort { name: "a".to_owned(), port: 1, is_default: true };
     Service {
         id: ServiceId::new("web1").unwrap(),
         name: ServiceName::new("web").unwrap(),
@@ -95,6 +99,9 @@ fn sample_service(is_full: bool) -> Service {
         weights: Weights::default(),
         enable_tag_override: true,
         mesh: None,
+        priority: Priority(is_full.into()),
+        locality: sample_node(is_full).locality,
+        ports: NamedPorts::new(is_full.then_some(port).into_iter().collect(), 0).unwrap(),
         create_revision: Revision(1),
         modify_revision: Revision(2),
     }
@@ -111,6 +118,7 @@ fn sample_check(service: Option<CheckedService>) -> Check {
         service,
         kind: String::new(),
         definition: None,
+        has_passed_before: false,
         status_since: Now(1),
         create_revision: Revision(1),
         modify_revision: Revision(2),
@@ -138,10 +146,13 @@ fn schemas_match_the_json_types() {
             weights: Weights::default(),
             enable_tag_override: true,
             mesh: None,
+            priority: Priority::default(),
+            locality: None,
+            ports: NamedPorts::default(),
             checks: Vec::new(),
             token: String::new(),
         };
-        check(FilterSchema::SERVICE, &AgentServiceJson::new(&definition, "dc1"));
+        check(FilterSchema::SERVICE, &AgentServiceJson::new(&definition, "dc1", None));
         let node_checks = Arc::new(checks);
         let instance = Instance { node, service, node_checks, service_checks: Vec::new() };
         check(FilterSchema::CATALOG_SERVICE, &CatalogServiceJson::new(&instance, "dc1"));

@@ -51,6 +51,7 @@ fn register(catalog: &mut Catalog, line: &str) {
         address: Address::new(words[1]).unwrap(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        locality: None,
     };
     let name = ServiceName::new(value("name=").unwrap_or("web")).unwrap();
     let id = ServiceId::new(value("id=").unwrap_or("web")).unwrap();
@@ -72,6 +73,7 @@ fn register(catalog: &mut Catalog, line: &str) {
             service_id,
             kind,
             definition: None,
+            has_passed: None,
         })
     };
     let awaited = value("awaited=").map(|until| CheckRegistration {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use lictor_base::model::check::Check;
 use lictor_base::model::number::Revision;
 
 use crate::catalog::apply::zones;
@@ -74,6 +75,9 @@ pub(super) fn restore(
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
+    if !restore.keeps_check_history {
+        clear_check_history(catalog);
+    }
     catalog.tables = TableRevisions {
         applied: revision,
         clock: now,
@@ -104,6 +108,18 @@ pub(super) fn restore(
     Reply::Done(revision)
 }
 
+/// Clears `has_passed_before` on all checks, as a server before version 0.4.0 does when it decodes
+/// the backup.
+fn clear_check_history(catalog: &mut Catalog) {
+    let nodes = catalog.nodes.clone();
+    let checks = nodes.values().flat_map(|entry| entry.checks.values());
+    for check in checks.filter(|check| check.has_passed_before) {
+        let check = Check { has_passed_before: false, ..Check::clone(check) };
+        // Revision 0 leaves the revisions of the node and its services unchanged.
+        catalog.put_check(&Arc::new(check), Revision(0));
+    }
+}
+
 /// Aborts a restore and discards the backup chunks uploaded for it.
 pub(super) fn abort_restore(
     catalog: &mut Catalog,
@@ -123,6 +139,15 @@ fn discard_uploaded_backup_chunks(catalog: &mut Catalog, changes: &mut Changes) 
 }
 
 impl Catalog {
+    /// Returns whether any node or service has a priority, a locality or named ports.
+    #[must_use]
+    pub fn has_selection_fields(&self) -> bool {
+        self.nodes.values().any(|entry| {
+            entry.node.locality.is_some()
+                || entry.services.values().any(|service| service.has_selection_fields())
+        })
+    }
+
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of
     /// sequence or belongs to another restore.
     pub(in crate::catalog) fn try_append_backup_chunk(

@@ -1,10 +1,14 @@
 //! Maps nodes, services and checks to the fields of Consul's `RegisterRequest`.
 
+use std::sync::Arc;
+
 use lictor_base::model::check::{Check, CheckedService, ExternalCheckDefinition};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::locality::Locality;
 use lictor_base::model::mesh::MeshConfig;
+use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::{Meta, Node};
-use lictor_base::model::number::Weights;
+use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::service::{Service, TaggedAddress};
 use rmpv::Value;
 use serde_json::Value as Json;
@@ -20,6 +24,7 @@ record!(Node {
     address: "Address",
     tagged_addresses: "TaggedAddresses",
     meta: "NodeMeta",
+    locality: "" as LocalityField,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
 });
@@ -31,15 +36,20 @@ record!(Service {
     address: "Address",
     tagged_addresses: "TaggedAddresses",
     meta: "" as ServiceMeta,
-    port: "Port",
+    port: "" as DefaultPort,
     weights: "Weights",
     enable_tag_override: "EnableTagOverride",
     mesh: "" as MeshFields,
+    priority: "" as PriorityField,
+    locality: "" as LocalityField,
+    ports: "" as PortsField,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
 });
 
 record!(TaggedAddress { address: "Address", port: "Port" });
+
+record!(NamedPort { name: "Name", port: "Port", is_default: "Default" });
 
 record!(CheckedService { id: "ServiceID", name: "ServiceName", tags: "ServiceTags" });
 
@@ -82,6 +92,7 @@ impl ConsulCodec for Check {
             ("Type", self.kind.pack()),
             ("Definition", self.definition.pack()),
             ("LictorSince", self.status_since.pack()),
+            ("", optional_entry("LictorHasPassed", self.has_passed_before.then_some(true.into()))),
             ("CreateIndex", self.create_revision.pack()),
             ("ModifyIndex", self.modify_revision.pack()),
         ])
@@ -105,10 +116,84 @@ impl ConsulCodec for Check {
             service: has_service.then(|| CheckedService::unpack(check)).transpose()?,
             kind: field(check, "Type")?,
             definition,
+            has_passed_before: field(check, "LictorHasPassed")?,
             status_since: field(check, "LictorSince")?,
             create_revision: field(check, "CreateIndex")?,
             modify_revision: field(check, "ModifyIndex")?,
         })
+    }
+}
+
+/// Returns a map with one entry, or nil if there is no value. Flattening nil adds no entry.
+fn optional_entry(name: &str, value: Option<Value>) -> Value {
+    value.map_or(Value::Nil, |value| map([(name, value)]))
+}
+
+/// The `Port` of a service. Consul 1.22 stores 0 for a service with `Ports`. lictor stores the
+/// default port, for the Consul versions that ignore `Ports`.
+struct DefaultPort(u16);
+
+impl ConsulCodec for DefaultPort {
+    fn pack(&self) -> Value {
+        map([("Port", self.0.pack())])
+    }
+
+    fn unpack(service: &Value) -> Result<Self, String> {
+        let ports: Vec<NamedPort> = field(service, "Ports")?;
+        let default = ports.iter().find(|port| port.is_default).map(|port| port.port);
+        Ok(Self(default.unwrap_or(field(service, "Port")?)))
+    }
+}
+
+/// The `Ports` of a service. An invalid list is dropped, so that the service is still restored.
+struct PortsField(NamedPorts);
+
+impl ConsulCodec for PortsField {
+    fn pack(&self) -> Value {
+        let ports = || self.0.iter().map(NamedPort::pack).collect();
+        optional_entry("Ports", (!self.0.is_empty()).then(ports))
+    }
+
+    fn unpack(service: &Value) -> Result<Self, String> {
+        Ok(Self(NamedPorts::new(field(service, "Ports")?, 0).unwrap_or_default()))
+    }
+}
+
+/// The `Locality` of a node or a service. An invalid one is dropped, like invalid `Ports`.
+struct LocalityField(Option<Arc<Locality>>);
+
+impl ConsulCodec for LocalityField {
+    fn pack(&self) -> Value {
+        let pack = |it: &Locality| map([("Region", it.region.pack()), ("Zone", it.zone.pack())]);
+        optional_entry("Locality", self.0.as_deref().map(pack))
+    }
+
+    fn unpack(parent: &Value) -> Result<Self, String> {
+        let locality = map_entry(parent, "Locality");
+        // Also accept the lowercase names that these fields have in Consul's JSON files.
+        let name = |key: &str| {
+            let text: Option<String> = field(locality, key)?;
+            text.map_or_else(|| field::<String>(locality, &key.to_ascii_lowercase()), Ok)
+        };
+        Ok(Self(Locality::new(&name("Region")?, &name("Zone")?).unwrap_or_default()))
+    }
+}
+
+/// The priority of a service, which Consul does not have.
+struct PriorityField(Priority);
+
+impl ConsulCodec for PriorityField {
+    fn pack(&self) -> Value {
+        optional_entry("LictorPriority", (!self.0.is_default()).then(|| self.0.0.pack()))
+    }
+
+    fn unpack(service: &Value) -> Result<Self, String> {
+        let is_set = !map_entry(service, "LictorPriority").is_nil();
+        Ok(Self(if is_set {
+            Priority(field(service, "LictorPriority")?)
+        } else {
+            Priority::default()
+        }))
     }
 }
 

@@ -2,10 +2,12 @@
 //! would reject.
 
 use expect_test::{Expect, expect};
+use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
 use serde_json::{Value as Json, json};
 
-use super::packed::ConsulCodec as _;
+use super::packed::{ConsulCodec as _, map_entry};
+use super::save::state_file_reader;
 use super::{consul_compat, load};
 use crate::catalog::archive::table_stats;
 use crate::catalog::archive::tests::RULE_PARSER;
@@ -183,4 +185,27 @@ fn unportable_templates_are_hidden_from_consul() {
         assert!(!accepts(regexp, "web"), "{regexp}");
     }
     assert!(!accepts("", "${1 / 0}"));
+}
+
+#[test]
+fn selection_fields_survive_a_snapshot() {
+    let lines = r#"0 {"Node": "n", "Address": "a", "Locality": {"region": "eu"}, "Service": {"ID": "s", "Service": "s", "Port": 0, "LictorPriority": 0, "Locality": {"Region": "eu", "Zone": "a"}, "Ports": [{"Name": "admin", "Port": 81}, {"Name": "http", "Port": 80, "Default": true}]}}
+        0 {"Node": "n", "Address": "a", "Check": {"Node": "n", "CheckID": "c", "Status": "critical", "LictorHasPassed": true}}"#;
+    let mut bytes = build_state_file(lines);
+    // Load Consul's records first, and then those that lictor saves.
+    for _ in 0..2 {
+        let (catalog, _) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();
+        let entry = catalog.nodes.get("n").unwrap();
+        let service = entry.services.get("s").unwrap();
+        assert_eq!((service.port, service.ports.find("ADMIN")), (80, Some(81)));
+        assert_eq!(service.priority.0, 0);
+        assert_eq!(service.locality.as_ref().unwrap().to_string(), "eu/a");
+        assert_eq!(entry.node.locality.as_ref().unwrap().to_string(), "eu");
+        assert!(entry.checks.get("c").unwrap().has_passed());
+        assert_eq!(map_entry(&service.pack(), "Port").as_u64(), Some(80));
+        bytes.clear();
+        let datacenter = Datacenter::new("dc1").unwrap();
+        let mut saved = state_file_reader(&catalog, &datacenter);
+        std::io::copy(&mut saved, &mut bytes).unwrap();
+    }
 }

@@ -1,0 +1,78 @@
+//! Keeps the sync working while a server is too old to store a priority, a locality or named ports.
+//!
+//! An old server ignores these fields. An upgraded server drops a locality and refuses the other
+//! two, so the agent registers the service again without them. In each case the catalog differs
+//! from the local state after a successful write. The agent then rewrites the affected entries only
+//! once per `RETRY_INTERVAL`, until the servers store the fields.
+
+use std::time::Duration;
+
+use lictor_base::model::service::Service;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::command::Registration;
+use lictor_state::catalog::{Command, View};
+
+/// Tracks whether the servers dropped fields that this agent registered.
+#[derive(Debug, Default)]
+pub(crate) struct DroppedFields {
+    /// The time of the next full sync that sends the fields again. `None` if none were dropped.
+    retry_at: Option<Now>,
+    has_warned: bool,
+}
+
+impl DroppedFields {
+    pub(super) fn retry_at(&self) -> Option<Now> {
+        self.retry_at
+    }
+
+    /// Cancels the retry, because a full sync is about to send all fields.
+    pub(super) fn cancel_retry(&mut self) {
+        self.retry_at = None;
+    }
+
+    /// Schedules a retry if `view` lacks the selection fields of a registration that succeeded.
+    pub(super) fn verify_write(&mut self, written: &Registration, view: &View, now: Now) {
+        let Some(entry) = view.node(written.node.folded()) else { return };
+        let is_stored = match &written.service {
+            Some(service) => {
+                entry.services.get(&service.id).is_none_or(|it| it.has_selection_fields())
+            }
+            None => entry.node.locality.is_some(),
+        };
+        if is_stored {
+            return;
+        }
+        self.retry_at.get_or_insert(now.after(RETRY_INTERVAL));
+        if !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                "the catalog cannot store `priority`, `locality` and `ports` until every server is \
+                 known to run lictor 0.4.0 or newer; until then, DNS treats a standby as a primary"
+            );
+        }
+    }
+}
+
+/// Returns a copy of the command's registration if it sets a priority, a locality or named ports.
+pub(super) fn registration_with_selection_fields(command: &Command) -> Option<Box<Registration>> {
+    match command {
+        Command::Register(it) if it.has_selection_fields() => Some(it.clone()),
+        _ => None,
+    }
+}
+
+/// Returns a command that registers the service without its selection fields, or `None` if the
+/// registration has no service.
+pub(super) fn without_selection_fields(registration: &Registration) -> Option<Command> {
+    let mut registration = Box::new(registration.clone());
+    registration.service.as_mut()?.clear_selection_fields();
+    Some(Command::Register(registration))
+}
+
+/// Returns whether `stored` is the form in which an old server stores `desired`.
+pub(super) fn lacks_only_selection_fields(stored: &Service, desired: &Service) -> bool {
+    let mut desired = desired.clone();
+    desired.clear_selection_fields();
+    stored.eq_case_sensitive(&desired)
+}
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);

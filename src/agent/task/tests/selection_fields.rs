@@ -1,0 +1,76 @@
+//! Tests that priority, locality and check history reach the catalog, also with old servers.
+
+use std::sync::Arc;
+
+use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::locality::Locality;
+use lictor_base::model::number::Priority;
+use lictor_base::model::service::Service;
+use lictor_state::catalog::CommandLevel;
+
+use super::seconds;
+use crate::fixture::{
+    AgentHarness, HarnessOptions, advance_time, check_id, service, service_id, ttl_check,
+};
+
+fn stored_service(harness: &AgentHarness) -> Arc<Service> {
+    Arc::clone(harness.reader.load().node("n1").unwrap().services.get("db").unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn fields_reach_the_catalog_after_the_last_server_is_upgraded() {
+    let locality = Locality::new("eu", "a").unwrap();
+    let options = HarnessOptions { locality: locality.clone(), ..HarnessOptions::default() };
+    let harness = AgentHarness::start(options);
+    *harness.cluster.level.lock().unwrap() = CommandLevel::RECORD_CASE;
+    let checks = vec![ttl_check("c", 999)];
+    let standby = ServiceDefinition { priority: Priority(2), ..service("db", checks) };
+    harness.agent.register_service(standby, false).await.unwrap();
+    assert!(!stored_service(&harness).has_selection_fields());
+    // Changes of the output cause incremental syncs, but no writes of their own.
+    let change_output_for_two_minutes = async || {
+        for number in 0..120 {
+            let (id, output) = (check_id("c"), number.to_string());
+            harness.agent.update_ttl(&id, HealthStatus::Passing, output).await.unwrap();
+            advance_time(seconds(1)).await;
+        }
+    };
+    let before = harness.cluster.applied_count();
+    change_output_for_two_minutes().await;
+    let writes = harness.cluster.applied_count() - before;
+    assert!(writes <= 8, "{writes} writes");
+    *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
+    change_output_for_two_minutes().await;
+    let stored = stored_service(&harness);
+    assert_eq!((stored.priority, &stored.locality), (Priority(2), &locality));
+    assert_eq!(harness.reader.load().node("n1").unwrap().node.locality, locality);
+    let local = harness.agent.local();
+    assert_eq!(local.services.get(&service_id("db")).unwrap().definition.locality, None);
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_history_survives_a_restart_with_an_empty_catalog() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || {
+        AgentHarness::start(HarnessOptions {
+            data_dir: Some(dir.path()),
+            ..HarnessOptions::default()
+        })
+    };
+    let harness = start();
+    let definition = service("db", vec![ttl_check("failed", 999), ttl_check("never", 999)]);
+    harness.agent.register_service(definition.clone(), false).await.unwrap();
+    for status in [HealthStatus::Passing, HealthStatus::Critical] {
+        harness.agent.update_ttl(&check_id("failed"), status, String::new()).await.unwrap();
+    }
+    harness.agent.register_service(definition, false).await.unwrap();
+    harness.shutdown().await;
+    let harness = start();
+    harness.agent.wait_for_catalog_sync().await;
+    let view = harness.reader.load_full();
+    let checks = view.node("n1").unwrap().checks.values();
+    assert_eq!(checks.map(|check| check.has_passed()).collect::<Vec<_>>(), [true, false]);
+    harness.shutdown().await;
+}
