@@ -29,7 +29,7 @@
 //! | topic | code |
 //! |---|---|
 //! | startup and shutdown | `server/start.rs`, `server/running` |
-//! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/instances` selects instances by the rule in `dns/responder/eligibility.rs` |
+//! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/instances` selects instances by the rules in `state/catalog/selection.rs` |
 //! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
 //! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
 //! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |

@@ -25,9 +25,10 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, LogLevel};
-use lictor_state::acl::{AclsDisabled, Authorizer, DnsPermissions, MissingRule, TokenResolver};
+use lictor_state::acl::{AclsDisabled, Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::NodeAttributes;
+use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::{Catalog, Command, Reply, View};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer, RaftPeer,
@@ -179,7 +180,7 @@ impl AgentBackend for StubBackend {
         &'a self,
         request: &'a ExplainRequest,
         _: &'a Authorizer,
-        _: Option<DnsPermissions>,
+        _: Option<DnsProfile>,
     ) -> ExplainFuture<'a> {
         Box::pin(async move { Err(format!("{request:?}")) })
     }

@@ -82,8 +82,9 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, LogLevel, UiSettings};
-use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
+use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
+use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
@@ -150,8 +151,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
     /// Returns the metrics collected in `window`.
     fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot;
-    /// Explains a DNS answer, limited to what `viewer` may see. `permissions` replaces this agent's
-    /// DNS token when a server explains on behalf of a client agent.
+    /// Explains a DNS answer, limited to what `viewer` may see. `profile` replaces this agent's
+    /// own when a server explains on behalf of a client agent.
     ///
     /// # Errors
     /// Returns a human-readable message if the question is invalid.
@@ -159,7 +160,7 @@ pub trait AgentBackend: Send + Sync + 'static {
         &'a self,
         request: &'a ExplainRequest,
         viewer: &'a Authorizer,
-        permissions: Option<DnsPermissions>,
+        profile: Option<DnsProfile>,
     ) -> ExplainFuture<'a>;
     /// Returns the current `dns_config` settings.
     fn dns_settings(&self) -> DnsSettings;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::dns_config::{DnsAccessList, DnsConfig, DnsSettings};
+use lictor_base::model::dns_config::{DnsAccessList, DnsConfig, DnsSettings, SelectionPolicy};
 use lictor_base::model::forward_config::ForwardConfig;
 use lictor_base::model::limits::{
     BLOCKING_WAIT_DEFAULT_MS, BLOCKING_WAIT_MAX_MS, CHECK_OUTPUT_BYTES_MAX, KV_VALUE_BYTES_MAX,
@@ -256,6 +256,8 @@ impl Config {
         } else {
             (PrimaryConfig::default(), self.dns_primary.zones.clone())
         };
+        let selection =
+            SelectionPolicy { node: Some(node.clone()), ..(*self.dns.selection).clone() };
         DnsConfig {
             domain: self.domain.clone(),
             alt_domain: self.alt_domain.clone(),
@@ -266,7 +268,7 @@ impl Config {
             access: self.dns_access.clone(),
             primary,
             server_zones: zones_of_servers,
-            settings: self.dns.clone(),
+            settings: DnsSettings { selection: selection.into(), ..self.dns.clone() },
         }
     }
 

@@ -20,7 +20,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, LogLevel, SeedAddress};
-use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
+use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
+use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use serde_json::Value;
@@ -269,9 +270,9 @@ impl AgentBackend for RunningAgentHandle {
         &'a self,
         request: &'a ExplainRequest,
         viewer: &'a Authorizer,
-        permissions: Option<DnsPermissions>,
+        profile: Option<DnsProfile>,
     ) -> ExplainFuture<'a> {
-        Box::pin(self.responder.explain(request, viewer, permissions))
+        Box::pin(self.responder.explain(request, viewer, profile))
     }
 
     fn dns_settings(&self) -> DnsSettings {

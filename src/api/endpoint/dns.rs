@@ -6,11 +6,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::response::Response;
+use lictor_base::model::dns_config::{DnsSettings, SelectionPolicy};
 use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
 
 use crate::Api;
-use crate::endpoint::drain;
+use crate::endpoint::{drain, fail_open};
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
@@ -22,6 +23,14 @@ pub(crate) fn routes() -> Routes {
     Routes::default()
         .route("/v1/dns/explain", get(explain_dns_query))
         .route("/v1/dns/drain", get(drain::get_drain_report))
+        .route("/v1/dns/fail-open", get(fail_open::list_services_failing_open))
+}
+
+/// Returns the selection policy of the agent that was asked, which may have forwarded the request
+/// to this server.
+pub(super) fn selection_policy<'a>(call: &'a ApiCall, own: &'a DnsSettings) -> &'a SelectionPolicy {
+    let profile = call.agent().and_then(|agent| agent.dns_profile.as_deref());
+    profile.map_or(&own.selection, |profile| &profile.selection)
 }
 
 /// Explains each stage of answering a DNS query, from the question to the encoded response. The
@@ -35,9 +44,8 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
     call.require_local_datacenter(&api.options)?;
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let explain_request = parse_explain_request(&call)?;
-    let permissions = call.agent().and_then(|agent| agent.dns_permissions.as_deref().cloned());
-    let explanation =
-        api.services.backend.explain_dns(&explain_request, &call.acl, permissions).await;
+    let profile = call.agent().and_then(|agent| agent.dns_profile.as_deref().cloned());
+    let explanation = api.services.backend.explain_dns(&explain_request, &call.acl, profile).await;
     match (explanation.map_err(ApiError::Invalid)?, &api.services.relay) {
         (None, Some(servers)) => forward_dns_api_request(&api, &call, servers).await,
         (mut explanation, _) => {

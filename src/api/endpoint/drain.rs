@@ -9,14 +9,17 @@ use std::sync::Arc;
 use axum::response::Response;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::drain::DrainReport;
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::service::CONSUL_SERVICE;
+use lictor_state::acl::Authorizer;
+use lictor_state::catalog::selection::{InstanceCriteria, Selection};
+use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Instance, View};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
+use crate::endpoint::dns::selection_policy;
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
@@ -72,11 +75,9 @@ async fn build_drain_report(
     }
     let is_drained =
         |it: &Instance| it.node.name == *node && id.as_ref().is_none_or(|id| it.service.id == *id);
-    let is_in_dns = |it: &Arc<Instance>| match it.status() {
-        HealthStatus::Passing => true,
-        HealthStatus::Warning => !settings.only_passing,
-        HealthStatus::Critical => false,
-    };
+    let (acl, only_passing) = (&Authorizer::allow_all(), settings.only_passing);
+    let policy = selection_policy(call, settings);
+    let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
     let ids = view.node(node.folded()).into_iter().flat_map(|entry| entry.services.keys());
     for instance in ids.filter_map(|id| view.instance(node, id)).filter(|it| is_drained(it)) {
@@ -84,13 +85,29 @@ async fn build_drain_report(
         report.services.insert(instance.service.name.folded().to_owned());
     }
     for name in report.services.iter().filter(|name| *name != CONSUL_SERVICE) {
-        let all = view.service(name).into_iter().flat_map(|service| service.instances.values());
-        let mut healthy = all.filter(|it| is_in_dns(it)).peekable();
-        if healthy.peek().is_some() && healthy.all(|it| is_drained(it)) {
+        if view.service(name).is_some_and(|it| is_last_drained(it, criteria, is_drained)) {
             report.last_of.insert(name.clone());
         }
     }
     Ok(DrainReport { ttl: prepared_query_ttl_max(&view, &report), ..report })
+}
+
+/// Returns whether draining takes a service's last healthy instance out of DNS or, if the service
+/// already fails open, its last instance.
+fn is_last_drained(
+    service: &ServiceEntry,
+    criteria: InstanceCriteria<'_>,
+    is_drained: impl Fn(&Instance) -> bool,
+) -> bool {
+    let all = || service.instances.values();
+    let remaining = || all().filter(|it| !is_drained(it));
+    let is_healthy = |it: &Arc<Instance>| criteria.exclusion(it).is_none();
+    if all().any(is_healthy) {
+        return !remaining().any(is_healthy);
+    }
+    let (before, after) =
+        (Selection::new(service, criteria), Selection::among(&service.name, remaining(), criteria));
+    before.failing_open.is_some() && after.failing_open.is_none()
 }
 
 /// Returns the longest DNS TTL, in seconds, among the prepared queries that may return one of the

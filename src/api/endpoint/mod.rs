@@ -7,6 +7,8 @@ pub(crate) mod dns;
 
 mod drain;
 
+mod fail_open;
+
 pub(crate) mod catalog;
 
 pub(crate) mod health;

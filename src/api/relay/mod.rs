@@ -15,10 +15,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::dns_config::SelectionPolicy;
 use lictor_base::model::limits::HTTP_BODY_EXEMPT_BYTES;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_state::acl::DnsPermissions;
+use lictor_state::catalog::selection::DnsProfile;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -96,10 +98,10 @@ pub struct RelayingAgent {
     pub(crate) default_secret: Option<TokenSecret>,
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
-    /// The ACL permissions with which the forwarding agent answers DNS queries. They are sent with
-    /// `/v1/dns/*` requests, so that the receiving server computes the answer that the agent would
-    /// give.
-    pub(crate) dns_permissions: Option<Arc<DnsPermissions>>,
+    /// The permissions and rules with which the forwarding agent answers DNS queries. They are sent
+    /// with `/v1/dns/*` requests, so that the receiving server computes the answer that the agent
+    /// would give.
+    pub(crate) dns_profile: Option<Arc<DnsProfile>>,
 }
 
 /// The JSON value of the [`RELAYED_BY`] header, which describes the forwarding agent.
@@ -115,7 +117,9 @@ struct RelayedByHeader {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lends_secret: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    dns_rights: Option<Arc<DnsPermissions>>,
+    dns_rights: Option<DnsPermissions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dns_selection: Option<Arc<SelectionPolicy>>,
 }
 
 impl Default for RelayedByHeader {
@@ -132,6 +136,7 @@ impl Default for RelayedByHeader {
             is_abroad: false,
             lends_secret: false,
             dns_rights: None,
+            dns_selection: None,
         }
     }
 }
@@ -145,8 +150,9 @@ impl RelayingAgent {
         let header_value: RelayedByHeader = header_value.unwrap_or_default();
         let RelayedByHeader { node, discovery_stale_max_ms, translates_wan, is_abroad, .. } =
             header_value;
-        let RelayedByHeader { takes_unprintable, takes_cached, lends_secret, dns_rights, .. } =
-            header_value;
+        let RelayedByHeader { takes_unprintable, takes_cached, lends_secret, .. } = header_value;
+        let selection = header_value.dns_selection.unwrap_or_default();
+        let dns_rights = header_value.dns_rights.filter(|_| !is_abroad);
         let age_max = Duration::from_millis(discovery_stale_max_ms);
         Self {
             node,
@@ -160,7 +166,8 @@ impl RelayingAgent {
             is_cross_dc: is_abroad,
             default_secret: None,
             uses_default_secret: lends_secret,
-            dns_permissions: dns_rights.filter(|_| !is_abroad),
+            dns_profile: dns_rights
+                .map(|permissions| Arc::new(DnsProfile { permissions, selection })),
         }
     }
 }
@@ -192,7 +199,7 @@ pub(crate) fn local_agent_forwarding_info(api: &Api, rules: Arc<HttpRules>) -> R
         is_cross_dc: false,
         default_secret: api.services.tokens.token_secret_for_principal(&Principal::Anonymous),
         uses_default_secret: false,
-        dns_permissions: None,
+        dns_profile: None,
     }
 }
 
@@ -255,17 +262,20 @@ pub(crate) async fn forward_to_primary(
     forward_with_caller_token(call, relay, (method, &target), body).await
 }
 
-/// Forwards a `/v1/dns/*` GET request to a lictor server, along with the ACL permissions that this
-/// agent uses to answer DNS queries.
+/// Forwards a `/v1/dns/*` GET request to a lictor server, along with the permissions and rules
+/// that this agent uses to answer DNS queries.
 pub(crate) async fn forward_dns_api_request(
     api: &Api,
     call: &ApiCall,
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, ApiError> {
     let target = format!("{}?{}", call.path(), call.params.to_query_string());
-    let dns_rights = Some(Arc::new(DnsPermissions::from_token_resolver(&*api.services.tokens)));
+    let profile = DnsProfile {
+        permissions: DnsPermissions::from_token_resolver(&*api.services.tokens),
+        selection: api.services.backend.dns_settings().selection,
+    };
     let agent = RelayingAgent {
-        dns_permissions: dns_rights,
+        dns_profile: Some(Arc::new(profile)),
         ..local_agent_forwarding_info(api, api.services.rules.load_full())
     };
     forward_with_caller_token(
@@ -346,7 +356,8 @@ pub(crate) fn build_forwarded_request_head(
         translates_wan: agent.translates_wan,
         is_abroad: agent.is_cross_dc,
         lends_secret,
-        dns_rights: agent.dns_permissions.clone(),
+        dns_rights: agent.dns_profile.as_ref().map(|profile| profile.permissions.clone()),
+        dns_selection: agent.dns_profile.as_ref().and_then(|it| it.selection_if_configured()),
     };
     let relayed_by = serde_json::to_vec(&relayed_by).unwrap_or_default();
     if let Ok(relayed_by) = HeaderValue::from_bytes(&relayed_by) {

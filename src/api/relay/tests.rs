@@ -20,7 +20,7 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         is_cross_dc: false,
         default_secret: None,
         uses_default_secret: false,
-        dns_permissions: None,
+        dns_profile: None,
     };
     let relayed = build_forwarded_request_head(&agent, [127, 0, 0, 1].into(), &head);
     let mut output = format!("{} {}\n", relayed.method(), relayed.uri());

@@ -150,6 +150,8 @@ pub enum InstanceVerdict {
     Hidden,
     /// The instance does not have the requested tag.
     OtherTag,
+    /// The instance does not have the requested named port.
+    OtherPort,
     /// The instance or its node does not have the requested metadata.
     OtherMeta,
     /// The query asks for a service mesh proxy, and the instance is not one.
@@ -158,6 +160,10 @@ pub enum InstanceVerdict {
     Critical,
     /// One of the instance's checks is warning, and `only_passing` is set.
     Warning,
+    /// Another instance has a lower priority number.
+    Standby,
+    /// `prefer` is set, and another instance is nearer to the agent.
+    Distant,
     /// The instance has no record of the requested type.
     OtherType,
     /// Another instance yields an identical DNS record, which the answer contains only once.
@@ -181,10 +187,13 @@ impl InstanceVerdict {
             Self::Eligible => "eligible",
             Self::Hidden => "hidden",
             Self::OtherTag => "other_tag",
+            Self::OtherPort => "other_port",
             Self::OtherMeta => "other_meta",
             Self::Mesh => "mesh",
             Self::Critical => "critical",
             Self::Warning => "warning",
+            Self::Standby => "standby",
+            Self::Distant => "distant",
             Self::OtherType => "other_type",
             Self::Duplicate => "duplicate",
             Self::AliasBesideAddresses => "cname_conflict",

@@ -1,12 +1,13 @@
 //! Implements `lictor status`, which summarizes the leader, nodes and services, with the most
 //! urgent problems first.
 //!
-//! It uses only endpoints that Consul also has, and stale reads, so that it works while there is no
-//! leader.
+//! It requires only endpoints that Consul also has, and uses stale reads, so that it works while
+//! there is no leader.
 
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::time::parse_duration;
 use serde::de::DeserializeOwned;
 
@@ -85,7 +86,19 @@ async fn fetch_status_data(
     // endpoint of the web UI includes only failing ones.
     let nodes = fetch_json_or_default(client, "/v1/internal/ui/nodes").await?;
     let servers = fetch_server_health(client).await?;
-    Ok(StatusData { leader, servers, nodes, notices })
+    let failing_open = fetch_services_failing_open(client).await?;
+    Ok(StatusData { leader, servers, nodes, notices, failing_open })
+}
+
+/// Fetches the services that fail open. The list is empty if the agent lacks the endpoint.
+async fn fetch_services_failing_open(
+    client: &AgentClient,
+) -> Result<Vec<FailOpenReport>, CliError> {
+    let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/dns/fail-open")).await?;
+    match response.status {
+        200 => decode_json(ERROR_CONTEXT, &response.body),
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Fetches the agent's messages for the operator (`Stats.notices` in `/v1/agent/self`). The list is

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 
 use crate::cli::api::catalog::HealthCheck;
@@ -75,10 +76,19 @@ fn render_summary(report: &StatusReport) -> String {
         names => format!("Servers    disk full on {names}\n"),
     };
     let notices = report.notices.iter().map(|notice| format!("Notice     {notice}\n"));
-    let notices = notices.collect::<Vec<_>>().concat();
+    let failing_open = report.failing_open.iter().map(fail_open_line);
+    let notices = notices.chain(failing_open).collect::<Vec<_>>().concat();
     format!(
         "Leader     {leader}\n{servers}{notices}Nodes      {nodes}\nServices   {services}\nInstances  {instances}"
     )
+}
+
+fn fail_open_line(report: &FailOpenReport) -> String {
+    let FailOpenReport { service, tag, port_name, healthy, instances } = report;
+    let tag = tag.as_ref().map(|tag| format!(", tag {tag}")).unwrap_or_default();
+    let port = port_name.as_ref().map(|name| format!(", port {name}")).unwrap_or_default();
+    let health = format!("{healthy} of {instances} healthy");
+    format!("Fail-open  {service}{tag}{port}: {health}; DNS includes failing instances\n")
 }
 
 /// Formats a total and its breakdown by status, such as `12: 1 critical, 11 passing`.

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,7 @@ use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
 use crate::cli::api::operator::OperatorServerHealth;
 
 /// The agent's responses from which the report is built.
+#[derive(Default)]
 pub(super) struct StatusData {
     /// The leader's `ip:port`; empty if there is no leader.
     pub(super) leader: String,
@@ -17,6 +19,7 @@ pub(super) struct StatusData {
     pub(super) servers: Vec<OperatorServerHealth>,
     pub(super) nodes: Vec<NodeInfo>,
     pub(super) notices: Vec<String>,
+    pub(super) failing_open: Vec<FailOpenReport>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -32,6 +35,9 @@ pub(super) struct StatusReport {
     /// The queried agent's messages for the operator, from `Stats.notices` in `/v1/agent/self`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) notices: Vec<String>,
+    /// The services whose DNS answers include failing instances.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) failing_open: Vec<FailOpenReport>,
     /// Sorted by severity, most urgent first, and then by name.
     pub(super) nodes: Vec<NodeStatusReport>,
     pub(super) services: Vec<ServiceStatusReport>,
@@ -137,8 +143,8 @@ impl StatusReport {
             .sort_by(|one, other| (one.status, &one.service).cmp(&(other.status, &other.service)));
         let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
-        let notices = data.notices;
-        Self { leader: data.leader, leader_node, full_disks, notices, nodes, services }
+        let StatusData { leader, notices, failing_open, .. } = data;
+        Self { leader, leader_node, full_disks, notices, failing_open, nodes, services }
     }
 
     /// Reduces the output and notes of every check to a one-line summary.

@@ -62,8 +62,7 @@ fn long_lists_are_truncated() {
 
 #[test]
 fn missing_leader_is_reported() {
-    let data =
-        StatusData { leader: String::new(), servers: vec![], nodes: vec![], notices: vec![] };
+    let data = StatusData::default();
     expect![[r#"
         Leader     none: writes fail, and answers may be stale
         Nodes      0
@@ -83,7 +82,7 @@ fn servers_with_full_disks_are_listed() {
         leader: "10.0.0.1:8300".to_owned(),
         servers: serde_json::from_value(servers).unwrap(),
         nodes: vec![],
-        notices: vec![],
+        ..StatusData::default()
     };
     expect![[r#"
         Leader     10.0.0.1:8300
@@ -105,6 +104,7 @@ fn agent_notices_are_printed() {
         servers: vec![],
         nodes: vec![],
         notices: serde_json::from_value::<AgentSelf>(stats).unwrap().into_messages_for_operator(),
+        ..StatusData::default()
     };
     expect![[r#"
         Leader     10.0.0.1:8300
@@ -127,7 +127,7 @@ fn leader_is_identified_among_nodes_sharing_an_address() {
             leader: "[::1]:8300".to_owned(),
             servers: serde_json::from_value(servers).unwrap(),
             nodes: serde_json::from_value(json!([node("a", 9300), node("b", port)])).unwrap(),
-            notices: vec![],
+            ..StatusData::default()
         };
         assert_eq!(StatusReport::from_data(data).leader_node, "b");
     }
@@ -190,7 +190,7 @@ fn render_status(
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: serde_json::from_value(nodes.collect()).unwrap(),
-        notices: vec![],
+        ..StatusData::default()
     };
     render_report(&StatusReport::from_data(data), width, all)
 }

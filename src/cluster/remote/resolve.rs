@@ -2,9 +2,11 @@
 //! replies as opaque bytes.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use lictor_base::model::dns_config::SelectionPolicy;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_state::acl::DnsPermissions;
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
@@ -31,6 +33,9 @@ pub struct ResolveRequest {
     /// its own access lists. If `None`, the server applies its own DNS token and access lists.
     #[serde(default)]
     pub rights: Option<DnsPermissions>,
+    /// The forwarding agent's `prefer` and `fail_open` settings; `None` if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Arc<SelectionPolicy>>,
     /// An ID for a signed DNS UPDATE, which stays the same when the agent retries this RPC call. It
     /// lets the server distinguish such a retry from a separate, identical UPDATE message.
     #[serde(default, skip_serializing_if = "Option::is_none")]

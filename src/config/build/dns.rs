@@ -1,15 +1,18 @@
 //! Reads the DNS settings: `dns_config`, `domain` and `alt_domain`.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use lictor_base::model::dns_config::{
-    DnsAccessList, DnsSettings, PerService, STALE_AGE_MIN, TruncationPolicy,
+    DnsAccessList, DnsSettings, PerService, Proximity, STALE_AGE_MIN, SelectionPolicy,
+    TruncationPolicy,
 };
 use lictor_base::model::limits::{
     ADDRESSES_MAX, DOMAIN_BYTES_MAX, UDP_ANSWER_BYTES_MAX, UDP_ANSWER_BYTES_PLAIN,
     WEIGHTED_ANSWERS_MAX,
 };
+use lictor_base::model::locality::Locality;
 use lictor_base::model::number::Ttl;
 use lictor_base::model::time::parse_duration;
 
@@ -100,6 +103,55 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
         timer("min_ttl", &mut dns.soa.min_ttl);
     }
     dns
+}
+
+/// Reads `dns_config.prefer` and `dns_config.fail_open`, for an agent with the given locality.
+pub(crate) fn read_selection_policy(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    locality: Option<Arc<Locality>>,
+) -> SelectionPolicy {
+    let mut policy = SelectionPolicy { locality, ..SelectionPolicy::default() };
+    let Some(configured) = root.get("dns_config") else { return policy };
+    policy.prefer = read_per_service_map(configured, "prefer", |map, name| {
+        let scope = read_preferred_scope(map.get(name)?, policy.locality.as_deref());
+        scope.map_err(|error| diagnostics.report(error, "")).ok()
+    });
+    policy.fail_open = read_per_service_map(configured, "fail_open", |map, name| {
+        let percent = read::get_integer(map, name)?;
+        let valid = u8::try_from(percent).ok().filter(|percent| *percent <= 100);
+        if valid.is_none() {
+            let text =
+                format!("`fail_open` of `{name}` is {percent}, not a percentage from 0 to 100");
+            report_error_at_key(diagnostics, map, name, &text);
+        }
+        valid.map(Some)
+    });
+    policy
+}
+
+fn read_preferred_scope(
+    value: &ConfigValue,
+    locality: Option<&Locality>,
+) -> Result<Proximity, ConfigError> {
+    let text = read::as_str(value).unwrap_or_default();
+    let error = |text: String, hint| ConfigError::at(&value.location, text).with_hint(hint);
+    let scope = Proximity::parse(text).ok_or_else(|| {
+        error(format!("`prefer` cannot be `{text}`"), "write `node`, `zone`, `region` or `none`")
+    })?;
+    let is_located = match scope {
+        Proximity::Node | Proximity::Anywhere => true,
+        Proximity::Zone => locality.is_some_and(|locality| !locality.zone.is_empty()),
+        Proximity::Region => locality.is_some(),
+    };
+    if is_located {
+        return Ok(scope);
+    }
+    let scope = scope.as_str();
+    Err(error(
+        format!("`prefer` is `{scope}`, but this agent has no `locality.{scope}`"),
+        "add a block such as `locality { region = \"eu\" zone = \"eu-a\" }`",
+    ))
 }
 
 /// Reads `allow_clients` and `deny_clients`.

@@ -40,6 +40,8 @@ pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &Conf
     read_node_identity(diagnostics, root, &mut config);
     network::read_network_config(diagnostics, root, &mut config);
     config.dns = dns::read_dns_settings(diagnostics, root);
+    config.dns.selection =
+        dns::read_selection_policy(diagnostics, root, config.locality.clone()).into();
     config.dns_access = dns::read_dns_access_list(diagnostics, root);
     dns::read_domains(diagnostics, root, &mut config);
     config.dns_primary = dns_primary::read_dns_primary_config(diagnostics, root, &config);

@@ -184,6 +184,12 @@ settings! {
         "dns_config.soa.expire": Integer, "86400", Reload;
         /// also exclude instances whose status is warning
         "dns_config.only_passing": Bool, "`false`", Reload;
+        /// answer with the [nearest](selection.md#locality) instances: `node`, `zone`, `region` or
+        /// `none`; keyed like `service_ttl`
+        "dns_config.prefer": Map, "`none`", Reload;
+        /// percentage of healthy instances at or below which answers [include failing
+        /// ones](selection.md#failing-open); keyed like `service_ttl`
+        "dns_config.fail_open": MapOfIntegers, "never", Reload;
         /// maximum number of service records in a UDP answer without EDNS
         "dns_config.udp_answer_limit": Integer, "3", Reload;
         /// maximum number of addresses in an answer

@@ -104,7 +104,10 @@ impl Answer {
     pub(super) fn shuffle_and_limit_records(&mut self, rng: &mut fastrand::Rng) {
         let weights = std::mem::take(&mut self.weights);
         match std::mem::replace(&mut self.order, AnswerOrder::Fixed) {
-            AnswerOrder::Shuffled if weights.is_empty() => rng.shuffle(&mut self.answers),
+            AnswerOrder::Shuffled if weights.is_empty() => {
+                rng.shuffle(&mut self.answers);
+                self.answers.sort_by_key(|it| it.record.data.srv_priority());
+            }
             AnswerOrder::Shuffled => {
                 let mut order: Vec<u32> = (0..).take(weights.len()).collect();
                 let positions = 0..self.answers_max.min(weights.len());
@@ -117,6 +120,14 @@ impl Answer {
             AnswerOrder::Ranked | AnswerOrder::Fixed => {}
         }
         self.answers.truncate(self.answers_max);
+    }
+
+    /// Returns the index of the first SRV record of each priority except the lowest. Records are
+    /// shuffled only within their priority, so that a truncated response omits standbys first.
+    pub(super) fn priority_starts(&self) -> impl Iterator<Item = usize> {
+        let priorities = self.answers.iter().map(|it| it.record.data.srv_priority());
+        let pairs = priorities.clone().zip(priorities.skip(1));
+        (1..).zip(pairs).filter(|(_, (before, at))| before != at).map(|(index, _)| index)
     }
 
     pub(super) fn authoritative(answers: Vec<AnswerRecord>) -> Self {
@@ -265,7 +276,9 @@ impl AnswerContext<'_> {
         let (service, settings) = match outcome {
             _ if !matches!(self.qtype(), RecordType::A | RecordType::AAAA) => return Ttl(0),
             LookupOutcome::Node(_) => return self.config().settings.node_ttl,
-            LookupOutcome::Instances(service) => (*service, self.service_settings(service)),
+            LookupOutcome::Instances(service) => {
+                (*service, self.selection_settings(service, &self.selection(service)))
+            }
             LookupOutcome::Prepared(executed) => {
                 (executed.service, self.prepared_query_settings(executed))
             }

@@ -17,12 +17,12 @@ use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::limits::TCP_ANSWER_RECORDS_MAX;
 use lictor_base::model::number::Ttl;
 use lictor_state::catalog::Instance;
+use lictor_state::catalog::selection::InstanceCriteria;
 use siphasher::sip::SipHasher13;
 
 use crate::responder::QueryContext;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
-use crate::responder::eligibility::{Eligibility, evaluate_instance};
-use crate::responder::instances::InstanceOutcome;
+use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::qname::{LABEL_BYTES_MAX, QName};
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, TXT_STRING_BYTES_MAX,
@@ -47,7 +47,7 @@ pub(super) fn list_dns_sd_service_types(
     let types =
         services.flat_map(|service| [(service, "_tcp", None), (service, "_udp", Some("udp"))]);
     let is_included = |it: &Instance, tag| {
-        evaluate_instance(it, tag, context.config, context.acl) == Eligibility::Eligible
+        InstanceCriteria { tag, ..context.instance_criteria() }.makes_name_resolve(it)
     };
     types
         .filter(|(service, _, tag)| service.instances.values().any(|it| is_included(it, *tag)))
@@ -102,7 +102,8 @@ impl AnswerContext<'_> {
     /// query lists. A leading `TAG._sub` is removed. Returns `None` for any other query, or if
     /// browsing is disabled.
     pub(super) fn browsed_service_type(&self) -> Option<WireName> {
-        let is_service = matches!(self.target.kind, NameKind::Service { .. });
+        let is_service =
+            matches!(&self.target.kind, NameKind::Service(it) if it.port_name.is_none());
         if self.qtype() != RecordType::PTR || !is_service || !self.config().settings.enable_browsing
         {
             return None;
@@ -119,9 +120,10 @@ impl AnswerContext<'_> {
         &self,
         service_type: &WireName,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        ttl: Ttl,
+        settings: ServiceDnsSettings,
         observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
     ) -> Answer {
+        let ttl = settings.ttl;
         let mut answer =
             Answer { order: AnswerOrder::Shuffled, ..Answer::authoritative(Vec::new()) };
         let mut index_by_label = HashMap::new();
@@ -145,7 +147,7 @@ impl AnswerContext<'_> {
             observe(instance, InstanceOutcome::Included(index));
             let txt = Some(Glue { set_index: index, is_for_target: true });
             answer.answers.push(AnswerRecord { txt_glue: txt, ..ptr_record(&name, ttl) });
-            let srv = self.srv_answer([instance].into_iter(), ttl, usize::MAX, &mut |_, _| {});
+            let srv = self.srv_answer([instance].into_iter(), settings, usize::MAX, &mut |_, _| {});
             let srv = srv.answers.into_iter().map(|record| record.record.data);
             let records = srv
                 .chain([build_instance_txt_rdata(instance, self.config()).into()])

@@ -44,7 +44,7 @@ pub(super) struct EncodedAnswer {
     answers: AnswerSection,
     /// The buffer that every `ByteSpan` refers to.
     bytes: Box<[u8]>,
-    /// `None` if there are no weights, authority records or additional records.
+    /// `None` if there are no weights, priorities, authority records or additional records.
     extra: Option<Box<ExtraSections>>,
 }
 
@@ -64,6 +64,7 @@ enum AnswerSection {
 #[derive(Clone, Debug)]
 struct ExtraSections {
     weights: Vec<u32>,
+    priority_starts: Box<[usize]>,
     authorities: Box<[EncodedRecord]>,
     /// Indexes of the additional record sets in `sets` that are sent regardless of which answer
     /// records are sent.
@@ -151,14 +152,17 @@ pub(super) fn encode_answer(
     }
     let extra = ExtraSections {
         weights: answer.weights.clone(),
+        priority_starts: answer.priority_starts().collect(),
         authorities: authorities.into(),
         additionals: answer.additionals.clone(),
         requires_all_sections: answer.requires_all_sections,
         sets,
         set_records,
     };
-    let has_extra =
-        !extra.authorities.is_empty() || !extra.sets.is_empty() || !extra.weights.is_empty();
+    let has_extra = !extra.authorities.is_empty()
+        || !extra.sets.is_empty()
+        || !extra.weights.is_empty()
+        || !extra.priority_starts.is_empty();
     Ok(EncodedAnswer {
         rcode: answer.rcode,
         is_authoritative: answer.is_authoritative,
@@ -289,6 +293,11 @@ impl EncodedAnswer {
         self.extra.as_ref().map(|extra| &*extra.weights).unwrap_or_default()
     }
 
+    /// See [`Answer::priority_starts`].
+    pub(super) fn priority_starts(&self) -> &[usize] {
+        self.extra.as_ref().map(|extra| &*extra.priority_starts).unwrap_or_default()
+    }
+
     pub(super) fn authorities(&self) -> &[EncodedRecord] {
         self.extra.as_ref().map(|extra| &*extra.authorities).unwrap_or_default()
     }
@@ -331,6 +340,7 @@ impl EncodedAnswer {
         let extra = self.extra.as_ref().map_or(0, |extra| {
             size_of::<ExtraSections>()
                 + size_of_val(&*extra.weights)
+                + size_of_val(&*extra.priority_starts)
                 + extra.authorities.len() * size_of::<EncodedRecord>()
                 + extra.additionals.capacity() * size_of::<usize>()
                 + extra.sets.capacity() * size_of::<(u32, u32)>()

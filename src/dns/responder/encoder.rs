@@ -10,7 +10,7 @@ use lictor_base::model::number::Ttl;
 use crate::responder::answer::AnswerOrder;
 use crate::responder::qname::QName;
 use crate::responder::question::{CLASS_CHAOS, CLASS_IN, QuestionSection};
-use crate::responder::record::{OwnerName, RecordData, ResourceRecord, SRV_PRIORITY};
+use crate::responder::record::{OwnerName, RecordData, ResourceRecord};
 use crate::responder::wire_name::WireName;
 
 /// Appends records to a buffer in wire format.
@@ -113,9 +113,9 @@ impl<'a> RecordEncoder<'a> {
             RecordData::Address(IpAddr::V6(ip)) => {
                 self.write_address(RecordType::AAAA, ttl, &ip.octets());
             }
-            RecordData::Srv { weight, port, target } => {
+            RecordData::Srv { priority, weight, port, target } => {
                 return self.write_type_class_ttl_rdata(RecordType::SRV, ttl, |encoder| {
-                    let at = encoder.write_srv_data([SRV_PRIORITY, *weight, *port], target.bytes());
+                    let at = encoder.write_srv_data([priority.0, *weight, *port], target.bytes());
                     encoder.bytes.get_mut(at..).unwrap_or_default().make_ascii_lowercase();
                     Ok(Some(at))
                 });

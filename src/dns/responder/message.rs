@@ -56,6 +56,7 @@ impl ResponseEnvelope<'_> {
             is_stale: self
                 .extended_error_if_stale(encoded.is_from_catalog, encoded.rcode)
                 .is_some(),
+            is_failing_open: matches!(encoded.ede, Some(ExtendedErrorKind::FailingOpen(_))),
         }
     }
 }
@@ -235,9 +236,15 @@ impl MessageWriter<'_> {
             scratch.order.clear();
             scratch.order.extend(0..count);
         }
+        let (weights, mut later_groups) = (encoded.weights(), encoded.priority_starts().iter());
+        let mut group_end = 0;
         for index in 0..limit {
             let chosen = if is_shuffled {
-                shuffle::pick_next_shuffled_index(&mut scratch.order, index, encoded.weights(), rng)
+                if index == group_end {
+                    group_end = later_groups.next().copied().unwrap_or(scratch.order.len());
+                }
+                let order = scratch.order.get_mut(..group_end).unwrap_or_default();
+                shuffle::pick_next_shuffled_index(order, index, weights, rng)
             } else {
                 index
             };

@@ -38,11 +38,12 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
-use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::dns_config::{STALE_AGE_MIN, SelectionPolicy};
 use lictor_base::model::time::Now;
 pub use lictor_base::model::transport::DnsTransport;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
+use lictor_state::catalog::selection::InstanceCriteria;
 
 use crate::zone::ZoneSet;
 
@@ -59,8 +60,6 @@ mod question;
 mod addresses;
 
 mod target;
-
-mod eligibility;
 
 mod prepared;
 
@@ -155,7 +154,16 @@ pub struct QueryContext<'a> {
     pub upstream: &'a dyn UpstreamSource,
 }
 
-impl QueryContext<'_> {
+impl<'a> QueryContext<'a> {
+    /// Returns the criteria for selecting instances when the name has no tag or named port.
+    fn instance_criteria(&self) -> InstanceCriteria<'a> {
+        let settings = &self.config.settings;
+        let policy: &SelectionPolicy =
+            self.upstream.forwarding_agent_policy().unwrap_or(&settings.selection);
+        let (acl, only_passing) = (self.acl, settings.only_passing);
+        InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy }
+    }
+
     /// Returns whether the catalog is too stale to answer from.
     fn is_catalog_too_stale(&self) -> bool {
         self.config.settings.stale_age_max < self.age
@@ -221,6 +229,8 @@ pub struct AnswerStats {
     pub is_cached: bool,
     /// Whether the response was built from data that may be out of date.
     pub is_stale: bool,
+    /// Whether the response may contain failing instances (`fail_open`).
+    pub is_failing_open: bool,
 }
 
 /// Handles one query and writes the response, if any, to `out`.
@@ -385,6 +395,7 @@ fn write_servfail(envelope: &ResponseEnvelope<'_>, out: &mut Vec<u8>) -> AnswerS
         is_truncated: false,
         is_cached: false,
         is_stale: false,
+        is_failing_open: false,
     }
 }
 

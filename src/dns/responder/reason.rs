@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
+use lictor_state::catalog::selection::FailOpenCounts;
 
 use crate::responder::target::InvalidNameReason;
 use crate::responder::upstream::UpstreamError;
@@ -23,6 +24,8 @@ pub(super) enum ExtendedErrorKind {
     /// No recursor returned a usable answer.
     UpstreamFailed(UpstreamError),
     NxDomain(NxDomainReason),
+    /// The answer may contain failing instances (`fail_open`).
+    FailingOpen(FailOpenCounts),
     /// The answer is stale (RFC 8767); the value is its age.
     Stale(Duration),
     /// The NXDOMAIN answer is stale; the value is its age.
@@ -48,7 +51,10 @@ impl ExtendedErrorKind {
     pub(super) fn code(self) -> u16 {
         match self {
             Self::NxDomain(NxDomainReason::Hidden) => 17,
-            Self::NxDomain(_) | Self::TemplateFailed | Self::TokenRejected => 0,
+            Self::NxDomain(_)
+            | Self::FailingOpen(_)
+            | Self::TemplateFailed
+            | Self::TokenRejected => 0,
             Self::Stale(_) => 3,
             Self::StaleNxDomain(_) => 19,
             Self::NotReady | Self::TooOld(_) => 14,
@@ -70,6 +76,9 @@ impl fmt::Display for ExtendedErrorKind {
             Self::UpstreamFailed(failure) => failure.fmt(out),
             Self::Prohibited => out.write_str("client is not permitted"),
             Self::NxDomain(reason) => reason.fmt(out),
+            Self::FailingOpen(FailOpenCounts { healthy, instances }) => {
+                write!(out, "failing open: {healthy} of {instances} instances healthy")
+            }
             Self::TemplateFailed => {
                 out.write_str("the prepared query's template cannot be rendered with this name")
             }
@@ -93,6 +102,10 @@ pub(super) enum NxDomainReason {
     UnknownService,
     /// No instance of the service has the requested tag.
     UnknownTag {
+        instances: usize,
+    },
+    /// No instance with the requested tag has the requested named port.
+    UnknownPort {
         instances: usize,
     },
     /// All instances are excluded by their health checks.
@@ -140,6 +153,9 @@ impl fmt::Display for NxDomainReason {
             Self::UnknownService => out.write_str("no such service"),
             Self::UnknownTag { instances } => {
                 write!(out, "0 of {instances} instances carry the tag")
+            }
+            Self::UnknownPort { instances } => {
+                write!(out, "0 of {instances} instances have the named port")
             }
             Self::Unhealthy(unhealthy) => unhealthy.fmt(out),
             Self::UnknownInstance => out.write_str("no healthy instance has this name"),

@@ -6,7 +6,7 @@ use hickory_proto::rr::rdata::{A, AAAA, CNAME, SRV, TXT};
 use hickory_proto::rr::{Name, RData};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::node::Meta;
-use lictor_base::model::number::Ttl;
+use lictor_base::model::number::{Priority, Ttl};
 use smallvec::{SmallVec, smallvec};
 
 use crate::responder::addresses::DualStackAddress;
@@ -28,7 +28,7 @@ pub(super) enum OwnerName {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RecordData {
     Address(IpAddr),
-    Srv { weight: u16, port: u16, target: WireName },
+    Srv { priority: Priority, weight: u16, port: u16, target: WireName },
     Other(Box<RData>),
 }
 
@@ -38,10 +38,18 @@ impl RecordData {
         match self {
             Self::Address(IpAddr::V4(ip)) => RData::A(A(*ip)),
             Self::Address(IpAddr::V6(ip)) => RData::AAAA(AAAA(*ip)),
-            Self::Srv { weight, port, target } => {
-                RData::SRV(SRV::new(SRV_PRIORITY, *weight, *port, target.to_name()))
+            Self::Srv { priority, weight, port, target } => {
+                RData::SRV(SRV::new(priority.0, *weight, *port, target.to_name()))
             }
             Self::Other(data) => RData::clone(data),
+        }
+    }
+
+    /// Returns the priority if this is the SRV record of an instance.
+    pub(super) fn srv_priority(&self) -> Option<Priority> {
+        match self {
+            Self::Srv { priority, .. } => Some(*priority),
+            Self::Address(_) | Self::Other(_) => None,
         }
     }
 
@@ -188,9 +196,6 @@ fn escape_txt_key(key: &str) -> String {
     }
     quoted
 }
-
-/// The priority of every SRV record, as in Consul.
-pub(super) const SRV_PRIORITY: u16 = 1;
 
 /// Maximum length of one string in a TXT record.
 pub(super) const TXT_STRING_BYTES_MAX: usize = 255;

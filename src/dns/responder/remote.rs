@@ -14,7 +14,7 @@ use crate::responder::QueryContext;
 use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::{self, DnsClient, LookupOutcome};
-use crate::responder::target::{InvalidNameReason, NameKind, Target};
+use crate::responder::target::{InvalidNameReason, NameKind, ServiceLookup, Target};
 use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
 
 /// Resolves a name that the client agent has not cached. Returns `None` if the local view is
@@ -28,9 +28,8 @@ pub(super) fn remote_outcome_on_cache_miss<'k>(
     let view = context.view;
     let is_covered = match &target.kind {
         NameKind::Apex | NameKind::NameServer => view.can_answer_for_service(CONSUL_SERVICE),
-        NameKind::Service { name, .. } | NameKind::Instance { service: name, .. } => {
-            view.can_answer_for_service(name)
-        }
+        NameKind::Service(ServiceLookup { name, .. })
+        | NameKind::Instance { service: name, .. } => view.can_answer_for_service(name),
         NameKind::Node { name } => view.can_answer_for_node(name),
         NameKind::Query { .. } | NameKind::ServiceTypes => {
             return Some(server_result_or_pending(question, client, context));
@@ -65,7 +64,8 @@ pub(super) fn remote_outcome_on_cache_miss<'k>(
 fn catalog_cache_key(target: &Target<'_>) -> Option<ExcerptKey> {
     match &target.kind {
         NameKind::Node { name } => NodeName::new(name).ok().map(ExcerptKey::Node),
-        NameKind::Service { name, .. } | NameKind::Instance { service: name, .. } => {
+        NameKind::Service(ServiceLookup { name, .. })
+        | NameKind::Instance { service: name, .. } => {
             ServiceName::new(name).ok().map(ExcerptKey::Service)
         }
         _ => ServiceName::new(CONSUL_SERVICE).ok().map(ExcerptKey::Service),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
+use lictor_base::model::dns_config::SelectionPolicy;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::{PreparedQuery, QueryFailover};
 use lictor_state::catalog::ExcerptKey;
@@ -81,6 +82,12 @@ pub trait UpstreamSource {
 
     /// Returns the forwarding datacenter's parameters if the query came from another datacenter.
     fn forwarding_datacenter_params(&self) -> Option<&RemoteCaller> {
+        None
+    }
+
+    /// Returns the `prefer` and `fail_open` settings of the agent that forwarded the query, which
+    /// apply instead of this agent's.
+    fn forwarding_agent_policy(&self) -> Option<&SelectionPolicy> {
         None
     }
 

@@ -2,12 +2,15 @@
 //! forwarded its query.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use lictor_base::model::dns_config::SelectionPolicy;
 use lictor_cluster::remote::{CrossDcQuery, ResolveRequest};
 use lictor_dns::responder::upstream::RemoteCaller;
 use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};
 use lictor_state::catalog::prepared::ResolvedQuery;
+use lictor_state::catalog::selection::DnsProfile;
 
 /// The properties of a query's origin that affect its answer.
 pub(in crate::server) struct DnsCaller {
@@ -16,22 +19,18 @@ pub(in crate::server) struct DnsCaller {
     pub(super) wants_wan: bool,
     /// Set if the query comes from another datacenter.
     pub(super) remote: Option<RemoteCaller>,
-    /// The DNS permissions of the agent that forwarded the query, and the authorizer built from
-    /// them. They apply instead of this agent's DNS token.
-    delegated: Option<(DnsPermissions, Authorizer)>,
+    /// The profile of the agent that forwarded the query, and the authorizer for its permissions.
+    /// They apply instead of this agent's DNS token and selection policy.
+    delegated: Option<(DnsProfile, Authorizer)>,
 }
 
 impl DnsCaller {
-    /// Describes a DNS client in this datacenter. `permissions` is set if a client agent forwarded
-    /// the query, and holds that agent's DNS permissions.
-    pub(super) fn new(
-        client: IpAddr,
-        wants_wan: bool,
-        permissions: Option<DnsPermissions>,
-    ) -> Self {
-        let delegated = permissions.map(|permissions| {
-            let acl = permissions.rules.to_authorizer();
-            (permissions, acl)
+    /// Describes a DNS client in this datacenter. `profile` is set if a client agent forwarded the
+    /// query.
+    pub(super) fn new(client: IpAddr, wants_wan: bool, profile: Option<DnsProfile>) -> Self {
+        let delegated = profile.map(|profile| {
+            let acl = profile.permissions.rules.to_authorizer();
+            (profile, acl)
         });
         Self { client, wants_wan, remote: None, delegated }
     }
@@ -42,20 +41,31 @@ impl DnsCaller {
         request: ResolveRequest,
         tokens: &dyn TokenResolver,
     ) -> Self {
-        let ResolveRequest { client, wants_wan, visit, rights: permissions, .. } = request;
-        let Some(visit) = visit else { return Self::new(client, wants_wan, permissions) };
+        let ResolveRequest { client, wants_wan, visit, rights, selection, .. } = request;
+        let mut selection = selection.unwrap_or_default();
+        if visit.is_some() {
+            // A node with the same name in this datacenter is another machine.
+            Arc::make_mut(&mut selection).node = None;
+        }
+        let profile = rights.map(|permissions| DnsProfile { permissions, selection });
+        let Some(visit) = visit else { return Self::new(client, wants_wan, profile) };
         let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
         let remote = Some(RemoteCaller { wants_wan: visit.wants_wan, query });
-        let acl = match &permissions {
-            Some(permissions) => Some(permissions.authorizer_for_cross_dc_query(tokens).await),
+        let acl = match &profile {
+            Some(profile) => Some(profile.permissions.authorizer_for_cross_dc_query(tokens).await),
             None => None,
         };
-        Self { client, wants_wan, remote, delegated: permissions.zip(acl) }
+        Self { client, wants_wan, remote, delegated: profile.zip(acl) }
     }
 
     /// Returns the authorizer to use instead of this agent's DNS token, if any.
     pub(super) fn forwarding_agent_authorizer(&self) -> Option<&Authorizer> {
         self.delegated.as_ref().map(|(_, acl)| acl)
+    }
+
+    /// Returns the selection policy to use instead of this agent's, if any.
+    pub(super) fn forwarding_agent_policy(&self) -> Option<&SelectionPolicy> {
+        self.delegated.as_ref().map(|(profile, _)| &*profile.selection)
     }
 
     /// Returns whether the query was forwarded by another agent, which has already checked the
@@ -64,14 +74,21 @@ impl DnsCaller {
         self.remote.is_some() || self.delegated.is_some()
     }
 
-    /// Returns the caller information to send with a forwarded query. `tokens` is this agent's
-    /// token resolver.
-    pub(super) fn to_forwarded(&self, tokens: &dyn TokenResolver) -> ForwardedCaller {
-        let permissions = match &self.delegated {
-            Some((permissions, _)) => permissions.clone(),
-            None => DnsPermissions::from_token_resolver(tokens),
+    /// Returns the caller information to send with a forwarded query. `tokens` and `selection` are
+    /// this agent's.
+    pub(super) fn to_forwarded(
+        &self,
+        tokens: &dyn TokenResolver,
+        selection: &Arc<SelectionPolicy>,
+    ) -> ForwardedCaller {
+        let profile = match &self.delegated {
+            Some((profile, _)) => profile.clone(),
+            None => DnsProfile {
+                permissions: DnsPermissions::from_token_resolver(tokens),
+                selection: Arc::clone(selection),
+            },
         };
-        ForwardedCaller { client: self.client, wants_wan: self.wants_wan, permissions }
+        ForwardedCaller { client: self.client, wants_wan: self.wants_wan, profile }
     }
 }
 
@@ -79,7 +96,7 @@ impl DnsCaller {
 pub(super) struct ForwardedCaller {
     client: IpAddr,
     pub(super) wants_wan: bool,
-    pub(super) permissions: DnsPermissions,
+    pub(super) profile: DnsProfile,
 }
 
 impl ForwardedCaller {
@@ -95,7 +112,8 @@ impl ForwardedCaller {
             client: self.client,
             wants_wan: self.wants_wan && visit.is_none(),
             visit,
-            rights: Some(self.permissions.clone()),
+            rights: Some(self.profile.permissions.clone()),
+            selection: self.profile.selection_if_configured(),
             nonce: None,
         }
     }

@@ -7,7 +7,8 @@ use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, QuestionRe
 use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::{self, IncomingQuery, QueryContext};
-use lictor_state::acl::{Authorizer, DnsPermissions};
+use lictor_state::acl::Authorizer;
+use lictor_state::catalog::selection::DnsProfile;
 
 use crate::server::dns::caller::DnsCaller;
 use crate::server::dns::responder::{DnsResponder, UNKNOWN_PORT};
@@ -19,13 +20,12 @@ impl DnsResponder {
     /// the client agent would forward the query to a lictor server, and an error message for the
     /// user if the query is invalid.
     ///
-    /// `permissions` holds a client agent's DNS permissions when this server explains a query on
-    /// that agent's behalf.
+    /// `profile` is set when this server explains a query on behalf of a client agent.
     pub(in crate::server) async fn explain(
         &self,
         request: &ExplainRequest,
         viewer: &Authorizer,
-        permissions: Option<DnsPermissions>,
+        profile: Option<DnsProfile>,
     ) -> Result<Option<DnsExplanation>, String> {
         let dnssec_ok = request.dnssec_ok;
         let edns = request.udp_size;
@@ -37,7 +37,7 @@ impl DnsResponder {
         let source = SocketAddr::new(request.client, UNKNOWN_PORT);
         let incoming = IncomingQuery { bytes: &bytes, transport: request.transport, source };
         let caller =
-            DnsCaller::new(request.client, self.config.load().translate_wan_addrs, permissions);
+            DnsCaller::new(request.client, self.config.load().translate_wan_addrs, profile);
         let results = self.fetcher.fetch_from_servers(self, &incoming, &caller).await;
         if results.has_server_answer() {
             return Ok(None);

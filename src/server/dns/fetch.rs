@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
+use lictor_base::model::dns_config::SelectionPolicy;
 use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -243,7 +244,10 @@ impl UpstreamFetcher {
         caller: &DnsCaller,
         may_fetch: bool,
     ) -> FetchOutcome {
-        let forwarded = || caller.to_forwarded(responder.token.tokens());
+        let forwarded = || {
+            caller
+                .to_forwarded(responder.token.tokens(), &responder.config.load().settings.selection)
+        };
         let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
         let servers = self.servers.as_ref().filter(|_| may_fetch);
         match (lookup, servers) {
@@ -393,6 +397,10 @@ impl UpstreamSource for FetchedUpstream<'_> {
 
     fn forwarding_datacenter_params(&self) -> Option<&RemoteCaller> {
         self.caller?.remote.as_ref()
+    }
+
+    fn forwarding_agent_policy(&self) -> Option<&SelectionPolicy> {
+        self.caller?.forwarding_agent_policy()
     }
 
     fn has_lost_all_servers(&self) -> bool {

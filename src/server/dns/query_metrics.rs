@@ -25,6 +25,8 @@ pub(in crate::server) struct QueryMetrics {
     truncated: Counter,
     /// Answers from a catalog that may be out of date.
     stale: Counter,
+    /// Answers that may contain failing instances.
+    failing_open: Counter,
     /// Answer counters by qtype and rcode, each created on first use.
     answers: [[Option<Counter>; RCODE_COUNT]; QTYPE_COUNT],
     /// Answer latency in milliseconds, excluding PTR queries.
@@ -59,6 +61,7 @@ impl QueryMetrics {
             misses: metrics::counter!("lictor.dns.cache", "result" => "miss"),
             truncated: metrics::counter!("lictor.dns.truncated", "transport" => transport),
             stale: metrics::counter!("consul.dns.stale_queries"),
+            failing_open: metrics::counter!("lictor.dns.failing_open"),
             answers: [const { [const { None }; RCODE_COUNT] }; QTYPE_COUNT],
             latency: metrics::histogram!("consul.dns.domain_query", "node" => node()),
             latency_ptr: metrics::histogram!("consul.dns.ptr_query", "node" => node()),
@@ -99,6 +102,9 @@ impl QueryMetrics {
         }
         if stats.is_stale {
             self.stale.increment(1);
+        }
+        if stats.is_failing_open {
+            self.failing_open.increment(1);
         }
         let (qtype, qtype_name) = qtype_index_and_label(stats.qtype);
         let (rcode, rcode_name) = rcode_index_and_label(stats.rcode);

@@ -99,14 +99,17 @@ impl DnsResponder {
     /// that switching between the two also changes the hash.
     fn hash_dns_settings(&self) -> [u64; 2] {
         let config = self.config.load();
-        let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
+        let DnsSettings { node_ttl, service_ttl, only_passing, soa, selection, .. } =
+            &config.settings;
         // Hash the zone names too: a zone such as `example.consul` hides the catalog's names below
         // it, so adding or removing one changes the records.
         let zones: BTreeSet<_> =
             self.zones.published.load().iter().map(|it| it.apex().clone()).collect();
+        let fail_open = selection.fail_open.iter().map(|rule| format!("{rule:?}"));
+        let fail_open = fail_open.collect::<Vec<_>>().concat();
         [false, true].map(|allows_all| {
             let settings = (node_ttl, service_ttl, only_passing, soa, &zones, allows_all);
-            crc32fast::hash(format!("{settings:?}").as_bytes()).into()
+            crc32fast::hash(format!("{settings:?}{fail_open}").as_bytes()).into()
         })
     }
 

@@ -7,6 +7,7 @@ use imbl::OrdSet;
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
+use lictor_base::model::number::Priority;
 
 use crate::catalog::state::Catalog;
 
@@ -90,6 +91,11 @@ impl Catalog {
         for (service_name, service_entry) in &self.services {
             if service_entry.instances.is_empty() {
                 violations.push(format!("service {service_name} has no instance"));
+            }
+            let priorities = service_entry.instances.values().map(|it| it.service.priority);
+            let prioritized = priorities.filter(|it| *it != Priority::default()).count();
+            if prioritized != service_entry.prioritized_instances {
+                violations.push(format!("service {service_name} miscounts its priorities"));
             }
             for ((node, id), instance) in &service_entry.instances {
                 let Some(entry) = self.nodes.get(node) else {

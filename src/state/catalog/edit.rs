@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use lictor_base::model::check::Check;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::node::Node;
-use lictor_base::model::number::Revision;
+use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::service::Service;
 
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
@@ -77,15 +77,18 @@ impl Catalog {
             self.service_addresses.insert((ip, name.clone(), node.clone(), id.clone()));
         }
         let key = (node, id);
+        let prioritized_instances = usize::from(service.priority != Priority::default());
         if let Some(service_entry) = self.services.get_mut(&name) {
             let service_entry = Arc::make_mut(service_entry);
             service_entry.instances.insert(key, instance);
+            service_entry.prioritized_instances += prioritized_instances;
             // The service name takes the letter case of the most recently registered instance.
             service_entry.name = name;
             service_entry.revision = service_entry.revision.max(revision);
         } else {
             let instances = OrdMap::unit(key, instance);
-            let service_entry = ServiceEntry { name: name.clone(), instances, revision };
+            let service_entry =
+                ServiceEntry { name: name.clone(), instances, prioritized_instances, revision };
             self.services.insert(name, Arc::new(service_entry));
         }
     }
@@ -211,6 +214,7 @@ impl Catalog {
         let Some(service_entry) = self.services.get_mut(&service.name) else { return };
         let service_entry = Arc::make_mut(service_entry);
         service_entry.instances.remove(&(node.clone(), id.clone()));
+        service_entry.prioritized_instances -= usize::from(service.priority != Priority::default());
         service_entry.revision = service_entry.revision.max(revision);
         if service_entry.instances.is_empty() {
             self.services.remove(&service.name);

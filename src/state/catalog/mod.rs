@@ -48,6 +48,8 @@ pub mod coordinates;
 
 pub mod prepared;
 
+pub mod selection;
+
 mod level;
 
 mod acl;

@@ -167,6 +167,9 @@ pub struct ServiceEntry {
     pub name: ServiceName,
     /// Instances ordered by node name and service ID.
     pub instances: OrdMap<(NodeName, ServiceId), Arc<Instance>>,
+    /// The number of instances whose priority is not the default. If it is 0, a DNS answer for a
+    /// large service need not visit every instance.
+    pub prioritized_instances: usize,
     /// The revision at which an instance, its node or its checks were last added, changed or
     /// removed.
     pub revision: Revision,

@@ -24,6 +24,11 @@ fn resolvers_cache_negative_answers_for_forwarded_suffixes() {
     run_python_tests("test_suffixes.py", &[]);
 }
 
+#[test]
+fn answers_follow_priority_locality_and_fail_open() {
+    run_python_tests("test_selection.py", &[]);
+}
+
 /// Runs a Python test file with Debian's interpreter, which has dnspython.
 fn run_python_tests(file: &str, programs: &[(&str, &str)]) {
     let common = [("ip", "iproute2"), ("named", "bind9"), ("unbound", "unbound")];

@@ -33,6 +33,16 @@ class Health(PageTest):
         agent.put("agent/service/register", {"Name": "api.v1"})
         self.open("dc1/services/api.v1", "No instances are in DNS", "service v1, tag api")
 
+    def test_service_names_the_selection_rules(self):
+        agent = self.example('dns_config { fail_open { db = 0 } }')
+        for id, priority in ("main", 1), ("spare", 2):
+            check = {"CheckID": id, "TTL": "1h", "Status": "passing"}
+            agent.put("agent/service/register", {"Name": "db", "ID": id, "Port": priority, "Priority": priority, "Check": check})
+        self.open("dc1/services/db", "A and AAAA omit it: it has priority 2")
+        agent.put("agent/check/fail/main")
+        agent.put("agent/check/fail/spare")
+        self.browser.sees("fail_open applies, because 0 of 2 instances are healthy")
+
     def test_client_agent_explains_its_own_dns(self):
         self.example()
         client = self.agent(LICTOR, 2, f'ui = true retry_join = ["{address(1)}"] dns_config {{ only_passing = true }}').start().ready()

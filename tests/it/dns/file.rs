@@ -295,7 +295,7 @@ fn parse_pairs(keyword: &str, words: &[&str]) -> Result<KeyValuePairs, String> {
 }
 
 /// Parses `REGION` or `REGION/ZONE`.
-fn parse_locality(text: &str) -> Result<Option<Arc<Locality>>, String> {
+pub(super) fn parse_locality(text: &str) -> Result<Option<Arc<Locality>>, String> {
     let (region, zone) = text.split_once('/').unwrap_or((text, ""));
     Locality::new(region, zone).map_err(|error| error.to_string())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::Address;
-use lictor_base::model::dns_config::{DnsConfig, STALE_AGE_MIN, TruncationPolicy};
+use lictor_base::model::dns_config::{DnsConfig, Proximity, STALE_AGE_MIN, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{
     CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName, Tag,
@@ -40,6 +40,7 @@ use lictor_state::catalog::{Catalog, Command, View};
 use super::client_agent::query_client_agent;
 use super::file::{
     ConformanceStep, KeyValuePairs, PreparedQueryLine, QuestionLine, ScriptedAnswer, ServiceLine,
+    parse_locality,
 };
 
 /// A catalog and DNS responder without any I/O, which answers the queries of a conformance file.
@@ -61,7 +62,8 @@ pub(super) struct InProcessServer {
 impl InProcessServer {
     /// Creates a server named `agent` in `dc1`, with an empty catalog.
     pub(super) fn new() -> Result<Self, NameError> {
-        let config = DnsConfig::new(Datacenter::new("dc1")?, NodeName::new("agent")?);
+        let mut config = DnsConfig::new(Datacenter::new("dc1")?, NodeName::new("agent")?);
+        Arc::make_mut(&mut config.settings.selection).node = Some(config.node.clone());
         let worker = DnsWorker::new(fastrand::Rng::with_seed(0));
         Ok(Self {
             catalog: Catalog::default(),
@@ -309,6 +311,19 @@ impl InProcessServer {
             ("service_ttl", name) => config.settings.service_ttl.insert(name, ttl()?),
             ("answers", name) => {
                 config.settings.answers.insert(name, value.parse().map_err(|_| error())?);
+            }
+            ("locality", "") => {
+                Arc::make_mut(&mut config.settings.selection).locality = parse_locality(value)?
+            }
+            ("prefer", name) => {
+                Arc::make_mut(&mut config.settings.selection)
+                    .prefer
+                    .insert(name, Proximity::parse(value).ok_or_else(error)?);
+            }
+            ("fail_open", name) => {
+                Arc::make_mut(&mut config.settings.selection)
+                    .fail_open
+                    .insert(name, Some(value.parse().map_err(|_| error())?));
             }
             ("enable_identity", "") => config.settings.enable_identity = flag()?,
             ("enable_browsing", "") => config.settings.enable_browsing = flag()?,

@@ -113,7 +113,13 @@ fn apply_setting(config: &mut Value, key: &str, value: &str) {
         (key @ ("node_ttl" | "max_stale"), _) => {
             config["dns_config"][key] = json!(format!("{value}s"));
         }
-        (key @ ("soa" | "answers"), name) => config["dns_config"][key][name] = value,
+        (key @ ("soa" | "answers" | "prefer" | "fail_open"), name) => {
+            config["dns_config"][key][name] = value;
+        }
+        ("locality", _) => {
+            let (region, zone) = value.as_str().unwrap().split_once('/').unwrap();
+            config["locality"] = json!({ "region": region, "zone": zone });
+        }
         (key @ ("allow_clients" | "deny_clients" | "browsing_meta"), _) => {
             config["dns_config"][key] = value.as_str().unwrap().split(',').collect();
         }

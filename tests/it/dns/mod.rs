@@ -14,7 +14,7 @@
 //! …
 //! ```
 //! - `config`, `zone` and `recursor` must come first, because a real agent reads them at startup.
-//!   `config` accepts the keys of `dns_config`, plus `domain` and `alt_domain`.
+//!   `config` accepts the keys of `dns_config`, plus `domain`, `alt_domain` and `locality`.
 //! - `zone APEX` defines a zone. The zone file follows, indented by two spaces, which are stripped.
 //! - `recursor NAME TYPE [RCODE|silent] [+do]` scripts the recursor's response to that question;
 //!   with `+do`, only to queries that request DNSSEC records. The records follow, indented, in the
@@ -95,10 +95,10 @@ mod files {
         consul_apex_bare consul_apex_servers consul_clients_allowed consul_clients_denied
         consul_disable_compression consul_domain consul_enable_truncate consul_enable_truncate_on
         consul_forward consul_health consul_health_only_passing consul_hosts consul_identity_off
-        consul_max_udp_size consul_node consul_odd_names consul_query consul_query_near consul_query_template
-        consul_record_too_large consul_reverse consul_service consul_service_defaults consul_service_tags
+        consul_max_udp_size consul_named_ports consul_node consul_odd_names consul_query consul_query_near
+        consul_query_template consul_record_too_large consul_reverse consul_service consul_service_defaults consul_service_tags
         consul_srv consul_srv_without_meta consul_stale_off consul_tagged_addresses consul_udp_answer_limit consul_unknown
-        consul_zone_beside lictor_weights reverse_zone_and_catalog
+        consul_zone_beside lictor_fail_open lictor_locality lictor_priority lictor_weights reverse_zone_and_catalog
         rfc1034_aliases rfc1034_occluded rfc1034_referrals rfc1034_zones
         rfc1035_malformed rfc1464_meta rfc2181_large_sets rfc2308_families rfc2308_negative
         rfc2308_subzones rfc2782_cname_targets rfc2782_names

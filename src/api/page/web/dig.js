@@ -43,7 +43,11 @@ export function dig() {
   watch('status/leader', {}, () => {});
 }
 
-export const verdict = report => (report.verdict === 'told' ? badge('told', 'in DNS') : badge('critical', 'excluded'));
+export function verdict(report) {
+  if (report.verdict === 'told') return badge('told', 'in DNS');
+  // A healthy instance that another one outranks is not a failure.
+  return badge(['standby', 'distant'].includes(report.verdict) ? 'quiet' : 'critical', 'excluded');
+}
 
 function explanation({ question, names, asks, answer, message }) {
   const records = lines => lines.length > 0 && h('pre', {}, lines.join('\n'));

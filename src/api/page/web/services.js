@@ -84,6 +84,11 @@ function card({ Node, Service, Checks, dns }, isChosen) {
     facts({
       DNS: dns && [verdict(dns), ': ', prose(dns.reason)],
       Address: [hostAndPort(Service.Address || Node.Address, Service.Port), ' on ', link('nodes', Node.Node)],
+      Ports: Service.Ports?.map(port => `${port.Name} ${port.Port}`).join(', '),
+      Priority: Service.Priority?.toString(),
+      Locality: Object.values(Service.Locality ?? Node.Locality ?? {})
+        .filter(Boolean)
+        .join('/'),
       Tags: Service.Tags?.join(', '),
       Metadata: Object.entries(Service.Meta ?? {})
         .map(pair => pair.join('='))

@@ -2,14 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 use crate::model::limits::{PREFETCH_INSTANCES_DEFAULT, UDP_ANSWER_BYTES_MAX};
 use crate::model::name::{Datacenter, NodeName};
 use crate::model::number::Ttl;
 use crate::model::primary_config::PrimaryConfig;
+
+mod selection;
+
+pub use self::selection::{FailOpenReport, Proximity, SelectionPolicy};
 
 /// The configuration that, together with the catalog, determines DNS answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +53,7 @@ pub struct DnsSettings {
     pub answers: PerService<u16>,
     /// Whether to also exclude instances whose status is warning.
     pub only_passing: bool,
+    pub selection: Arc<SelectionPolicy>,
     /// Maximum number of answer records, 1 to 8, in a UDP response to a query without EDNS. It
     /// applies only to names that lictor serves itself.
     pub udp_answer_limit: u8,
@@ -98,7 +105,7 @@ const STALE_AGE_MAX_DEFAULT: Duration = Duration::from_secs(87_600 * 3_600);
 
 /// A setting keyed by service name pattern: `web` matches exactly, `web*` matches by prefix, and
 /// `*` matches all.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PerService<T>(BTreeMap<String, T>);
 
 impl<T: Copy + Default> PerService<T> {
@@ -117,6 +124,11 @@ impl<T: Copy + Default> PerService<T> {
             matching.max_by_key(|(prefix, _)| prefix.len()).map(|(_, value)| value)
         };
         self.0.get(folded_name).copied().or_else(by_prefix).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Iterates over the patterns and their values.
@@ -151,6 +163,7 @@ impl Default for DnsSettings {
             service_ttl: PerService::default(),
             answers: PerService::default(),
             only_passing: false,
+            selection: Arc::default(),
             udp_answer_limit: 3,
             max_udp_size: UDP_ANSWER_BYTES_MAX,
             a_record_limit: 0,

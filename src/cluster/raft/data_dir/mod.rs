@@ -6,6 +6,7 @@
 //! | `LOCK` | the lock and the owner's PID |
 //! | `format` | the format version of the data dir |
 //! | `cluster` | the cluster ID |
+//! | `peer-levels` | the command set version that each other server last reported |
 //! | `watermark` | the last log position known to be durable |
 //! | `raft/` | the log |
 //! | `state/` | the mirror (the on-disk copy of the catalog) |

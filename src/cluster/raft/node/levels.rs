@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -13,19 +14,54 @@ use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{ProposeError, RpcError, RpcMethod};
 
+use crate::raft::data_dir::write_file_atomic;
 use crate::raft::network::PeerNetwork;
 use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
 
-/// The version of the command set (`CommandLevel`) that each peer last reported, by Raft ID. `None`
-/// means that the peer was queried but has never responded.
-#[derive(Default)]
-pub(super) struct PeerCommandLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
+/// The version of the command set (`CommandLevel`) that each peer last reported.
+///
+/// The versions are also kept in the file `peer-levels` of the data dir. Without it, a server that
+/// restarts while a peer is down would assume an old version for that peer, and drop new fields
+/// such as a standby's priority.
+pub(super) struct PeerCommandLevels {
+    /// The peers queried since the start, by Raft ID. `None` if the version is unknown.
+    queried: Mutex<BTreeMap<u64, Option<CommandLevel>>>,
+    /// The content of the file.
+    saved: Mutex<BTreeMap<u64, CommandLevel>>,
+    /// `None` if the server keeps its state only in memory.
+    data_dir: Option<PathBuf>,
+}
 
 impl PeerCommandLevels {
+    /// Reads the saved versions. A missing or damaged file counts as empty.
+    pub(super) fn open(data_dir: Option<PathBuf>) -> Self {
+        let bytes = data_dir.as_ref().and_then(|dir| fs_err::read(dir.join(LEVELS_FILE)).ok());
+        let saved = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Self { queried: Mutex::default(), saved: Mutex::new(saved.unwrap_or_default()), data_dir }
+    }
+
+    /// Returns a blocking function that writes the file, or `None` if no version has changed.
+    pub(super) fn pending_save(&self) -> Option<impl FnOnce() + use<>> {
+        let data_dir = self.data_dir.clone()?;
+        let known: BTreeMap<u64, CommandLevel> =
+            lock(&self.queried).iter().filter_map(|(id, level)| Some((*id, (*level)?))).collect();
+        let mut saved = lock(&self.saved);
+        if known.iter().all(|(id, level)| saved.get(id) == Some(level)) {
+            return None;
+        }
+        let text = serde_json::to_string(&known).ok()?;
+        *saved = known;
+        Some(move || {
+            if let Err(error) = write_file_atomic(&data_dir, LEVELS_FILE, &text) {
+                tracing::debug!(%error, "cannot save the versions of the other servers");
+            }
+        })
+    }
+
     /// Returns whether the server has been asked which version of the command set it supports,
     /// successfully or not.
     pub(super) fn was_command_version_requested(&self, id: u64) -> bool {
-        lock(&self.0).contains_key(&id)
+        lock(&self.queried).contains_key(&id)
     }
 
     /// Records which version of the command set server `id` supports, and forgets the servers that
@@ -36,10 +72,11 @@ impl PeerCommandLevels {
         level: Option<CommandLevel>,
         members: &StoredMembership,
     ) {
-        let mut levels = lock(&self.0);
+        let saved = lock(&self.saved).get(&id).copied();
+        let mut levels = lock(&self.queried);
         levels.retain(|id, _| members.get_node(id).is_some());
         let stored = levels.entry(id).or_default();
-        *stored = level.or(*stored);
+        *stored = level.or(*stored).or(saved);
     }
 
     /// Converts the command, if necessary, to an older form that all of `servers` can apply.
@@ -48,7 +85,7 @@ impl PeerCommandLevels {
         encoded: EncodedCommand,
         servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
     ) -> Result<EncodedCommand, ProposeError> {
-        let levels = lock(&self.0);
+        let levels = lock(&self.queried);
         downgrade_for_oldest_server(
             encoded,
             servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())),
@@ -97,10 +134,12 @@ pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
     ))
 }
 
-/// The version of the command set assumed for a server that has not responded since this server
-/// started. Assuming an older one would block DNS zone updates and snapshot restores whenever a
+/// The version of the command set assumed for a server that has never responded to this
+/// server. Assuming an older one would block DNS zone updates and snapshot restores whenever a
 /// server is down.
 const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
+
+const LEVELS_FILE: &str = "peer-levels";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -140,6 +179,24 @@ mod tests {
         assert_eq!(downgrade_update(Some(CommandLevel::CURRENT)), Ok(zone_update(b"\x01A\0")));
         assert_eq!(downgrade_update(Some(CommandLevel::ZONES)), Ok(zone_update(b"\x01a\0")));
         assert_eq!(downgrade_update(None), Ok(zone_update(b"\x01a\0")));
+    }
+
+    #[test]
+    fn level_of_an_unreachable_peer_survives_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let restart_and_poll = |reported| {
+            let levels = PeerCommandLevels::open(Some(dir.path().to_owned()));
+            assert!(!levels.was_command_version_requested(2));
+            levels.record_command_set_version(2, reported, &StoredMembership::default());
+            let is_saved = levels.pending_save().map(|save| save()).is_some();
+            (lock(&levels.queried)[&2], is_saved)
+        };
+        let (old, new) = (Some(CommandLevel::RECORD_CASE), Some(CommandLevel::CURRENT));
+        assert_eq!(restart_and_poll(None), (None, false));
+        assert_eq!(restart_and_poll(new), (new, true));
+        assert_eq!(restart_and_poll(None), (new, false));
+        assert_eq!(restart_and_poll(old), (old, true));
+        assert_eq!(restart_and_poll(None), (old, false));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! support, and their round-trip times.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
+use lictor_base::supervise::spawn_blocking;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use serde::{Deserialize, Serialize};
@@ -38,13 +40,18 @@ pub(super) struct PeerMonitor {
 }
 
 impl PeerMonitor {
-    pub(super) fn new(name: NodeName, network: PeerNetwork, timing_min: RaftTiming) -> Self {
+    pub(super) fn new(
+        name: NodeName,
+        network: PeerNetwork,
+        timing_min: RaftTiming,
+        data_dir: Option<PathBuf>,
+    ) -> Self {
         let timing = TimingEstimator::new(network.local_id, timing_min);
         Self {
             name,
             network,
             reports: Mutex::default(),
-            levels: PeerCommandLevels::default(),
+            levels: PeerCommandLevels::open(data_dir),
             timing,
         }
     }
@@ -56,6 +63,10 @@ impl PeerMonitor {
             metrics.membership_config.nodes().filter(|(id, _)| **id != self.network.local_id);
         let requests = others.map(|(id, peer)| self.poll_peer(consensus, (*id, peer.address)));
         let responses = join_all(requests).await;
+        if let Some(save) = self.levels.pending_save() {
+            // Do not wait for the disk, which may stall for longer than the reports stay valid.
+            drop(spawn_blocking(save));
+        }
         let mut reports = lock(&self.reports);
         for report in responses.into_iter().flatten() {
             reports.retain(|(old, _)| old.id != report.id);

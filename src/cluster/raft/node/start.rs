@@ -159,7 +159,8 @@ pub(in crate::raft) async fn start_with_storage(
         Consensus::start(storage, network.clone(), Arc::clone(&publisher), timing_min).await?;
     let local_node = PeerNode { name: options.node, address: options.address };
     let bootstrapper = ClusterBootstrapper::new(local_node.clone(), network.clone());
-    let monitor = PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min);
+    let data_path = data_dir.as_ref().map(|dir| dir.path().to_owned());
+    let monitor = PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min, data_path);
     let node = RaftNode {
         inner: Arc::new(RaftNodeInner {
             id,

@@ -10,7 +10,7 @@ use crate::responder::explain::instances::InstanceReportDraft;
 use crate::responder::explain::prepared;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::LookupOutcome;
-use crate::responder::target::{MatchedZone, NameKind, Target};
+use crate::responder::target::{MatchedZone, NameKind, ServiceLookup, Target};
 use crate::responder::text;
 use crate::responder::upstream::{PendingLookup, UpstreamResult};
 use crate::zone::{self, ZoneAnswer, ZoneOutcome};
@@ -36,8 +36,13 @@ pub(super) fn describe_query_name_meaning(target: &Target<'_>) -> String {
         NameKind::Supernet => "a parent of reverse zones".to_owned(),
         NameKind::Resolver => "a question about this resolver itself, never forwarded".to_owned(),
         NameKind::Empty => "a name that only has names below it".to_owned(),
-        NameKind::Service { name, tag: None } => format!("service `{name}`"),
-        NameKind::Service { name, tag: Some(tag) } => format!("service `{name}`, tag `{tag}`"),
+        NameKind::Service(ServiceLookup { name, tag, port_name }) => {
+            let filters = [("tag", tag), ("port", port_name)].into_iter();
+            let filters = filters.filter_map(|(label, value)| Some((label, value.as_ref()?)));
+            filters.fold(format!("service `{name}`"), |text, (label, value)| {
+                format!("{text}, {label} `{value}`")
+            })
+        }
         NameKind::Instance { service, label } => format!("service `{service}`, instance `{label}`"),
         NameKind::ServiceTypes => "the list of services".to_owned(),
         NameKind::BrowseDomain => "the domain to browse".to_owned(),
@@ -111,9 +116,12 @@ fn describe_instances(drafts: &[InstanceReportDraft]) -> String {
     let dropped = [
         (count(InstanceVerdict::Hidden), "hidden"),
         (count(InstanceVerdict::OtherTag), "with another tag"),
+        (count(InstanceVerdict::OtherPort), "without the port"),
         (count(InstanceVerdict::OtherMeta), "with other metadata"),
         (count(InstanceVerdict::Critical), "critical"),
         (count(InstanceVerdict::Warning), "warning"),
+        (count(InstanceVerdict::Standby), "standby"),
+        (count(InstanceVerdict::Distant), "distant"),
     ];
     let eligible = drafts.len() - dropped.iter().map(|(count, _)| count).sum::<usize>();
     let text = format!("{eligible} of {} eligible", pluralize(drafts.len(), "instance"));

@@ -1,20 +1,24 @@
 //! Explains why each instance of a service is included in or excluded from an answer.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
+use lictor_base::model::dns_config::Proximity;
 use lictor_base::model::explanation::{InstanceReport, InstanceVerdict};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::imported_node::IMPORTED_CHECK_ID;
 use lictor_base::model::name::Tag;
+use lictor_base::model::number::Priority;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
+use lictor_state::catalog::selection::{FailOpenBar, FailOpenCounts, Selection, Verdict};
 
 use crate::responder::answer::AnswerContext;
-use crate::responder::eligibility::{self, evaluate_instance, is_visible};
 use crate::responder::explain::rdata_comparison_key;
 use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
+use crate::responder::prepared::is_visible;
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::text;
 
@@ -30,51 +34,113 @@ pub(super) struct InstanceReportDraft {
 pub(super) fn explain_service_instances(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
-    (name, tag): (&str, Option<&str>),
+    name: &str,
     viewer: &Authorizer,
 ) -> Vec<InstanceReportDraft> {
+    let Some(service) = answer_context.context.view.service(name) else { return Vec::new() };
+    let selection = answer_context.selection(service);
     let eligible = match outcome {
-        LookupOutcome::Instances(service) => {
-            let included = service
+        LookupOutcome::Instances(_) => collect_records_per_instance(
+            answer_context,
+            service
                 .instances
                 .values()
-                .filter(|instance| answer_context.is_instance_selected_by_query(instance));
-            collect_records_per_instance(
-                answer_context,
-                &included.collect::<Vec<_>>(),
-                answer_context.service_settings(service),
-            )
-        }
+                .filter(|it| answer_context.is_selected(&selection, it))
+                .collect(),
+            answer_context.selection_settings(service, &selection),
+        ),
         _ => Vec::new(),
     };
     explain_instances_with_filter(answer_context, eligible, (name, viewer), |instance| {
-        let (verdict, reason) = match evaluate_instance(
-            instance,
-            tag,
-            answer_context.config(),
-            answer_context.context.acl,
-        ) {
-            eligibility::Eligibility::Hidden => (InstanceVerdict::Hidden, acl_denied_reason()),
-            eligibility::Eligibility::Eligible => {
-                (InstanceVerdict::Eligible, describe_why_eligible(instance))
-            }
-            eligibility::Eligibility::OtherTag => {
-                (InstanceVerdict::OtherTag, tag_mismatch_reason(instance))
-            }
-            eligibility::Eligibility::Critical => {
-                (InstanceVerdict::Critical, describe_worst_check(instance))
-            }
-            eligibility::Eligibility::Warning => {
-                let reason =
-                    format!("{}, and `only_passing` is set", describe_worst_check(instance));
-                (InstanceVerdict::Warning, reason)
-            }
-        };
+        let (verdict, reason) = explain_verdict(answer_context, &selection, instance);
         InstanceEvaluation { verdict, reason }
     })
 }
 
-/// The result of the ACL, tag and health filters for one instance.
+fn explain_verdict(
+    answer_context: &AnswerContext<'_>,
+    selection: &Selection<'_>,
+    instance: &Instance,
+) -> (InstanceVerdict, String) {
+    let criteria = answer_context.context.instance_criteria();
+    let health = || match (criteria.exclusion(instance), selection.failing_open) {
+        (Some(_), Some(FailOpenCounts { healthy, instances })) => format!(
+            "`fail_open` applies, because {healthy} of {instances} instances are healthy; {}",
+            describe_worst_check(instance)
+        ),
+        _ => describe_why_eligible(instance),
+    };
+    let fail_open = criteria.policy.fail_open.lookup(instance.service.name.folded());
+    let not_failing_open = match (fail_open, instance.fail_open_bar()) {
+        (None, _) | (_, Some(FailOpenBar::Maintenance)) => String::new(),
+        (Some(_), Some(FailOpenBar::NeverPassed)) => {
+            "`fail_open` skips it, because it never passed; ".to_owned()
+        }
+        (Some(percent), None) => {
+            format!("`fail_open` does not apply, because over {percent}% are healthy; ")
+        }
+    };
+    let outranked = |verdict, reason: String| {
+        if answer_context.lists_all_priorities() {
+            (InstanceVerdict::Eligible, format!("A and AAAA omit it: {reason}; {}", health()))
+        } else {
+            (verdict, reason)
+        }
+    };
+    match selection.verdict(instance) {
+        Verdict::Hidden => (InstanceVerdict::Hidden, acl_denied_reason()),
+        Verdict::OtherTag => (InstanceVerdict::OtherTag, tag_mismatch_reason(instance)),
+        Verdict::OtherPort => (InstanceVerdict::OtherPort, describe_named_ports(instance)),
+        Verdict::Critical => {
+            (InstanceVerdict::Critical, not_failing_open + &describe_worst_check(instance))
+        }
+        Verdict::Warning => {
+            let check = describe_worst_check(instance);
+            let reason = format!("{not_failing_open}{check}, and `only_passing` is set");
+            (InstanceVerdict::Warning, reason)
+        }
+        Verdict::Standby => {
+            outranked(InstanceVerdict::Standby, describe_standby(instance, selection.best.priority))
+        }
+        Verdict::Distant => outranked(
+            InstanceVerdict::Distant,
+            describe_distant(instance, selection.best.proximity),
+        ),
+        Verdict::Preferred => (InstanceVerdict::Eligible, health()),
+    }
+}
+
+pub(super) fn describe_standby(instance: &Instance, best: Priority) -> String {
+    format!(
+        "it has priority {}, and instances with priority {best} are available",
+        instance.service.priority
+    )
+}
+
+fn describe_distant(instance: &Instance, nearest: Proximity) -> String {
+    let place = match instance.locality() {
+        Some(locality) => format!("it is in `{}`", shorten_for_display(&locality.to_string())),
+        None => "it has no locality".to_owned(),
+    };
+    match nearest {
+        Proximity::Node => "`prefer` selects the instances on the agent's node".to_owned(),
+        scope => {
+            format!("{place}, and `prefer` selects the instances in the agent's {}", scope.as_str())
+        }
+    }
+}
+
+fn describe_named_ports(instance: &Instance) -> String {
+    let ports = instance.service.ports.iter();
+    let names: Vec<_> = ports.map(|port| shorten_for_display(&port.name)).collect();
+    if names.is_empty() {
+        "it has no named ports".to_owned()
+    } else {
+        format!("its ports are {}", names.join(", "))
+    }
+}
+
+/// The result of the selection rules for one instance.
 pub(super) struct InstanceEvaluation {
     /// `Eligible`, or the rule that excludes the instance.
     pub(super) verdict: InstanceVerdict,
@@ -83,7 +149,7 @@ pub(super) struct InstanceEvaluation {
 
 /// Builds a report for each instance of `service` that `viewer` may read. `rule` decides whether an
 /// instance passes the query's filters, and why. `eligible` holds the records built for the
-/// instances that pass, in catalog order.
+/// instances that pass.
 pub(super) fn explain_instances_with_filter(
     answer_context: &AnswerContext<'_>,
     eligible: Vec<EligibleInstance<'_>>,
@@ -91,11 +157,11 @@ pub(super) fn explain_instances_with_filter(
     rule: impl Fn(&Instance) -> InstanceEvaluation,
 ) -> Vec<InstanceReportDraft> {
     let Some(service) = answer_context.context.view.service(service) else { return Vec::new() };
-    let mut eligible = eligible.into_iter().peekable();
-    let mut draft = |instance: &Arc<Instance>| {
-        let is_next = |eligible: &EligibleInstance<'_>| Arc::ptr_eq(eligible.instance, instance);
+    let mut eligible: HashMap<_, _> =
+        eligible.into_iter().map(|it| (Arc::as_ptr(it.instance), it)).collect();
+    let draft = |instance: &Arc<Instance>| {
         let evaluation = rule(instance);
-        let (verdict, reason, records) = match eligible.next_if(is_next) {
+        let (verdict, reason, records) = match eligible.remove(&Arc::as_ptr(instance)) {
             Some(eligible) => eligible.final_verdict(evaluation),
             None => (evaluation.verdict, evaluation.reason, Vec::new()),
         };
@@ -103,7 +169,7 @@ pub(super) fn explain_instances_with_filter(
             node: instance.node.name.as_str().to_owned(),
             service_id: instance.service.id.as_str().to_owned(),
             address: instance.address().to_string(),
-            port: instance.service.port,
+            port: answer_context.requested_port(instance).unwrap_or(instance.service.port),
             status: instance.status(),
             check: instance
                 .worst_check()
@@ -114,20 +180,13 @@ pub(super) fn explain_instances_with_filter(
         };
         InstanceReportDraft { report, records }
     };
-    // Build the reports for all instances first, and only then remove those that `viewer` may not
-    // read. `eligible` is consumed in step with the instances, so skipping an instance would block
-    // all later entries.
-    let drafts = service.instances.values().map(|instance| (instance, draft(instance)));
-    drafts
-        .filter(|(instance, _)| {
-            is_visible(instance, viewer) && answer_context.matches_instance_label(instance)
-        })
-        .map(|(_, draft)| draft)
-        .collect()
+    let is_listed = |instance: &&Arc<Instance>| {
+        is_visible(instance, viewer) && answer_context.matches_instance_label(instance)
+    };
+    service.instances.values().filter(is_listed).map(draft).collect()
 }
 
-/// An instance that passed the ACL, tag and health filters, with the DNS records that it produced
-/// or the reason why it produced none.
+/// A selected instance, with the DNS records that it produced or the reason why it produced none.
 pub(super) struct EligibleInstance<'k> {
     instance: &'k Arc<Instance>,
     /// The RDATA of each answer record for this instance, formatted by `rdata_comparison_key`.
@@ -153,9 +212,10 @@ impl EligibleInstance<'_> {
 /// and why any are dropped.
 pub(super) fn collect_records_per_instance<'k>(
     answer_context: &AnswerContext<'_>,
-    instances: &[&'k Arc<Instance>],
+    mut instances: Vec<&'k Arc<Instance>>,
     settings: ServiceDnsSettings,
 ) -> Vec<EligibleInstance<'k>> {
+    instances.sort_by_key(|instance| instance.service.priority);
     let mut events: Vec<(Arc<Instance>, InstanceOutcome)> = Vec::with_capacity(instances.len());
     let all = instances.iter().copied();
     let answer = answer_context.build_answer_reporting_outcomes(
@@ -176,7 +236,7 @@ pub(super) fn collect_records_per_instance<'k>(
     let mut record_sources: Vec<String> = Vec::new();
     let mut events = events.into_iter().peekable();
     let mut eligible = Vec::with_capacity(instances.len());
-    for &instance in instances {
+    for instance in instances {
         let (mut records, mut dropped) = (Vec::new(), None);
         while let Some((_, outcome)) = events.next_if(|(seen, _)| Arc::ptr_eq(seen, instance)) {
             match outcome {

@@ -10,7 +10,7 @@ use crate::responder::chain::LookupObserver;
 use crate::responder::explain::instances::{self, InstanceReportDraft};
 use crate::responder::explain::{describe, prepared};
 use crate::responder::resolve::LookupOutcome;
-use crate::responder::target::{MatchedZone, NameKind};
+use crate::responder::target::{MatchedZone, NameKind, ServiceLookup};
 use crate::zone;
 
 /// Collects an explanation for each name that is looked up for a query, such as the query name and
@@ -32,9 +32,11 @@ impl LookupObserver for NameTrace {
             {
                 None
             }
-            (_, NameKind::Service { name, .. } | NameKind::Instance { service: name, .. }) => {
-                Some(view.service_revision(name))
-            }
+            (
+                _,
+                NameKind::Service(ServiceLookup { name, .. })
+                | NameKind::Instance { service: name, .. },
+            ) => Some(view.service_revision(name)),
             (_, NameKind::Query { name }) => Some(prepared::prepared_query_revision(view, name)),
             (_, NameKind::Node { name }) => Some(view.node_revision(name)),
             (MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6, _) => {
@@ -42,18 +44,10 @@ impl LookupObserver for NameTrace {
             }
         };
         let drafts = match &target.kind {
-            NameKind::Service { name, tag } => instances::explain_service_instances(
-                answer_context,
-                outcome,
-                (name, tag.as_deref()),
-                &self.viewer,
-            ),
-            NameKind::Instance { service, .. } => instances::explain_service_instances(
-                answer_context,
-                outcome,
-                (service, None),
-                &self.viewer,
-            ),
+            NameKind::Service(ServiceLookup { name, .. })
+            | NameKind::Instance { service: name, .. } => {
+                instances::explain_service_instances(answer_context, outcome, name, &self.viewer)
+            }
             NameKind::Query { name } => prepared::explain_prepared_query_instances(
                 answer_context,
                 outcome,

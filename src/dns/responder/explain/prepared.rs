@@ -11,11 +11,11 @@ use lictor_state::catalog::prepared::{FilterVerdict, InstanceFilter, ResolvedQue
 use lictor_state::catalog::{Instance, View};
 
 use crate::responder::answer::AnswerContext;
-use crate::responder::eligibility::is_visible;
 use crate::responder::explain::instances::{
-    self, InstanceEvaluation, InstanceReportDraft, acl_denied_reason, describe_check, describe_tags,
+    self, InstanceEvaluation, InstanceReportDraft, acl_denied_reason, describe_check,
+    describe_standby, describe_tags,
 };
-use crate::responder::prepared::{PreparedQueryMatch, query_authorizer};
+use crate::responder::prepared::{PreparedQueryMatch, is_visible, query_authorizer};
 use crate::responder::resolve::LookupOutcome;
 
 /// Evaluates each instance of a prepared query's service, in catalog order.
@@ -34,11 +34,12 @@ pub(super) fn explain_prepared_query_instances(
     let eligible = match outcome {
         LookupOutcome::Prepared(executed) => {
             let included = executed.service.instances.values();
-            let included: Vec<_> =
-                included.filter(|instance| executed.includes_instance(instance)).collect();
+            let included: Vec<_> = included
+                .filter(|instance| answer_context.is_selected_by_prepared_query(executed, instance))
+                .collect();
             instances::collect_records_per_instance(
                 answer_context,
-                &included,
+                included,
                 answer_context.prepared_query_settings(executed),
             )
         }
@@ -56,7 +57,17 @@ pub(super) fn explain_prepared_query_instances(
                     reason: acl_denied_reason(),
                 };
             }
-            evaluate_instance(instance, &filter)
+            let evaluation = evaluate_instance(instance, &filter);
+            match outcome {
+                LookupOutcome::Prepared(executed)
+                    if evaluation.verdict == InstanceVerdict::Eligible
+                        && !answer_context.is_selected_by_prepared_query(executed, instance) =>
+                {
+                    let reason = describe_standby(instance, executed.best_priority);
+                    InstanceEvaluation { verdict: InstanceVerdict::Standby, reason }
+                }
+                _ => evaluation,
+            }
         },
     )
 }

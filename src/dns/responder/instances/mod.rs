@@ -8,17 +8,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::rr::{RData, RecordType};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::node::Node;
-use lictor_base::model::number::Ttl;
+use lictor_base::model::number::{Priority, Ttl};
 use lictor_state::catalog::Instance;
+use lictor_state::catalog::selection::{FailOpenCounts, Selection, Verdict};
 use lictor_state::catalog::state::ServiceEntry;
 use smallvec::SmallVec;
 
 use crate::responder::addresses::DualStackAddress;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
 use crate::responder::effective_address::EffectiveAddress;
-use crate::responder::eligibility::{Eligibility, evaluate_instance};
 use crate::responder::qname::NAME_BYTES_MAX;
+use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, cname_rdata, hex_addr_dns_name,
     meta_to_txt, node_name, parse_host_name,
@@ -28,7 +30,7 @@ use crate::responder::target::NameKind;
 use crate::responder::wire_name::WireName;
 use crate::responder::{dns_sd, glue};
 
-/// What an instance that passed the ACL, tag and health filters contributed to the answer.
+/// What a selected instance contributed to the answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum InstanceOutcome {
     /// The instance produced the answer record at this index.
@@ -50,27 +52,54 @@ pub(super) struct ServiceDnsSettings {
     /// Number of addresses per response, chosen at random by instance weight. 0 means all
     /// addresses, ignoring weights.
     pub(super) answers: u16,
+    /// Set if the answer may contain failing instances.
+    pub(super) failing_open: Option<FailOpenCounts>,
+}
+
+impl ServiceDnsSettings {
+    /// Returns the instance's weight. When failing open, a critical instance has its passing
+    /// weight, because clients would never choose an instance with weight 0.
+    fn weight(self, instance: &Instance) -> u16 {
+        match self.failing_open {
+            Some(_) if instance.status() == HealthStatus::Critical => {
+                instance.service.weights.passing
+            }
+            Some(_) | None => instance.weight(),
+        }
+    }
 }
 
 impl AnswerContext<'_> {
-    /// Builds an answer with records for the instances of a service that pass the ACL, tag and
-    /// health filters. Shuffling and record limits are applied later, separately for each response.
+    /// Builds an answer with records for the selected instances of a service. Shuffling and record
+    /// limits are applied later, separately for each response.
     pub(super) fn service_answer(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
-        let instances = instances_shuffled_if_many(service, rng)
-            .into_iter()
-            .filter(|instance| self.is_instance_selected_by_query(instance));
-        self.build_answer_from_instances(instances, self.service_settings(service))
+        let selection = self.selection(service);
+        let mut instances = instances_shuffled_if_many(service, rng);
+        service.sort_by_priority(&mut instances);
+        let selected = instances.into_iter().filter(|it| self.is_selected(&selection, it));
+        self.build_answer_from_instances(selected, self.selection_settings(service, &selection))
     }
 
-    /// Returns whether an instance is eligible and matches the query name.
-    pub(super) fn is_instance_selected_by_query(&self, instance: &Instance) -> bool {
-        let tag = match &self.target.kind {
-            NameKind::Service { tag, .. } => tag.as_deref(),
-            _ => None,
-        };
+    /// Prepares the selection rules for the query name.
+    pub(super) fn selection(&self, service: &ServiceEntry) -> Selection<'_> {
+        Selection::new(service, self.target.kind.instance_criteria(self.context))
+    }
+
+    /// Returns whether the answer includes an instance.
+    pub(super) fn is_selected(&self, selection: &Selection<'_>, instance: &Instance) -> bool {
         self.matches_instance_label(instance)
-            && evaluate_instance(instance, tag, self.config(), self.context.acl)
-                == Eligibility::Eligible
+            && match selection.verdict(instance) {
+                Verdict::Preferred => true,
+                verdict => verdict.is_available() && self.lists_all_priorities(),
+            }
+    }
+
+    /// Returns whether the answer includes standbys and distant instances. It does if the client
+    /// sees their priorities, or asks for one instance by name.
+    pub(super) fn lists_all_priorities(&self) -> bool {
+        self.qtype() == RecordType::SRV
+            || matches!(self.target.kind, NameKind::Instance { .. })
+            || self.browsed_service_type().is_some()
     }
 
     pub(super) fn service_settings(&self, service: &ServiceEntry) -> ServiceDnsSettings {
@@ -78,7 +107,20 @@ impl AnswerContext<'_> {
         ServiceDnsSettings {
             ttl: settings.service_ttl.lookup(name),
             answers: settings.answers.lookup(name),
+            failing_open: None,
         }
+    }
+
+    /// Like `service_settings`, but with TTL 0 while the service fails open, so that resolvers drop
+    /// the failing instances as soon as others recover.
+    pub(super) fn selection_settings(
+        &self,
+        service: &ServiceEntry,
+        selection: &Selection<'_>,
+    ) -> ServiceDnsSettings {
+        let (settings, failing_open) = (self.service_settings(service), selection.failing_open);
+        let ttl = if failing_open.is_some() { Ttl(0) } else { settings.ttl };
+        ServiceDnsSettings { ttl, failing_open, ..settings }
     }
 
     /// Builds records for `instances`, stopping once they exceed the maximum message size.
@@ -87,12 +129,13 @@ impl AnswerContext<'_> {
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
     ) -> Answer {
-        self.build_answer_reporting_outcomes(
+        let answer = self.build_answer_reporting_outcomes(
             instances,
             dns_settings,
             MESSAGE_BYTES_MAX,
             &mut |_, _| {},
-        )
+        );
+        Answer { ede: dns_settings.failing_open.map(ExtendedErrorKind::FailingOpen), ..answer }
     }
 
     /// Builds records for `instances`, stopping once they exceed `bytes_max`. Calls `observe` with
@@ -105,7 +148,7 @@ impl AnswerContext<'_> {
         observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
     ) -> Answer {
         if let Some(service_type) = self.browsed_service_type() {
-            return self.instance_ptr_answer(&service_type, instances, dns_settings.ttl, observe);
+            return self.instance_ptr_answer(&service_type, instances, dns_settings, observe);
         }
         match self.qtype() {
             RecordType::TXT if matches!(self.target.kind, NameKind::Instance { .. }) => {
@@ -119,7 +162,7 @@ impl AnswerContext<'_> {
                 };
                 Answer::authoritative(instances.take(1).map(text).collect())
             }
-            RecordType::SRV => self.srv_answer(instances, dns_settings.ttl, bytes_max, observe),
+            RecordType::SRV => self.srv_answer(instances, dns_settings, bytes_max, observe),
             // Other query types are handled here too, because a CNAME applies to every type.
             _ => self.address_answer(instances, dns_settings, bytes_max, observe),
         }
@@ -178,7 +221,7 @@ impl AnswerContext<'_> {
                 // RFC 2181 §5: an RRset must not contain duplicate records.
                 if let Some(first) = seen.get(ip) {
                     if let Some(weight) = weights.get_mut(first) {
-                        *weight = weight.saturating_add(instance.weight().into());
+                        *weight = weight.saturating_add(dns_settings.weight(instance).into());
                     }
                     observe(instance, InstanceOutcome::Duplicate(first));
                     continue;
@@ -191,7 +234,9 @@ impl AnswerContext<'_> {
                     dns_settings.ttl,
                     RecordData::Address(ip),
                 ));
-                weights.extend((0 < dns_settings.answers).then(|| u32::from(instance.weight())));
+                weights.extend(
+                    (0 < dns_settings.answers).then(|| u32::from(dns_settings.weight(instance))),
+                );
             }
         }
         if !has_address {
@@ -209,13 +254,15 @@ impl AnswerContext<'_> {
     }
 
     /// Builds one SRV record (RFC 2782) for each distinct target and port, with address glue.
+    /// `instances` must be sorted by priority.
     pub(super) fn srv_answer<'i>(
         &self,
         mut instances: impl Iterator<Item = &'i Arc<Instance>>,
-        ttl: Ttl,
+        dns_settings: ServiceDnsSettings,
         bytes_max: usize,
         observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
     ) -> Answer {
+        let ttl = dns_settings.ttl;
         let is_meta_txt_enabled = self.config().settings.additional_node_meta_txt;
         let mut seen = SmallIndexMap::new();
         let count = initial_capacity(&instances);
@@ -228,7 +275,7 @@ impl AnswerContext<'_> {
             // misses.
             let mut candidates = Vec::with_capacity(count.min(SRV_BATCH_SIZE));
             let next = instances.by_ref().take(SRV_BATCH_SIZE);
-            candidates.extend(next.map(|instance| self.collect_srv_fields(instance)));
+            candidates.extend(next.map(|instance| self.collect_srv_fields(instance, dns_settings)));
             (!candidates.is_empty()).then_some(candidates)
         });
         for candidate in candidates.flatten() {
@@ -253,8 +300,8 @@ impl AnswerContext<'_> {
             observe(instance, InstanceOutcome::Included(records.len()));
             seen.insert((key, port), records.len());
             bytes += RECORD_BYTES_MIN + SRV_FIXED_BYTES + resolved.name.bytes().len();
-            let (weight, target) = (candidate.weight, resolved.name.clone());
-            let data = RecordData::Srv { weight, port, target };
+            let SrvCandidate { priority, weight, .. } = candidate;
+            let data = RecordData::Srv { priority, weight, port, target: resolved.name.clone() };
             let mut record = AnswerRecord::new(OwnerName::Question, ttl, data);
             // As in Consul, the TXT records are owned by the node name, even if the service has a
             // different address.
@@ -275,14 +322,24 @@ impl AnswerContext<'_> {
         }
     }
 
-    fn collect_srv_fields<'i>(&self, instance: &'i Arc<Instance>) -> SrvCandidate<'i> {
+    fn collect_srv_fields<'i>(
+        &self,
+        instance: &'i Arc<Instance>,
+        dns_settings: ServiceDnsSettings,
+    ) -> SrvCandidate<'i> {
         let service = &instance.service;
         let port = self
-            .network_scope_for_client()
-            .tagged_port(&service.tagged_addresses)
+            .requested_port(instance)
+            .or_else(|| self.network_scope_for_client().tagged_port(&service.tagged_addresses))
             .unwrap_or(service.port);
-        let weight = instance.weight();
-        SrvCandidate { instance, address: self.instance_address(instance), weight, port }
+        let (priority, weight) = (service.priority, dns_settings.weight(instance));
+        SrvCandidate { instance, address: self.instance_address(instance), priority, weight, port }
+    }
+
+    /// Returns the instance's port with the name that the query name requests, if any.
+    pub(super) fn requested_port(&self, instance: &Instance) -> Option<u16> {
+        let NameKind::Service(lookup) = &self.target.kind else { return None };
+        instance.service.ports.find(lookup.port_name.as_ref()?)
     }
 
     /// Returns the SRV target: the node name, or an `addr` name that encodes the service's
@@ -338,6 +395,7 @@ fn initial_capacity<'i>(instances: &impl Iterator<Item = &'i Arc<Instance>>) -> 
 struct SrvCandidate<'i> {
     instance: &'i Arc<Instance>,
     address: EffectiveAddress<'i>,
+    priority: Priority,
     weight: u16,
     port: u16,
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::number::Priority;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Authorizer, TokenError};
@@ -16,7 +17,6 @@ use lictor_state::catalog::{Instance, View};
 use crate::responder::QueryContext;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
 use crate::responder::cache::CacheDependency;
-use crate::responder::eligibility::is_visible;
 use crate::responder::instances::{ServiceDnsSettings, instances_shuffled_if_many};
 use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason, UnhealthyCounts};
@@ -35,6 +35,8 @@ pub(super) struct PreparedQueryMatch<'k> {
     acl: Authorizer,
     /// The node to sort instances by proximity to, if `Near` is set and resolves to a node.
     near: Option<NodeName>,
+    /// The lowest priority number among the matching instances.
+    pub(super) best_priority: Priority,
 }
 
 /// Executes the prepared query with the given lowercase name or id.
@@ -77,7 +79,23 @@ pub(super) fn resolve_prepared_query<'k>(
     };
     let near_context = NearContext { agent: &context.config.node, client: client.address };
     let near = view.resolve_near_parameter(&found.query.service.near, &near_context);
-    LookupOutcome::Prepared(Box::new(PreparedQueryMatch { found, service, acl, near }))
+    let best_priority = match service.prioritized_instances {
+        0 => None,
+        _ => service
+            .instances
+            .values()
+            .filter(|it| is_eligible(it))
+            .map(|it| it.service.priority)
+            .min(),
+    };
+    let best_priority = best_priority.unwrap_or_default();
+    LookupOutcome::Prepared(Box::new(PreparedQueryMatch {
+        found,
+        service,
+        acl,
+        near,
+        best_priority,
+    }))
 }
 
 /// Fails over a prepared query that has no local instances. Returns `None` if it has no known
@@ -106,6 +124,11 @@ fn resolve_in_failover_datacenters<'k>(
 /// Returns whether an instance matches the query's filter and is readable with `acl`.
 fn passes_filter_and_acl(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -> bool {
     filter.evaluate(instance) == FilterVerdict::Included && is_visible(instance, acl)
+}
+
+/// Returns whether `acl` may read both the node and the service of an instance.
+pub(super) fn is_visible(instance: &Instance, acl: &Authorizer) -> bool {
+    acl.can_read_instance(&instance.node.name, &instance.service.name)
 }
 
 /// Returns NXDOMAIN, or NODATA if the name is an empty non-terminal (RFC 4592 §2.2.2), such as
@@ -162,10 +185,6 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
 }
 
 impl PreparedQueryMatch<'_> {
-    pub(super) fn includes_instance(&self, instance: &Instance) -> bool {
-        passes_filter_and_acl(instance, &self.found.filter, &self.acl)
-    }
-
     /// Returns whether the order of the records depends on the client's address.
     fn is_sorted_by_client_proximity(&self) -> bool {
         self.found.query.service.near == NEAR_CLIENT
@@ -203,6 +222,17 @@ impl PreparedQueryMatch<'_> {
 }
 
 impl AnswerContext<'_> {
+    /// Returns whether the answer to a prepared query includes an instance. Priorities apply as for
+    /// service names. `prefer` and `fail_open` do not: the query has `Near` and `Failover` instead.
+    pub(super) fn is_selected_by_prepared_query(
+        &self,
+        executed: &PreparedQueryMatch<'_>,
+        instance: &Instance,
+    ) -> bool {
+        passes_filter_and_acl(instance, &executed.found.filter, &executed.acl)
+            && (instance.service.priority == executed.best_priority || self.lists_all_priorities())
+    }
+
     /// Builds the answer for a prepared query, with the nearest instances first if `Near` is set.
     pub(super) fn prepared_query_answer(
         &self,
@@ -211,10 +241,12 @@ impl AnswerContext<'_> {
     ) -> Answer {
         let (settings, is_client_specific) =
             (self.prepared_query_settings(executed), executed.is_sorted_by_client_proximity());
-        let is_eligible = |instance: &&Arc<Instance>| executed.includes_instance(instance);
+        let is_eligible =
+            |instance: &&Arc<Instance>| self.is_selected_by_prepared_query(executed, instance);
         let Some(near) = &executed.near else {
-            let included =
-                instances_shuffled_if_many(executed.service, rng).into_iter().filter(is_eligible);
+            let mut instances = instances_shuffled_if_many(executed.service, rng);
+            executed.service.sort_by_priority(&mut instances);
+            let included = instances.into_iter().filter(is_eligible);
             return Answer {
                 is_client_specific,
                 ..self.build_answer_from_instances(included, settings)
@@ -224,6 +256,7 @@ impl AnswerContext<'_> {
             executed.service.instances.values().filter(is_eligible).collect();
         rng.shuffle(&mut included);
         self.context.view.sort_by_proximity(&mut included, near);
+        executed.service.sort_by_priority(&mut included);
         Answer {
             order: AnswerOrder::Ranked,
             is_client_specific,

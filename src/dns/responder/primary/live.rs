@@ -5,18 +5,21 @@
 //!
 //! The zone omits names that cannot be enumerated: prepared queries, other datacenters, and `addr`
 //! names that no record refers to. It also omits DNS-SD names, because the list of all services
-//! would make BIND reject most zones.
+//! would make BIND reject most zones. `prefer` does not apply, because a secondary serves clients
+//! in any location.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use hickory_proto::rr::rdata::NS;
 use hickory_proto::rr::{RData, RecordType};
+use lictor_base::model::dns_config::{PerService, SelectionPolicy};
 use lictor_base::model::limits::TRANSFER_RRSET_BYTES_MAX;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
 use lictor_state::catalog::Instance;
+use lictor_state::catalog::selection::{InstanceCriteria, NameFilters, Selection};
 use lictor_state::catalog::state::ServiceEntry;
 
 use crate::responder::answer::{Answer, AnswerContext};
@@ -24,7 +27,7 @@ use crate::responder::config::CatalogDomain;
 use crate::responder::qname::QName;
 use crate::responder::question::{CLASS_IN, QuestionSection};
 use crate::responder::record::{OwnerName, RecordData, ResourceRecord, node_name};
-use crate::responder::target::{self, MatchedZone, NameKind};
+use crate::responder::target::{self, MatchedZone, NameKind, ServiceLookup};
 use crate::responder::wire_name::WireName;
 use crate::responder::{QueryContext, resolve};
 use crate::zone::decode_rdata;
@@ -80,8 +83,12 @@ impl LiveZone<'_> {
             self.visit_node(&entry.node, visit);
         }
         let (mut visited_addr_names, mut truncated) = (HashSet::new(), None);
+        let policy = SelectionPolicy {
+            prefer: PerService::default(),
+            ..(*config.settings.selection).clone()
+        };
         for service in view.services() {
-            if self.visit_service(service, &mut visited_addr_names, visit) {
+            if self.visit_service(service, &policy, &mut visited_addr_names, visit) {
                 truncated = Some(&service.name);
             }
         }
@@ -141,27 +148,39 @@ impl LiveZone<'_> {
     fn visit_service(
         &self,
         service: &ServiceEntry,
+        policy: &SelectionPolicy,
         visited_addr_names: &mut HashSet<Vec<u8>>,
         visit: &mut impl FnMut(Vec<ResourceRecord>),
     ) -> bool {
         let (name, mut is_truncated) = (service.name.folded(), false);
-        for (tag, instances) in self.instances_by_tag(service) {
-            let name_kind = NameKind::Service { name: name.into(), tag: tag.map(Into::into) };
+        for (NameFilters { tag, port_name }, instances) in service.instances_by_name() {
+            let port_name = port_name.as_deref();
+            let criteria =
+                InstanceCriteria { tag, port_name, policy, ..self.context.instance_criteria() };
+            let selection = Selection::among(&service.name, instances.iter().copied(), criteria);
+            let name_kind = NameKind::Service(ServiceLookup {
+                name: name.into(),
+                tag: tag.map(Into::into),
+                port_name: port_name.map(Into::into),
+            });
             let build_full = |answer_context: &AnswerContext<'_>| {
                 answer_context.build_answer_reporting_outcomes(
-                    instances.iter().copied(),
-                    answer_context.service_settings(service),
+                    instances
+                        .iter()
+                        .copied()
+                        .filter(|it| answer_context.is_selected(&selection, it)),
+                    answer_context.selection_settings(service, &selection),
                     TRANSFER_RRSET_BYTES_MAX,
                     &mut |_, _| {},
                 )
             };
-            let plain: Vec<_> =
-                tag.iter().flat_map(|tag| tag.split('.')).chain([name, "service"]).collect();
-            let rfc2782 = self.name_in_domain(&[
-                &format!("_{name}"),
-                &format!("_{}", tag.unwrap_or("tcp")),
-                "service",
-            ]);
+            let port_labels = port_name.into_iter().flat_map(|name| [name, "port"]);
+            let suffix: Vec<_> = ["service"].into_iter().chain(port_labels).collect();
+            let tag_labels = tag.iter().flat_map(|tag| tag.split('.'));
+            let plain: Vec<_> = tag_labels.chain([name]).chain(suffix.iter().copied()).collect();
+            let (service_label, protocol) =
+                (format!("_{name}"), format!("_{}", tag.unwrap_or("tcp")));
+            let rfc2782 = self.name_in_domain(&[&[&*service_label, &*protocol], &*suffix].concat());
             let names: [(_, &[_]); _] = [
                 (self.name_in_domain(&plain), &[RecordType::A, RecordType::AAAA, RecordType::SRV]),
                 (rfc2782, &[RecordType::SRV]),
@@ -189,22 +208,6 @@ impl LiveZone<'_> {
             }
         }
         is_truncated
-    }
-
-    /// Groups the eligible instances of a service by tag. The key `None` holds all of them.
-    fn instances_by_tag<'s>(
-        &self,
-        service: &'s ServiceEntry,
-    ) -> BTreeMap<Option<&'s str>, Vec<&'s Arc<Instance>>> {
-        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for instance in
-            service.instances.values().filter(|it| resolve::is_eligible(it, self.context))
-        {
-            for tag in instance.service.tags.iter().map(|tag| Some(tag.folded())).chain([None]) {
-                groups.entry(tag).or_default().push(instance);
-            }
-        }
-        groups
     }
 
     fn visit_srv_target_addresses(

@@ -18,7 +18,6 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::state::ServiceEntry;
 
-pub(super) use self::service::is_eligible;
 use self::service::{resolve_instance, resolve_service};
 use crate::responder::QueryContext;
 use crate::responder::addresses::DualStackAddress;
@@ -278,7 +277,9 @@ fn resolve_in_catalog<'k>(
         NameKind::NameServer => LookupOutcome::NameServers(name_server_nodes(context)),
         NameKind::Network(_) | NameKind::Supernet => LookupOutcome::Network,
         NameKind::Empty | NameKind::Resolver => LookupOutcome::NoData,
-        NameKind::Service { name, tag } => resolve_service(context, name, tag.as_deref()),
+        NameKind::Service(lookup) => {
+            resolve_service(context, &lookup.name, target.kind.instance_criteria(context))
+        }
         NameKind::Instance { service, label } => resolve_instance(context, service, label),
         NameKind::ServiceTypes => {
             LookupOutcome::DnsSdNames(dns_sd::list_dns_sd_service_types(&question.name, context))
@@ -374,7 +375,8 @@ pub(super) fn name_server_nodes<'k>(context: &QueryContext<'k>) -> Vec<&'k Arc<N
     let is_usable = |node: &Node| node.name.is_host_label() && node.address.ip().is_some();
     let mut nodes: Vec<&Arc<Node>> = Vec::new();
     let instances = view.service(CONSUL_SERVICE).into_iter().flat_map(|s| s.instances.values());
-    for instance in instances.filter(|instance| is_eligible(instance, context)) {
+    let criteria = context.instance_criteria();
+    for instance in instances.filter(|instance| criteria.exclusion(instance).is_none()) {
         let is_new = nodes.last().is_none_or(|last| last.name != instance.node.name);
         if is_new && is_usable(&instance.node) {
             nodes.push(&instance.node);

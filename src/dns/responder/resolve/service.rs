@@ -6,8 +6,8 @@ use lictor_base::model::limits::NAME_BYTES_MAX;
 use lictor_base::model::name::ServiceName;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
+use lictor_state::catalog::selection::{InstanceCriteria, Selection, Verdict};
 
-use crate::responder::eligibility::{Eligibility, evaluate_instance};
 use crate::responder::reason::{NxDomainReason, UnhealthyCounts};
 use crate::responder::resolve::{LookupOutcome, is_denied_by_acl};
 use crate::responder::{QueryContext, dns_sd};
@@ -15,13 +15,13 @@ use crate::responder::{QueryContext, dns_sd};
 pub(super) fn resolve_service<'k>(
     context: &QueryContext<'k>,
     name: &str,
-    tag: Option<&str>,
+    criteria: InstanceCriteria<'_>,
 ) -> LookupOutcome<'k> {
-    let QueryContext { view, config, acl, .. } = context;
+    let QueryContext { view, acl, .. } = context;
     let Some(service) = view.service(name).filter(|service| acl.can_read_service(&service.name))
     else {
         // `_tcp.service.consul` is an empty non-terminal above `_web._tcp.service.consul` (RFC 4592 §2.2.2).
-        return if tag.is_none() && name.starts_with('_') {
+        return if criteria.tag.is_none() && name.starts_with('_') {
             LookupOutcome::NoData
         } else if is_denied_by_acl(acl, || ServiceName::new(name), Authorizer::can_read_service) {
             LookupOutcome::NxDomain(NxDomainReason::Hidden)
@@ -29,26 +29,24 @@ pub(super) fn resolve_service<'k>(
             LookupOutcome::NxDomain(NxDomainReason::UnknownService)
         };
     };
-    let mut hidden = 0;
-    let mut critical = 0;
-    let mut warning = 0;
-    for instance in service.instances.values() {
-        match evaluate_instance(instance, tag, config, acl) {
-            // One eligible instance is enough here. The others are evaluated when the records are
-            // built.
-            Eligibility::Eligible => return LookupOutcome::Instances(service),
-            Eligibility::Hidden => hidden += 1,
-            Eligibility::OtherTag => {}
-            Eligibility::Critical => critical += 1,
-            Eligibility::Warning => warning += 1,
+    // One instance is enough here. The others are evaluated when the records are built.
+    if service.instances.values().any(|instance| criteria.makes_name_resolve(instance)) {
+        return LookupOutcome::Instances(service);
+    }
+    let (mut hidden, mut other_port, mut critical, mut warning) = (0, 0, 0, 0);
+    for verdict in service.instances.values().filter_map(|instance| criteria.exclusion(instance)) {
+        match verdict {
+            Verdict::Hidden => hidden += 1,
+            Verdict::OtherPort => other_port += 1,
+            Verdict::Critical => critical += 1,
+            Verdict::Warning => warning += 1,
+            Verdict::OtherTag | Verdict::Standby | Verdict::Distant | Verdict::Preferred => {}
         }
     }
-    if let Some(tag) = tag
-        && service
-            .instances
-            .values()
-            .any(|instance| is_eligible(instance, context) && has_tag_below_name(instance, tag))
-    {
+    let any_tag = InstanceCriteria { tag: None, ..criteria };
+    let is_below =
+        |it: &Instance, tag| has_tag_below_name(it, tag) && any_tag.makes_name_resolve(it);
+    if criteria.tag.is_some_and(|tag| service.instances.values().any(|it| is_below(it, tag))) {
         return LookupOutcome::NoData;
     }
     let visible = service.instances.len() - hidden;
@@ -56,7 +54,10 @@ pub(super) fn resolve_service<'k>(
         return LookupOutcome::NxDomain(NxDomainReason::Hidden);
     }
     if critical + warning == 0 {
-        return LookupOutcome::NxDomain(NxDomainReason::UnknownTag { instances: visible });
+        return LookupOutcome::NxDomain(match other_port {
+            0 => NxDomainReason::UnknownTag { instances: visible },
+            instances => NxDomainReason::UnknownPort { instances },
+        });
     }
     LookupOutcome::NxDomain(NxDomainReason::Unhealthy(UnhealthyCounts {
         instances: critical + warning,
@@ -70,18 +71,18 @@ pub(super) fn resolve_instance<'k>(
     service: &str,
     label: &str,
 ) -> LookupOutcome<'k> {
-    let is_match =
-        |it: &Arc<Instance>| dns_sd::has_instance_label(it, label) && is_eligible(it, context);
-    match resolve_service(context, service, None) {
-        LookupOutcome::Instances(service) if !service.instances.values().any(is_match) => {
-            LookupOutcome::NxDomain(NxDomainReason::UnknownInstance)
-        }
-        outcome => outcome,
+    let criteria = context.instance_criteria();
+    let outcome = resolve_service(context, service, criteria);
+    let LookupOutcome::Instances(service) = outcome else { return outcome };
+    let selection = Selection::new(service, criteria);
+    let is_match = |it: &Arc<Instance>| {
+        dns_sd::has_instance_label(it, label) && selection.verdict(it).is_available()
+    };
+    if service.instances.values().any(is_match) {
+        outcome
+    } else {
+        LookupOutcome::NxDomain(NxDomainReason::UnknownInstance)
     }
-}
-
-pub(in crate::responder) fn is_eligible(instance: &Instance, context: &QueryContext<'_>) -> bool {
-    evaluate_instance(instance, None, context.config, context.acl) == Eligibility::Eligible
 }
 
 /// Returns whether an instance has a tag that ends in a dot followed by `folded_tag`, such as `a.b`

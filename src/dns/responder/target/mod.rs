@@ -3,6 +3,7 @@
 //! ```text
 //! [TAG.]SERVICE.service[.DC]      _SERVICE._TAG[.service][.DC]      NODE.node[.DC]      HEX[-HEX].addr[.DC]
 //! NAME.query[.DC]                 _NAME._tcp.query[.DC]
+//! [TAG.]SERVICE.service.NAME.port[.DC]      _SERVICE._TAG.service.NAME.port[.DC]
 //! DC is `dc1` or `dc1.dc`         4.3.2.1.in-addr.arpa              32 nibbles.ip6.arpa
 //! _TAG._sub._SERVICE._tcp[.service][.DC]    ID@NODE._SERVICE._tcp[.service][.DC]    WORD._dns-sd._udp[.service][.DC]
 //! ```
@@ -17,6 +18,7 @@ use std::net::IpAddr;
 use hickory_proto::rr::RecordType;
 use ipnet::IpNet;
 use lictor_base::model::dns_config::DnsConfig;
+use lictor_state::catalog::selection::InstanceCriteria;
 
 use crate::responder::QueryContext;
 use crate::responder::addresses::DualStackAddress;
@@ -28,6 +30,8 @@ mod zone;
 mod reverse;
 
 mod subzone;
+
+mod port;
 
 pub(super) use self::zone::{MatchedZone, is_served_apex_or_ancestor};
 
@@ -53,11 +57,7 @@ pub(super) enum NameKind<'a> {
     Supernet,
     /// An empty non-terminal: a name without records that has names below it (RFC 4592 §2.2.2).
     Empty,
-    Service {
-        name: Cow<'a, str>,
-        /// If set, only instances with this tag match.
-        tag: Option<Cow<'a, str>>,
-    },
+    Service(ServiceLookup<'a>),
     /// One instance of a service, identified by its DNS-SD label.
     Instance {
         service: Cow<'a, str>,
@@ -91,6 +91,32 @@ pub(super) enum NameKind<'a> {
     Resolver,
     /// A name in a static or dynamic zone, or outside all served zones.
     Elsewhere,
+}
+
+/// A service, and the filters that the query name applies to its instances.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ServiceLookup<'a> {
+    pub(super) name: Cow<'a, str>,
+    /// If set, only instances with this tag match.
+    pub(super) tag: Option<Cow<'a, str>>,
+    /// If set, only instances with this named port match, and their SRV records have that port.
+    pub(super) port_name: Option<Cow<'a, str>>,
+}
+
+impl<'a> NameKind<'a> {
+    fn service(name: Cow<'a, str>, tag: Option<Cow<'a, str>>) -> Self {
+        Self::Service(ServiceLookup { name, tag, port_name: None })
+    }
+
+    /// Returns the criteria by which a query for this name selects instances.
+    pub(super) fn instance_criteria<'c>(
+        &'c self,
+        context: &QueryContext<'c>,
+    ) -> InstanceCriteria<'c> {
+        let criteria = context.instance_criteria();
+        let Self::Service(ServiceLookup { tag, port_name, .. }) = self else { return criteria };
+        InstanceCriteria { tag: tag.as_deref(), port_name: port_name.as_deref(), ..criteria }
+    }
 }
 
 /// The reason why a name cannot exist.
@@ -172,6 +198,11 @@ fn fold_label(label: &[u8]) -> Option<Cow<'_, str>> {
 
 /// Classifies the labels to the left of the catalog domain.
 fn classify_catalog_name<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
+    port::classify_port_name(labels, config)
+        .unwrap_or_else(|| classify_without_port(labels, config))
+}
+
+fn classify_without_port<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     match labels {
         [] => return NameKind::Apex,
         [word] if word == "ns" => return NameKind::NameServer,
@@ -308,10 +339,10 @@ fn classify_service<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind
     {
         // `_tcp` is the default transport and does not filter instances. Any other protocol label
         // is a tag.
-        return NameKind::Service { name, tag: Some(tag).filter(|tag| tag != "tcp") };
+        return NameKind::service(name, Some(tag).filter(|tag| tag != "tcp"));
     }
     let tag = (!before.is_empty()).then(|| join_labels(before));
-    NameKind::Service { name: last.clone(), tag }
+    NameKind::service(last.clone(), tag)
 }
 
 /// Classifies the names that DNS-SD adds to those of RFC 2782 (RFC 6763 §4.1, §7.1, §9, §11).
@@ -326,7 +357,7 @@ fn classify_dns_sd<'a>(labels: &[Cow<'a, str>]) -> Option<NameKind<'a>> {
         [word] if is_meta && matches!(&**word, "b" | "db" | "lb") => NameKind::BrowseDomain,
         [word] if word == "_sub" => NameKind::Empty,
         [tag, word] if word == "_sub" => {
-            NameKind::Service { name, tag: strip_underscore(tag).or_else(|| Some(tag.clone())) }
+            NameKind::service(name, strip_underscore(tag).or_else(|| Some(tag.clone())))
         }
         [label] if label.contains('@') => {
             NameKind::Instance { service: name, label: label.clone() }

@@ -41,8 +41,14 @@ fn check(name: &str, expected: &str) {
 
 #[test]
 fn rightmost_keyword_decides() {
-    check("web.service.consul", r#"Domain("consul") Service { name: "web", tag: None }"#);
-    check("node.service.consul", r#"Domain("consul") Service { name: "node", tag: None }"#);
+    check(
+        "web.service.consul",
+        r#"Domain("consul") Service(ServiceLookup { name: "web", tag: None, port_name: None })"#,
+    );
+    check(
+        "node.service.consul",
+        r#"Domain("consul") Service(ServiceLookup { name: "node", tag: None, port_name: None })"#,
+    );
     check("service.node.consul", r#"Domain("consul") Node { name: "service" }"#);
     check("7f000001.addr.node.consul", r#"Domain("consul") Node { name: "7f000001.addr" }"#);
 }
@@ -51,32 +57,44 @@ fn rightmost_keyword_decides() {
 fn labels_left_of_service_form_one_tag() {
     check(
         "a.b.web.service.consul",
-        r#"Domain("consul") Service { name: "web", tag: Some("a.b") }"#,
+        r#"Domain("consul") Service(ServiceLookup { name: "web", tag: Some("a.b"), port_name: None })"#,
     );
     check(
         "_a._b.web.service.consul",
-        r#"Domain("consul") Service { name: "web", tag: Some("_a._b") }"#,
+        r#"Domain("consul") Service(ServiceLookup { name: "web", tag: Some("_a._b"), port_name: None })"#,
     );
     check(
         "x._web._tcp.service.consul",
-        r#"Domain("consul") Service { name: "_tcp", tag: Some("x._web") }"#,
+        r#"Domain("consul") Service(ServiceLookup { name: "_tcp", tag: Some("x._web"), port_name: None })"#,
     );
 }
 
 #[test]
 fn rfc_2782_labels_give_service_and_tag() {
-    check("_web._tcp.service.consul", r#"Domain("consul") Service { name: "web", tag: None }"#);
+    check(
+        "_web._tcp.service.consul",
+        r#"Domain("consul") Service(ServiceLookup { name: "web", tag: None, port_name: None })"#,
+    );
     check(
         "_WEB._V1.Service.Consul",
-        r#"Domain("consul") Service { name: "web", tag: Some("v1") }"#,
+        r#"Domain("consul") Service(ServiceLookup { name: "web", tag: Some("v1"), port_name: None })"#,
     );
-    check("_web._tcp.consul", r#"Domain("consul") Service { name: "web", tag: None }"#);
-    check("_web._.service.consul", r#"Domain("consul") Service { name: "_", tag: Some("_web") }"#);
+    check(
+        "_web._tcp.consul",
+        r#"Domain("consul") Service(ServiceLookup { name: "web", tag: None, port_name: None })"#,
+    );
+    check(
+        "_web._.service.consul",
+        r#"Domain("consul") Service(ServiceLookup { name: "_", tag: Some("_web"), port_name: None })"#,
+    );
 }
 
 #[test]
 fn longest_domain_wins() {
-    check("web.service.alt.consul", r#"Domain("alt.consul") Service { name: "web", tag: None }"#);
+    check(
+        "web.service.alt.consul",
+        r#"Domain("alt.consul") Service(ServiceLookup { name: "web", tag: None, port_name: None })"#,
+    );
     check("alt.consul", r#"Domain("alt.consul") Apex"#);
     check("consul", r#"Domain("consul") Apex"#);
     check("xconsul", "Outside Elsewhere");

@@ -294,7 +294,14 @@ impl DnsResponder {
     }
 
     /// Replaces the settings and zones that queries are answered from.
-    pub(in crate::server) fn replace_settings_and_zones(&self, config: DnsConfig, zones: ZoneSet) {
+    pub(in crate::server) fn replace_settings_and_zones(
+        &self,
+        mut config: DnsConfig,
+        zones: ZoneSet,
+    ) {
+        // The agent's services keep their locality until a restart, so the agent must keep it too.
+        let locality = self.config.load().settings.selection.locality.clone();
+        Arc::make_mut(&mut config.settings.selection).locality = locality;
         let config = build_responder_config(config, self.fetcher.forwarder());
         self.config.store(Arc::new(config));
         self.rebuild_served_zones(Some(zones));
@@ -354,6 +361,7 @@ pub(super) fn write_servfail(query: &[u8], out: &mut Vec<u8>) -> QueryDispositio
         is_truncated: false,
         is_cached: false,
         is_stale: false,
+        is_failing_open: false,
     })
 }
 

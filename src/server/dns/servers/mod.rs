@@ -96,6 +96,7 @@ impl ServerResolver {
             wants_wan: false,
             visit: None,
             rights: None,
+            selection: None,
             nonce,
         };
         self.cache.forward_dns_query(&request, UPDATE_TIMEOUT).await.ok()
@@ -112,7 +113,8 @@ impl ServerResolver {
             return UpstreamResult::Failed(UpstreamError::Useless);
         };
         let request = caller.build_resolve_request(query.bytes(), None);
-        let permissions_hash = FixedState::default().hash_one(encode_message(&caller.permissions));
+        let permissions_hash =
+            FixedState::default().hash_one(encode_message(&caller.profile.permissions));
         let cached = || {
             self.replies
                 .get(upstream_query)

@@ -41,7 +41,7 @@ impl DnsTables {
     /// Returns whether any of the `changes` between `self` and `after` can affect DNS answers.
     pub(super) fn has_dns_visible_change(&self, after: &Self, changes: &Changes) -> bool {
         let differs = |node: &NodeName, id: &ServiceId| {
-            self.instance_unless_critical(node, id) != after.instance_unless_critical(node, id)
+            self.instance_if_servable(node, id) != after.instance_if_servable(node, id)
         };
         let is_visible = |row: &RowKey| match row {
             RowKey::Service(node, id) => differs(node, id),
@@ -62,18 +62,19 @@ impl DnsTables {
             || changes.rows.iter().any(is_visible)
     }
 
-    /// Returns an instance's status and service, or `None` if it is missing or critical and
-    /// therefore not in DNS. The status matters because agents can be configured to exclude
-    /// instances in the warning state.
-    fn instance_unless_critical(
+    /// Returns an instance's status and service, or `None` if it is missing or no configuration can
+    /// put it into DNS. The status matters for `only_passing` and `fail_open`.
+    fn instance_if_servable(
         &self,
         node: &NodeName,
         id: &ServiceId,
     ) -> Option<(HealthStatus, &Arc<Service>)> {
         let service = self.nodes.get(node)?.services.get(id)?;
-        let status =
-            self.services.get(&service.name)?.instances.get(&(node.clone(), id.clone()))?.status();
-        (status != HealthStatus::Critical).then_some((status, service))
+        let instance =
+            self.services.get(&service.name)?.instances.get(&(node.clone(), id.clone()))?;
+        let status = instance.status();
+        (status != HealthStatus::Critical || instance.fail_open_bar().is_none())
+            .then_some((status, service))
     }
 }
 

@@ -1,0 +1,292 @@
+//! Decides which instances of a service a DNS answer contains.
+//!
+//! Queries, `dig -explain`, zone transfers, drains and `lictor status` all use
+//! [`Selection::verdict`]. It applies these rules in order:
+//!
+//! 1. The DNS token may read the instance.
+//! 2. The instance has the requested tag and named port.
+//! 3. The instance is healthy, or the service fails open.
+//! 4. No remaining instance has a lower priority number.
+//! 5. No remaining instance is nearer to the agent.
+//!
+//! SRV answers stop after the third rule, because SRV records carry their priority. A verdict
+//! depends only on the service's instances and on the agent's settings, never on the DNS client, so
+//! answers stay cacheable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lictor_base::model::dns_config::{Proximity, SelectionPolicy};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::number::Priority;
+
+use crate::acl::{Authorizer, DnsPermissions};
+use crate::catalog::state::{Instance, ServiceEntry};
+
+/// The parts of an agent's configuration that a server applies when it answers for that agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DnsProfile {
+    pub permissions: DnsPermissions,
+    pub selection: Arc<SelectionPolicy>,
+}
+
+impl DnsProfile {
+    /// Returns the selection policy to send to a server, or `None` if it has no rules.
+    #[must_use]
+    pub fn selection_if_configured(&self) -> Option<Arc<SelectionPolicy>> {
+        let policy = &self.selection;
+        (!policy.prefer.is_empty() || !policy.fail_open.is_empty()).then(|| Arc::clone(policy))
+    }
+}
+
+/// The inputs of the rules, apart from the instances.
+#[derive(Clone, Copy)]
+pub struct InstanceCriteria<'a> {
+    pub acl: &'a Authorizer,
+    /// The requested tag, case-folded.
+    pub tag: Option<&'a str>,
+    pub port_name: Option<&'a str>,
+    pub only_passing: bool,
+    pub policy: &'a SelectionPolicy,
+}
+
+/// The first rule that excludes an instance, or `Preferred`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The DNS token may not read the instance.
+    Hidden,
+    OtherTag,
+    /// The instance lacks the requested named port.
+    OtherPort,
+    Critical,
+    /// A check has the status warning, and `only_passing` is set.
+    Warning,
+    /// Another instance has a lower priority number.
+    Standby,
+    /// Another instance with the same priority is nearer to the agent.
+    Distant,
+    /// The instance is in every answer.
+    Preferred,
+}
+
+/// The reason why failing open never includes an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailOpenBar {
+    Maintenance,
+    /// A check has been critical since it was registered, so the instance may still be starting.
+    NeverPassed,
+}
+
+/// The health of a service that fails open. Instances with a [`FailOpenBar`] are not counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FailOpenCounts {
+    pub healthy: usize,
+    pub instances: usize,
+}
+
+/// The rules for one service, with the facts about its instances that they compare.
+#[derive(Clone, Copy)]
+pub struct Selection<'a> {
+    criteria: InstanceCriteria<'a>,
+    /// The service's `prefer` setting.
+    scope: Proximity,
+    /// Set if answers include failing instances.
+    pub failing_open: Option<FailOpenCounts>,
+    /// The rank of the preferred instances.
+    pub best: Rank,
+}
+
+/// Orders instances for address answers, best first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    pub priority: Priority,
+    pub proximity: Proximity,
+}
+
+impl<'a> Selection<'a> {
+    /// Prepares the rules for all instances of a service. This takes constant time unless the
+    /// service uses priorities, `prefer` or `fail_open`.
+    #[must_use]
+    pub fn new(service: &ServiceEntry, criteria: InstanceCriteria<'a>) -> Self {
+        let (name, policy) = (service.name.folded(), criteria.policy);
+        let has_rules = 0 < service.prioritized_instances
+            || policy.prefer.lookup(name) != Proximity::Anywhere
+            || policy.fail_open.lookup(name).is_some();
+        let instances = has_rules.then(|| service.instances.values());
+        Self::among(&service.name, instances.into_iter().flatten(), criteria)
+    }
+
+    /// Prepares the rules as if the service had only the given instances.
+    #[must_use]
+    pub fn among<'i>(
+        service: &ServiceName,
+        instances: impl Iterator<Item = &'i Arc<Instance>>,
+        criteria: InstanceCriteria<'a>,
+    ) -> Self {
+        let scope = criteria.policy.prefer.lookup(service.folded());
+        let percent_max = criteria.policy.fail_open.lookup(service.folded());
+        let mut selection = Self { criteria, scope, failing_open: None, best: Rank::default() };
+        let (mut healthy, mut failing) = (Group::default(), Group::default());
+        for instance in instances {
+            match criteria.exclusion(instance) {
+                None => healthy.add(selection.rank(instance)),
+                Some(verdict) if percent_max.is_some() && verdict.can_fail_open(instance) => {
+                    failing.add(selection.rank(instance));
+                }
+                Some(_) => {}
+            }
+        }
+        let counts =
+            FailOpenCounts { healthy: healthy.count, instances: healthy.count + failing.count };
+        let is_failing_open = 0 < failing.count
+            && percent_max
+                .is_some_and(|max| counts.healthy * 100 <= usize::from(max) * counts.instances);
+        selection.failing_open = is_failing_open.then_some(counts);
+        let ranks = [healthy.best, failing.best.filter(|_| is_failing_open)];
+        selection.best = ranks.into_iter().flatten().min().unwrap_or_default();
+        selection
+    }
+
+    /// Applies all rules to one of the service's instances.
+    #[must_use]
+    pub fn verdict(&self, instance: &Instance) -> Verdict {
+        if let Some(verdict) = self.criteria.exclusion(instance)
+            && !(self.failing_open.is_some() && verdict.can_fail_open(instance))
+        {
+            return verdict;
+        }
+        let rank = self.rank(instance);
+        if self.best.priority < rank.priority {
+            Verdict::Standby
+        } else if self.best.proximity < rank.proximity {
+            Verdict::Distant
+        } else {
+            Verdict::Preferred
+        }
+    }
+
+    /// Returns the instance's rank. Scopes narrower than the service's `prefer` setting are not
+    /// distinguished.
+    #[must_use]
+    pub fn rank(&self, instance: &Instance) -> Rank {
+        let policy = self.criteria.policy;
+        let proximity = match self.scope {
+            Proximity::Anywhere => Proximity::Anywhere,
+            Proximity::Node if policy.node.as_ref() == Some(&instance.node.name) => Proximity::Node,
+            scope => match policy.locality.as_deref().zip(instance.locality()) {
+                Some((agent, other)) if agent.region.eq_ignore_ascii_case(&other.region) => {
+                    let is_same_zone =
+                        !agent.zone.is_empty() && agent.zone.eq_ignore_ascii_case(&other.zone);
+                    scope.max(if is_same_zone { Proximity::Zone } else { Proximity::Region })
+                }
+                Some(_) | None => Proximity::Anywhere,
+            },
+        };
+        Rank { priority: instance.service.priority, proximity }
+    }
+}
+
+impl InstanceCriteria<'_> {
+    /// Applies the rules that do not depend on other instances: permissions, tag, port and health.
+    /// Returns `None` if the instance passes them.
+    #[must_use]
+    pub fn exclusion(&self, instance: &Instance) -> Option<Verdict> {
+        if !self.acl.can_read_instance(&instance.node.name, &instance.service.name) {
+            return Some(Verdict::Hidden);
+        }
+        if self.tag.is_some_and(|tag| !instance.has_tag(tag)) {
+            return Some(Verdict::OtherTag);
+        }
+        if self.port_name.is_some_and(|name| instance.service.ports.find(name).is_none()) {
+            return Some(Verdict::OtherPort);
+        }
+        match instance.status() {
+            HealthStatus::Warning if self.only_passing => Some(Verdict::Warning),
+            HealthStatus::Passing | HealthStatus::Warning => None,
+            HealthStatus::Critical => Some(Verdict::Critical),
+        }
+    }
+
+    /// Returns whether the instance suffices to make the name resolve, whatever the state of the
+    /// others: it is healthy, or the service fails open at the latest when no instance is.
+    #[must_use]
+    pub fn makes_name_resolve(&self, instance: &Instance) -> bool {
+        self.exclusion(instance).is_none_or(|verdict| {
+            self.policy.fail_open.lookup(instance.service.name.folded()).is_some()
+                && verdict.can_fail_open(instance)
+        })
+    }
+}
+
+impl Verdict {
+    /// Returns whether SRV answers include the instance.
+    #[must_use]
+    pub fn is_available(self) -> bool {
+        matches!(self, Self::Standby | Self::Distant | Self::Preferred)
+    }
+
+    fn can_fail_open(self, instance: &Instance) -> bool {
+        matches!(self, Self::Critical | Self::Warning) && instance.fail_open_bar().is_none()
+    }
+}
+
+/// The tag and the port name in a service's DNS name, both case-folded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NameFilters<'s> {
+    pub tag: Option<&'s str>,
+    pub port_name: Option<String>,
+}
+
+impl ServiceEntry {
+    /// Sorts instances of this service by priority, and keeps the order of equal ones.
+    pub fn sort_by_priority(&self, instances: &mut [&Arc<Instance>]) {
+        if 0 < self.prioritized_instances {
+            instances.sort_by_key(|instance| instance.service.priority);
+        }
+    }
+
+    /// Returns each DNS name of the service with the instances that it matches, sorted by priority.
+    #[must_use]
+    pub fn instances_by_name(&self) -> BTreeMap<NameFilters<'_>, Vec<&Arc<Instance>>> {
+        let mut instances: Vec<_> = self.instances.values().collect();
+        self.sort_by_priority(&mut instances);
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for instance in instances {
+            let tags = instance.service.tags.iter().map(|tag| Some(tag.folded()));
+            for tag in tags.chain([None]).collect::<BTreeSet<_>>() {
+                let ports = instance.service.ports.iter();
+                let ports = ports.map(|port| Some(port.name.to_ascii_lowercase()));
+                for port_name in ports.chain([None]) {
+                    groups.entry(NameFilters { tag, port_name }).or_default().push(instance);
+                }
+            }
+        }
+        groups
+    }
+}
+
+impl Instance {
+    /// Returns why failing open cannot include this instance, or `None` if it can.
+    #[must_use]
+    pub fn fail_open_bar(&self) -> Option<FailOpenBar> {
+        if self.checks().any(|check| check.is_maintenance()) {
+            return Some(FailOpenBar::Maintenance);
+        }
+        self.checks().any(|check| !check.has_passed()).then_some(FailOpenBar::NeverPassed)
+    }
+}
+
+/// The size and the best rank of a set of instances.
+#[derive(Default)]
+struct Group {
+    count: usize,
+    best: Option<Rank>,
+}
+
+impl Group {
+    fn add(&mut self, rank: Rank) {
+        self.count += 1;
+        self.best = Some(self.best.map_or(rank, |best| best.min(rank)));
+    }
+}
