@@ -29,7 +29,7 @@ use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
-use crate::remote::state::{self, CatalogCacheState, RestoredCache, UnwrittenChanges};
+use crate::remote::state::{self, CatalogCacheState, RestoredCache};
 
 /// A client agent's cache of the catalog. Clones share the same state.
 #[derive(Clone)]
@@ -109,7 +109,7 @@ impl CatalogCache {
             .map_or_else(Default::default, |(file, snapshot, log)| {
                 (Some(Arc::new(Mutex::new(file))), snapshot, log)
             });
-        let RestoredCache { excerpts, prefetched, age, servers, cluster } =
+        let RestoredCache { excerpts, prefetched, age, servers, cluster, unwritten } =
             state::restore_cache(snapshot, log, now);
         if route.current().is_none() {
             // Try the persisted server addresses until the agent has joined the gossip pool.
@@ -118,7 +118,7 @@ impl CatalogCache {
         let (publisher, reader) = view_channel();
         publisher.publish_and_wake_all(excerpts.view());
         let contact = ServerContact::disconnected(age);
-        let (prefetcher, unwritten) = (Prefetcher::new(prefetched), UnwrittenChanges::default());
+        let prefetcher = Prefetcher::new(prefetched);
         let state = CatalogCacheState {
             excerpts,
             publisher,

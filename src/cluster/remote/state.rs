@@ -10,7 +10,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Excerpt, ExcerptKey};
+use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
 use lictor_state::cluster::{ClusterIdentity, RpcMethod};
 use lictor_state::publish::ViewPublisher;
 
@@ -49,6 +49,7 @@ pub(super) struct RestoredCache {
     pub(super) age: Duration,
     pub(super) servers: Vec<SocketAddr>,
     pub(super) cluster: Option<ClusterIdentity>,
+    pub(super) unwritten: UnwrittenChanges,
 }
 
 impl CatalogCacheState {
@@ -190,6 +191,7 @@ impl CatalogCacheState {
         let confirmed = Now(now.0.saturating_sub(age));
         let UnwrittenChanges { excerpts: changes, pages, needs_rewrite } =
             std::mem::take(&mut self.unwritten);
+        let level = Some(CommandLevel::CURRENT);
         if needs_snapshot || needs_rewrite {
             let excerpts = self.excerpts.iter().map(|(key, excerpt)| (key.clone(), excerpt));
             let (excerpts, prefetched) = (excerpts.collect(), self.prefetcher.store.clone());
@@ -200,21 +202,33 @@ impl CatalogCacheState {
                 servers,
                 prefetched,
                 cluster,
+                level,
             })
         } else {
-            CacheWrite::Append(CacheLogEntry { confirmed, changes, servers, pages })
+            CacheWrite::Append(CacheLogEntry { confirmed, changes, servers, pages, level })
         }
     }
 }
 
 /// Rebuilds the cache state by replaying the log on top of the snapshot.
+///
+/// An older version stores the servers' revisions, but not the fields that it does not know. Its
+/// data is therefore kept only for outages, and is fetched again in full.
 pub(super) fn restore_cache(
     snapshot: CacheSnapshot,
     log: Vec<CacheLogEntry>,
     now: Now,
 ) -> RestoredCache {
-    let CacheSnapshot { mut confirmed, excerpts: stored, mut servers, mut prefetched, cluster } =
-        snapshot;
+    let CacheSnapshot {
+        mut confirmed,
+        excerpts: stored,
+        mut servers,
+        mut prefetched,
+        cluster,
+        level,
+    } = snapshot;
+    let current = Some(CommandLevel::CURRENT);
+    let is_from_older_version = level < current || log.iter().any(|entry| entry.level < current);
     let mut excerpts = ExcerptStore::default();
     for (key, excerpt) in stored {
         excerpts.apply_update(&key, Revision(0), excerpt, now);
@@ -233,8 +247,15 @@ pub(super) fn restore_cache(
             }
         }
     }
+    if is_from_older_version {
+        excerpts.mark_all_entries_outdated();
+        prefetched.reset_fetch_progress();
+    }
+    // Only a snapshot persists the reset revisions, and it does so atomically with the new level.
+    let unwritten =
+        UnwrittenChanges { needs_rewrite: is_from_older_version, ..UnwrittenChanges::default() };
     // An empty cache contains no stale data, so its age is zero.
     let is_new = excerpts.revisions().next().is_none();
     let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
-    RestoredCache { excerpts, prefetched, age, servers, cluster }
+    RestoredCache { excerpts, prefetched, age, servers, cluster, unwritten }
 }

@@ -95,7 +95,7 @@ impl ExcerptStore {
 
     /// Lowers the revision of every cache entry to `PROVISIONAL`, so that any server response
     /// replaces it. Used when the cluster was replaced, because revisions of different clusters are
-    /// not comparable.
+    /// not comparable, and for data that an older version stored.
     pub(super) fn mark_all_entries_outdated(&mut self) {
         self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
     }

@@ -22,7 +22,7 @@ use lictor_base::durable;
 use lictor_base::model::limits::{EXCERPT_FILE_BYTES_MAX, EXCERPT_LOG_COMPACT_BYTES_MIN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::{Excerpt, ExcerptKey};
+use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
 use lictor_state::cluster::ClusterIdentity;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,10 @@ pub(super) struct CacheSnapshot {
     /// The cluster that the cached data comes from.
     #[serde(default)]
     pub(super) cluster: Option<ClusterIdentity>,
+    /// The level of the agent that wrote the snapshot, which determines the fields that it stored.
+    /// `None` before version 0.4.0.
+    #[serde(default)]
+    pub(super) level: Option<CommandLevel>,
 }
 
 /// The changes to the cache since the previous write.
@@ -63,6 +67,10 @@ pub(super) struct CacheLogEntry {
     /// first.
     #[serde(default)]
     pub(super) pages: Vec<PrefetchPage>,
+    /// The level of the agent that wrote this entry. After a rollback, it is lower than the level
+    /// of the snapshot.
+    #[serde(default)]
+    pub(super) level: Option<CommandLevel>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

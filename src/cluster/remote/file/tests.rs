@@ -16,6 +16,7 @@ fn log_entry(revision: u64) -> CacheLogEntry {
         changes: vec![excerpt_change("web", revision)],
         servers,
         pages: Vec::new(),
+        level: Some(CommandLevel::CURRENT),
     }
 }
 

@@ -53,7 +53,7 @@ impl PrefetchStore {
         is_changed
     }
 
-    pub(super) fn reset_fetch_progress(&mut self) {
+    pub(in crate::remote) fn reset_fetch_progress(&mut self) {
         (self.known, self.pass) = (Revision(0), None);
     }
 

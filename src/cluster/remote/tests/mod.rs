@@ -4,6 +4,8 @@ mod stale_servers;
 
 mod prefetch;
 
+mod upgrade;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
