@@ -85,8 +85,8 @@ pub(crate) struct SyncScope {
     /// Services that were registered again on this agent and have not been synced successfully
     /// since. Their local tags overwrite those in the catalog even if `enable_tag_override` is set.
     reregistered: BTreeSet<ServiceId>,
-    /// Whether to skip a node or service that differs only in the fields that the servers dropped.
-    /// See [`old_servers`].
+    /// Whether to skip a node, service or check that differs only in the fields that the servers
+    /// dropped. See [`old_servers`].
     skips_dropped_fields: bool,
 }
 
@@ -252,7 +252,8 @@ fn collect_differing_checks(
         let Some(local) = desired.local.checks.get(id) else { continue };
         let state = to_check_registration(local);
         let before = entry.and_then(|entry| entry.checks.get(id));
-        match before.map_or(CheckComparison::Different, |before| compare_check(before, &state)) {
+        let comparison = before.map(|before| compare_check(before, &state, scope));
+        match comparison.unwrap_or(CheckComparison::Different) {
             CheckComparison::Same => continue,
             CheckComparison::OutputDiffers if !desired.outputs_due.contains(id) => {
                 outputs.insert(id.clone());
@@ -403,13 +404,14 @@ enum CheckComparison {
     Different,
 }
 
-fn compare_check(before: &Check, after: &CheckRegistration) -> CheckComparison {
+fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -> CheckComparison {
     let is_same = before.name == after.name
         && before.status == after.status
         && before.notes == after.notes
         && before.kind == after.kind
         && before.definition == after.definition
-        && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref();
+        && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()
+        && (scope.skips_dropped_fields || !old_servers::lacks_check_history(before, after));
     match (is_same, before.output == after.output) {
         (true, true) => CheckComparison::Same,
         (true, false) => CheckComparison::OutputDiffers,

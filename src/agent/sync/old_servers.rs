@@ -1,15 +1,17 @@
-//! Keeps the sync working while a server is too old to store a priority, a locality or named ports.
+//! Keeps the sync working while a server is too old to store a priority, a locality, named ports or
+//! check history.
 //!
-//! An old server ignores these fields. An upgraded server drops a locality and refuses the other
-//! two, so the agent registers the service again without them. In each case the catalog differs
-//! from the local state after a successful write. The agent then rewrites the affected entries only
-//! once per `RETRY_INTERVAL`, until the servers store the fields.
+//! An old server ignores these fields. An upgraded server drops a locality and check history, and
+//! refuses the other two, so the agent registers the service again without them. In each case the
+//! catalog differs from the local state after a successful write. The agent then rewrites the
+//! affected entries only once per `RETRY_INTERVAL`, until the servers store the fields.
 
 use std::time::Duration;
 
+use lictor_base::model::check::Check;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::command::Registration;
+use lictor_state::catalog::command::{CheckRegistration, Registration};
 use lictor_state::catalog::{Command, View};
 
 /// Tracks whether the servers dropped fields that this agent registered.
@@ -30,16 +32,22 @@ impl DroppedFields {
         self.retry_at = None;
     }
 
-    /// Schedules a retry if `view` lacks the selection fields of a registration that succeeded.
+    /// Schedules a retry if `view` lacks fields of a registration that succeeded.
     pub(super) fn verify_write(&mut self, written: &Registration, view: &View, now: Now) {
         let Some(entry) = view.node(written.node.folded()) else { return };
+        let lacks_history = |check: &CheckRegistration| {
+            entry.checks.get(&check.id).is_some_and(|stored| lacks_check_history(stored, check))
+        };
+        if written.checks.iter().any(lacks_history) {
+            self.retry_at.get_or_insert(now.after(RETRY_INTERVAL));
+        }
         let is_stored = match &written.service {
             Some(service) => {
                 entry.services.get(&service.id).is_none_or(|it| it.has_selection_fields())
             }
             None => entry.node.locality.is_some(),
         };
-        if is_stored {
+        if is_stored || !written.has_selection_fields() {
             return;
         }
         self.retry_at.get_or_insert(now.after(RETRY_INTERVAL));
@@ -52,12 +60,11 @@ impl DroppedFields {
     }
 }
 
-/// Returns a copy of the command's registration if it sets a priority, a locality or named ports.
-pub(super) fn registration_with_selection_fields(command: &Command) -> Option<Box<Registration>> {
-    match command {
-        Command::Register(it) if it.has_selection_fields() => Some(it.clone()),
-        _ => None,
-    }
+/// Returns a copy of the command's registration if it sets a field that an old server cannot store.
+pub(super) fn registration_with_new_fields(command: &Command) -> Option<Box<Registration>> {
+    let Command::Register(registration) = command else { return None };
+    let has_history = registration.checks.iter().any(|check| check.has_passed.is_some());
+    (has_history || registration.has_selection_fields()).then(|| registration.clone())
 }
 
 /// Returns a command that registers the service without its selection fields, or `None` if the
@@ -73,6 +80,11 @@ pub(super) fn lacks_only_selection_fields(stored: &Service, desired: &Service) -
     let mut desired = desired.clone();
     desired.clear_selection_fields();
     stored.eq_case_sensitive(&desired)
+}
+
+/// Returns whether the local check has passed before, but the catalog has no record of that.
+pub(super) fn lacks_check_history(stored: &Check, desired: &CheckRegistration) -> bool {
+    desired.has_passed == Some(true) && !stored.has_passed()
 }
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);

@@ -353,7 +353,7 @@ impl CatalogSyncer {
         principal: &Principal,
         command: Command,
     ) -> Result<Reply, ProposeError> {
-        let registration = old_servers::registration_with_selection_fields(&command);
+        let registration = old_servers::registration_with_new_fields(&command);
         let mut result = self.propose_with_agent_token_retry(principal, command).await;
         let Some(registration) = registration else { return result };
         if matches!(result, Err(ProposeError::Peers(_)))

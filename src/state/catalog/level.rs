@@ -262,6 +262,28 @@ mod tests {
     }
 
     #[test]
+    fn late_check_history_reaches_caches_and_keeps_the_modify_index() {
+        let failing = |has_passed: bool| {
+            register(json!({ "checks": [
+                { "id": "serfHealth", "status": "passing" },
+                { "id": "c", "status": "critical", "has_passed": has_passed },
+            ] }))
+        };
+        let revisions = |catalog: &Catalog| {
+            let check = catalog.nodes.get("n1").unwrap().checks.get("c").unwrap();
+            (check.modify_revision, catalog.node_revision("n1"))
+        };
+        let mut catalog = Catalog::default();
+        assert!(!propose(&mut catalog, failing(false), CommandLevel::CURRENT));
+        let before = revisions(&catalog);
+        assert!(propose(&mut catalog, failing(true), CommandLevel::CURRENT));
+        let after = revisions(&catalog);
+        assert!(before.0 == after.0 && before.1 < after.1, "{before:?} {after:?}");
+        assert!(propose(&mut catalog, failing(true), CommandLevel::CURRENT));
+        assert_eq!(revisions(&catalog), after);
+    }
+
+    #[test]
     fn check_history_does_not_prevent_rollback() {
         let mut command = register_check("critical");
         command.track_check_history();

@@ -1,7 +1,9 @@
 //! Tests that priority, locality and check history reach the catalog, also with old servers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use lictor_base::model::check::Check;
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
@@ -72,5 +74,49 @@ async fn check_history_survives_a_restart_with_an_empty_catalog() {
     let view = harness.reader.load_full();
     let checks = view.node("n1").unwrap().checks.values();
     assert_eq!(checks.map(|check| check.has_passed()).collect::<Vec<_>>(), [true, false]);
+    harness.shutdown().await;
+}
+
+fn stored_check(harness: &AgentHarness) -> Arc<Check> {
+    Arc::clone(harness.reader.load().node("n1").unwrap().checks.get("c").unwrap())
+}
+
+async fn pass_and_fail_check(harness: &AgentHarness) {
+    for status in [HealthStatus::Passing, HealthStatus::Critical] {
+        harness.agent.update_ttl(&check_id("c"), status, String::new()).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_history_reaches_the_catalog_after_the_last_server_is_upgraded() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    *harness.cluster.level.lock().unwrap() = CommandLevel::RECORD_CASE;
+    harness.agent.register_service(service("db", vec![ttl_check("c", 999)]), false).await.unwrap();
+    pass_and_fail_check(&harness).await;
+    let before = harness.cluster.applied_count();
+    // Changes of the output cause incremental syncs, which must not resend the history.
+    for number in 0..120 {
+        let (id, output) = (check_id("c"), number.to_string());
+        harness.agent.update_ttl(&id, HealthStatus::Critical, output).await.unwrap();
+        advance_time(seconds(1)).await;
+    }
+    let writes = harness.cluster.applied_count() - before;
+    assert!(writes <= 8, "{writes} writes");
+    assert!(!stored_check(&harness).has_passed());
+    *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
+    let waited = harness.wait_until("the history is stored", |it| stored_check(it).has_passed());
+    assert!(waited.await < seconds(70));
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_that_passed_between_two_syncs_counts_as_passed() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    harness.agent.register_service(service("db", vec![ttl_check("c", 999)]), false).await.unwrap();
+    harness.cluster.has_leader.store(false, Ordering::SeqCst);
+    pass_and_fail_check(&harness).await;
+    harness.cluster.has_leader.store(true, Ordering::SeqCst);
+    let waited = harness.wait_until("the history is stored", |it| stored_check(it).has_passed());
+    assert!(waited.await < seconds(5));
     harness.shutdown().await;
 }

@@ -268,16 +268,18 @@ fn register_check(
         // On a node with an agent, re-registering an identical check is a no-op. On a node without
         // one, it still advances the revision: such nodes are monitored by programs like
         // consul-esm, which wait for the index to rise after each update.
-        if after == *before && find_serf_health_check(entry).is_some() {
+        if after != *before || find_serf_health_check(entry).is_none() {
+            after.modify_revision = revision;
+        } else if has_passed_before == before.has_passed_before {
             return;
         }
-        after.modify_revision = revision;
         record_services_affected_by_check(catalog, node, &before, changes);
     } else if after.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
-    // Set this field only after the comparison, so that it never causes a write. Revisions then
-    // stay equal even on a server that was rolled back and ignores the field.
+    // Set this field only after the comparison, so that it never changes `modify_revision`. A CAS
+    // then has the same result on a server that was rolled back and ignores the field. The write
+    // still advances the revisions of the node and its services, which caches depend on.
     after.has_passed_before = has_passed_before;
     store_check(catalog, revision, &Arc::new(after), changes);
 }
