@@ -153,6 +153,8 @@ pub(crate) struct FakeCluster {
     pub(crate) applied: Mutex<Vec<Command>>,
     /// If set, the next proposal panics.
     pub(crate) should_panic: AtomicBool,
+    /// If set, the next proposal is refused for a transient reason.
+    pub(crate) should_refuse: AtomicBool,
     /// The command level of the oldest server.
     pub(crate) level: Mutex<CommandLevel>,
 }
@@ -164,8 +166,9 @@ impl FakeCluster {
         let state = Mutex::new((Catalog::default(), publisher));
         let has_leader = AtomicBool::new(true);
         let (applied, should_panic) = (Mutex::default(), AtomicBool::new(false));
+        let should_refuse = AtomicBool::new(false);
         let level = Mutex::new(CommandLevel::CURRENT);
-        (Arc::new(Self { state, has_leader, applied, should_panic, level }), reader)
+        (Arc::new(Self { state, has_leader, applied, should_panic, should_refuse, level }), reader)
     }
 
     pub(crate) fn apply(&self, command: Command) -> Reply {
@@ -196,9 +199,12 @@ impl Proposer for FakeCluster {
             if !self.has_leader.load(Ordering::SeqCst) {
                 return Err(ProposeError::NoLeader);
             }
+            if self.should_refuse.swap(false, Ordering::SeqCst) {
+                return Err(ProposeError::Peers("the disk is stalled".to_owned()));
+            }
             let level = *self.level.lock().unwrap();
             let command = command.downgrade_to_command_set_version(level);
-            Ok(self.apply(command.ok_or_else(|| ProposeError::Peers("old server".to_owned()))?))
+            Ok(self.apply(command.ok_or_else(|| ProposeError::outdated_server(&node("old")))?))
         })
     }
 

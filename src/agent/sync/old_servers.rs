@@ -75,6 +75,19 @@ pub(super) fn without_selection_fields(registration: &Registration) -> Option<Co
     Some(Command::Register(registration))
 }
 
+/// Returns whether the service has a priority both in the registration and in the catalog.
+pub(super) fn has_stored_priority(registration: &Registration, view: &View) -> bool {
+    let Some(service) = &registration.service else { return false };
+    let stored = view.node(registration.node.folded()).and_then(|it| it.services.get(&service.id));
+    !service.priority.is_default() && stored.is_some_and(|stored| !stored.priority.is_default())
+}
+
+/// Returns a command that registers only the checks, or `None` if the registration has none.
+pub(super) fn with_only_checks(registration: &Registration) -> Option<Command> {
+    let checks = Registration { service: None, ..registration.clone() };
+    (!checks.checks.is_empty()).then(|| Command::Register(Box::new(checks)))
+}
+
 /// Returns whether `stored` is the form in which an old server stores `desired`.
 pub(super) fn lacks_only_selection_fields(stored: &Service, desired: &Service) -> bool {
     let mut desired = desired.clone();

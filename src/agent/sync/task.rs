@@ -347,7 +347,8 @@ impl CatalogSyncer {
     }
 
     /// Proposes a command. If a server is too old for the service's priority or named ports,
-    /// registers the service without them, so that it still resolves.
+    /// registers the service without them, so that it still resolves. If that would erase a
+    /// priority from the catalog, updates only the checks and returns the error.
     async fn propose_with_old_server_fallback(
         &self,
         principal: &Principal,
@@ -356,10 +357,15 @@ impl CatalogSyncer {
         let registration = old_servers::registration_with_new_fields(&command);
         let mut result = self.propose_with_agent_token_retry(principal, command).await;
         let Some(registration) = registration else { return result };
-        if matches!(result, Err(ProposeError::Peers(_)))
-            && let Some(command) = old_servers::without_selection_fields(&registration)
-        {
-            result = self.propose_with_agent_token_retry(principal, command).await;
+        if result.as_ref().is_err_and(ProposeError::is_unsupported_command) {
+            let has_priority = old_servers::has_stored_priority(&registration, &self.reader.load());
+            if has_priority {
+                if let Some(command) = old_servers::with_only_checks(&registration) {
+                    self.propose_with_agent_token_retry(principal, command).await?;
+                }
+            } else if let Some(command) = old_servers::without_selection_fields(&registration) {
+                result = self.propose_with_agent_token_retry(principal, command).await;
+            }
         }
         if matches!(result, Ok(Reply::Done(_))) {
             let (view, now) = (self.reader.load(), self.clock.now());

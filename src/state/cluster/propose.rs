@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
@@ -95,4 +96,39 @@ pub enum ProposeError {
     Peers(String),
     #[error("the server is shutting down")]
     Stopping,
+}
+
+impl ProposeError {
+    /// Builds the error for a command that the lictor version of `server` is too old to apply. It
+    /// uses `Peers` rather than a new variant, so that older agents can decode it.
+    #[must_use]
+    pub fn outdated_server(server: &NodeName) -> Self {
+        Self::Peers(format!("server `{server}` {OUTDATED_SERVER}"))
+    }
+
+    /// Returns whether the command was refused because of a server's version. `Peers` also reports
+    /// transient refusals, such as a stalled disk.
+    #[must_use]
+    pub fn is_unsupported_command(&self) -> bool {
+        matches!(self, Self::Peers(reason) if reason.ends_with(OUTDATED_SERVER))
+    }
+}
+
+/// Agents recognize the error by this string, so it must be the same in all versions.
+const OUTDATED_SERVER: &str =
+    "does not support this write: upgrade it, or remove it from the cluster";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_version_errors_count_as_unsupported_commands() {
+        let server = NodeName::new("n3").unwrap();
+        assert!(ProposeError::outdated_server(&server).is_unsupported_command());
+        let from_0_3_0 =
+            "server `n3` does not support this write: upgrade it, or remove it from the cluster";
+        assert!(ProposeError::Peers(from_0_3_0.to_owned()).is_unsupported_command());
+        assert!(!ProposeError::Peers("the disk is stalled".to_owned()).is_unsupported_command());
+    }
 }

@@ -120,3 +120,35 @@ async fn check_that_passed_between_two_syncs_counts_as_passed() {
     assert!(waited.await < seconds(5));
     harness.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn transient_refusal_does_not_register_a_standby_as_a_primary() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    harness.agent.wait_for_catalog_sync().await;
+    harness.cluster.should_refuse.store(true, Ordering::SeqCst);
+    let standby = ServiceDefinition { priority: Priority(2), ..service("db", Vec::new()) };
+    harness.agent.register_service(standby, false).await.unwrap();
+    let is_registered = |it: &AgentHarness| {
+        it.reader.load().node("n1").is_some_and(|entry| entry.services.contains_key("db"))
+    };
+    harness.wait_until("the service is registered", is_registered).await;
+    assert_eq!(stored_service(&harness).priority, Priority(2));
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_server_does_not_erase_a_stored_priority() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    let checks = vec![ttl_check("c", 999)];
+    let standby = ServiceDefinition { priority: Priority(2), ..service("db", checks) };
+    harness.agent.register_service(standby.clone(), false).await.unwrap();
+    *harness.cluster.level.lock().unwrap() = CommandLevel::RECORD_CASE;
+    let moved = ServiceDefinition { port: 5433, ..standby };
+    harness.agent.register_service(moved, false).await.unwrap();
+    harness.agent.update_ttl(&check_id("c"), HealthStatus::Passing, String::new()).await.unwrap();
+    harness.wait_until("the check passes", |it| stored_check(it).has_passed()).await;
+    assert_eq!(stored_service(&harness).priority, Priority(2));
+    *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
+    harness.wait_until("the port is stored", |it| stored_service(it).port == 5433).await;
+    harness.shutdown().await;
+}

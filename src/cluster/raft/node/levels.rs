@@ -119,19 +119,11 @@ fn downgrade_for_oldest_server<'a>(
             let command = encoded
                 .command()
                 .downgrade_to_command_set_version(level)
-                .ok_or_else(|| outdated_server_error(name))?;
+                .ok_or_else(|| ProposeError::outdated_server(name))?;
             EncodedCommand::new(command, encoded.timestamp())
         }
         Some(_) | None => Ok(encoded),
     }
-}
-
-/// Builds the error for a command that the lictor version of `server` is too old to apply. It uses
-/// `ProposeError::Peers` rather than a new variant, so that older agents can decode it.
-pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
-    ProposeError::Peers(format!(
-        "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
-    ))
 }
 
 /// The version of the command set assumed for a server that has never responded to this

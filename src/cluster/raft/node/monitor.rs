@@ -19,9 +19,7 @@ use tokio::time::Instant;
 use crate::raft::config::RaftTiming;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::levels::{
-    PeerCommandLevels, outdated_server_error, probe_command_set_version,
-};
+use crate::raft::node::levels::{PeerCommandLevels, probe_command_set_version};
 use crate::raft::node::timing::TimingEstimator;
 use crate::raft::types::EncodedCommand;
 
@@ -111,7 +109,7 @@ impl PeerMonitor {
         encoded: EncodedCommand,
     ) -> Result<EncodedCommand, ProposeError> {
         if !encoded.is_supported() {
-            return Err(outdated_server_error(&self.name));
+            return Err(ProposeError::outdated_server(&self.name));
         }
         if encoded.command().required_command_set_version() == CommandLevel::BASE {
             return Ok(encoded);
