@@ -87,6 +87,7 @@ impl RaftPeer {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::net::SocketAddr;
     use std::sync::Arc;
     use std::time::Duration;
@@ -167,6 +168,7 @@ mod tests {
             pace: 1,
             is_disk_full: false,
             level: None,
+            peer_levels: BTreeMap::new(),
         };
         let late = Duration::from_millis(201);
         for (report, is_healthy) in [

@@ -106,17 +106,29 @@ impl ProposeError {
         Self::Peers(format!("server `{server}` {OUTDATED_SERVER}"))
     }
 
-    /// Returns whether the command was refused because of a server's version. `Peers` also reports
-    /// transient refusals, such as a stalled disk.
+    /// Builds the error for a command that `server` may be too old to apply, because its version is
+    /// unknown.
+    #[must_use]
+    pub fn unreached_server(server: &NodeName) -> Self {
+        Self::Peers(format!("server `{server}` {UNREACHED_SERVER}"))
+    }
+
+    /// Returns whether the command was refused because a server's version is too old or unknown.
+    /// `Peers` also reports transient refusals, such as a stalled disk.
     #[must_use]
     pub fn is_unsupported_command(&self) -> bool {
-        matches!(self, Self::Peers(reason) if reason.ends_with(OUTDATED_SERVER))
+        let Self::Peers(reason) = self else { return false };
+        reason.ends_with(OUTDATED_SERVER) || reason.ends_with(UNREACHED_SERVER)
     }
 }
 
 /// Agents recognize the error by this string, so it must be the same in all versions.
 const OUTDATED_SERVER: &str =
     "does not support this write: upgrade it, or remove it from the cluster";
+
+/// Like [`OUTDATED_SERVER`], this string must be the same in all versions.
+const UNREACHED_SERVER: &str = "has not been reached, so it may not support this write: start it, \
+                                or remove it from the cluster";
 
 #[cfg(test)]
 mod tests {
@@ -126,6 +138,7 @@ mod tests {
     fn only_version_errors_count_as_unsupported_commands() {
         let server = NodeName::new("n3").unwrap();
         assert!(ProposeError::outdated_server(&server).is_unsupported_command());
+        assert!(ProposeError::unreached_server(&server).is_unsupported_command());
         let from_0_3_0 =
             "server `n3` does not support this write: upgrade it, or remove it from the cluster";
         assert!(ProposeError::Peers(from_0_3_0.to_owned()).is_unsupported_command());

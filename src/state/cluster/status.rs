@@ -72,6 +72,10 @@ pub struct PeerReport {
     /// lictor 0.1.0, which does not report one.
     #[serde(default)]
     pub level: Option<CommandLevel>,
+    /// The levels that the other servers last reported to this server, by Raft ID. A new server
+    /// learns from them the level of a server that is down.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub peer_levels: BTreeMap<u64, CommandLevel>,
 }
 
 /// Identifies the cluster that a client agent has joined. The agent persists this in its data
@@ -143,6 +147,7 @@ impl ClusterStatus {
             pace: 0,
             is_disk_full: self.is_disk_full,
             level: Some(CommandLevel::CURRENT),
+            peer_levels: BTreeMap::new(),
         }
     }
 

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ fn cluster_status(voters: &[u64], others: &[u64]) -> ClusterStatus {
         pace: 1,
         is_disk_full: false,
         level: None,
+        peer_levels: BTreeMap::new(),
     };
     let reports = peers.iter().map(report).collect();
     ClusterStatus {

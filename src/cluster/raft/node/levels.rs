@@ -28,6 +28,9 @@ pub(super) struct PeerCommandLevels {
     queried: Mutex<BTreeMap<u64, Option<CommandLevel>>>,
     /// The content of the file.
     saved: Mutex<BTreeMap<u64, CommandLevel>>,
+    /// The `peer_levels` of each peer's latest report, by the Raft ID of that peer. They are
+    /// neither saved nor relayed again, so that an outdated level cannot circulate.
+    relayed: Mutex<BTreeMap<u64, BTreeMap<u64, CommandLevel>>>,
     /// `None` if the server keeps its state only in memory.
     data_dir: Option<PathBuf>,
 }
@@ -37,7 +40,12 @@ impl PeerCommandLevels {
     pub(super) fn open(data_dir: Option<PathBuf>) -> Self {
         let bytes = data_dir.as_ref().and_then(|dir| fs_err::read(dir.join(LEVELS_FILE)).ok());
         let saved = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { queried: Mutex::default(), saved: Mutex::new(saved.unwrap_or_default()), data_dir }
+        Self {
+            queried: Mutex::default(),
+            saved: Mutex::new(saved.unwrap_or_default()),
+            relayed: Mutex::default(),
+            data_dir,
+        }
     }
 
     /// Returns a blocking function that writes the file, or `None` if no version has changed.
@@ -79,16 +87,42 @@ impl PeerCommandLevels {
         *stored = level.or(*stored).or(saved);
     }
 
+    /// Records the levels that server `id` reports for its peers, and forgets the reports of
+    /// servers that are not in `members`.
+    pub(super) fn record_relayed_levels(
+        &self,
+        id: u64,
+        levels: BTreeMap<u64, CommandLevel>,
+        members: &StoredMembership,
+    ) {
+        let mut relayed = lock(&self.relayed);
+        relayed.retain(|id, _| members.get_node(id).is_some());
+        relayed.insert(id, levels);
+    }
+
+    /// Returns the level that each peer last reported to this server, also before a restart.
+    pub(super) fn direct_levels(&self) -> BTreeMap<u64, CommandLevel> {
+        let mut levels = lock(&self.saved).clone();
+        levels.extend(lock(&self.queried).iter().filter_map(|(id, level)| Some((*id, (*level)?))));
+        levels
+    }
+
+    /// Returns the level of server `id`. If that server has never responded to this one, returns
+    /// the lowest level that another server reports for it.
+    fn level_of(&self, id: u64) -> Option<CommandLevel> {
+        let direct = lock(&self.queried).get(&id).copied().flatten();
+        direct.or_else(|| lock(&self.relayed).values().filter_map(|it| it.get(&id).copied()).min())
+    }
+
     /// Converts the command, if necessary, to an older form that all of `servers` can apply.
     pub(super) fn downgrade_command_for_servers<'a>(
         &self,
         encoded: EncodedCommand,
         servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
     ) -> Result<EncodedCommand, ProposeError> {
-        let levels = lock(&self.queried);
         downgrade_for_oldest_server(
             encoded,
-            servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())),
+            servers.map(|(id, peer)| (&peer.name, self.level_of(*id))),
         )
     }
 }
@@ -113,21 +147,29 @@ fn downgrade_for_oldest_server<'a>(
     encoded: EncodedCommand,
     servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
 ) -> Result<EncodedCommand, ProposeError> {
-    let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
+    let levels =
+        servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), level.is_none(), name));
     match levels.min() {
-        Some((level, name)) if level < encoded.command().required_command_set_version() => {
+        Some((level, is_unknown, name))
+            if level < encoded.command().required_command_set_version() =>
+        {
+            let error = if is_unknown {
+                ProposeError::unreached_server
+            } else {
+                ProposeError::outdated_server
+            };
             let command = encoded
                 .command()
                 .downgrade_to_command_set_version(level)
-                .ok_or_else(|| ProposeError::outdated_server(name))?;
+                .ok_or_else(|| error(name))?;
             EncodedCommand::new(command, encoded.timestamp())
         }
         Some(_) | None => Ok(encoded),
     }
 }
 
-/// The version of the command set assumed for a server that has never responded to this
-/// server. Assuming an older one would block DNS zone updates and snapshot restores whenever a
+/// The version of the command set assumed for a server that has never responded to this server or
+/// its peers. Assuming an older one would block DNS zone updates and snapshot restores whenever a
 /// server is down.
 const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
@@ -189,6 +231,30 @@ mod tests {
         assert_eq!(restart_and_poll(None), (new, false));
         assert_eq!(restart_and_poll(old), (old, true));
         assert_eq!(restart_and_poll(None), (old, false));
+    }
+
+    #[test]
+    fn relayed_level_applies_only_to_a_peer_that_was_never_reached() {
+        let (old, new) = (CommandLevel::RECORD_CASE, CommandLevel::CURRENT);
+        let (levels, members) = (PeerCommandLevels::open(None), StoredMembership::default());
+        levels.record_command_set_version(3, None, &members);
+        assert_eq!(levels.level_of(3), None);
+        levels.record_relayed_levels(2, [(3, new)].into(), &members);
+        assert_eq!((levels.level_of(3), levels.direct_levels()), (Some(new), BTreeMap::new()));
+        levels.record_command_set_version(3, Some(old), &members);
+        assert_eq!(levels.level_of(3), Some(old));
+        assert_eq!(levels.direct_levels(), BTreeMap::from([(3, old)]));
+    }
+
+    #[test]
+    fn error_does_not_call_an_unreached_server_old() {
+        let service = serde_json::json!({ "id": "db", "name": "db", "priority": 2 });
+        let command = serde_json::json!({ "op": "register", "node": "n", "service": service });
+        let encoded =
+            EncodedCommand::new(serde_json::from_value(command).unwrap(), Now(0)).unwrap();
+        let n3 = NodeName::new("n3").unwrap();
+        let result = downgrade_for_oldest_server(encoded, std::iter::once((&n3, None)));
+        assert_eq!(result.err(), Some(ProposeError::unreached_server(&n3)));
     }
 
     #[test]

@@ -311,7 +311,8 @@ impl RaftNode {
             self.inner.monitor.timeouts_for_local_latency(&self.consensus()).multiplier();
         let report = self.collect_cluster_status().build_own_status_report(self.inner.id);
         let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
-        PeerReport { is_sound, pace: multiplier, ..report }
+        let peer_levels = self.inner.monitor.peer_levels();
+        PeerReport { is_sound, pace: multiplier, peer_levels, ..report }
     }
 
     fn consensus(&self) -> Arc<Consensus> {

@@ -1,6 +1,7 @@
 //! Polls the other servers, and caches their status, the version of the command set that they
 //! support, and their round-trip times.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -82,6 +83,11 @@ impl PeerMonitor {
         fresh.map(|(report, _)| report.clone()).collect()
     }
 
+    /// Returns the level that each peer last reported to this server.
+    pub(super) fn peer_levels(&self) -> BTreeMap<u64, CommandLevel> {
+        self.levels.direct_levels()
+    }
+
     /// Returns the heartbeat and election timeouts that this server's network and disk latency
     /// requires.
     pub(super) fn timeouts_for_local_latency(&self, consensus: &Consensus) -> RaftTiming {
@@ -143,6 +149,9 @@ impl PeerMonitor {
             report => report.and_then(|report| report.level),
         };
         let members = consensus.load().metrics().membership_config;
+        if let Ok(report) = &report {
+            self.levels.record_relayed_levels(server.0, report.peer_levels.clone(), &members);
+        }
         self.levels.record_command_set_version(server.0, level, &members);
         report
     }
