@@ -45,8 +45,8 @@ pub(crate) fn routes() -> Routes {
 /// Registers a node, and optionally a service and checks.
 async fn catalog_register(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json_body_bytes(body).await?;
-    propose_or_forward_catalog_write(&api, &call, registration::parse_registration(&body)?, body)
-        .await
+    let routed = registration::parse_registration(&body, &api.services.reader.load())?;
+    propose_or_forward_catalog_write(&api, &call, routed, body).await
 }
 
 /// Deregisters a node, a service or a check.

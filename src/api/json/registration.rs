@@ -11,13 +11,14 @@ use lictor_base::model::locality::Locality;
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
+use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision, Weights, parse_port};
 use lictor_base::model::service::{Service, TaggedAddress, parse_tags};
 use lictor_config::parse_service_mesh_config;
-use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
+use lictor_state::catalog::{Command, View};
 use serde_json::Value;
 
 use crate::error::ApiError;
@@ -30,11 +31,12 @@ pub(crate) struct DatacenterCommand {
     pub command: Command,
 }
 
-/// Parses the body of `/v1/catalog/register`.
+/// Parses the body of `/v1/catalog/register`. `view` supplies the node's locality if the body omits
+/// it.
 /// # Errors
 /// Returns [`ApiError::Decode`] for malformed JSON or wrong types, and [`ApiError::Refused`] or
 /// [`ApiError::Invalid`] for a missing or invalid field.
-pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
+pub(crate) fn parse_registration(body: &[u8], view: &View) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
     let root =
         JsonObject::from_value(&value, "RegisterRequest")?.reject_unknown_fields(REGISTER_KEYS)?;
@@ -46,7 +48,8 @@ pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiEr
         let text = "Must provide address if SkipNodeUpdate is not set";
         return Err(ApiError::Refused(text.to_owned()));
     }
-    let node_info = Some(parse_node_attributes(&root, "NodeMeta")?);
+    let stored = view.node(node.folded()).filter(|_| !skip_node_update).map(|entry| &*entry.node);
+    let node_info = Some(parse_node_attributes(&root, "NodeMeta", stored)?);
     let service = match root.get_object("Service", "NodeService")? {
         Some(object) => Some(parse_service(&object.reject_unknown_fields(SERVICE_KEYS)?, &node)?),
         None => None,
@@ -105,11 +108,15 @@ pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiErro
 }
 
 /// Parses a node's ID, addresses and metadata. `meta_key` is the name of the metadata field.
+///
+/// Without a `Locality` field, the node keeps the locality of `stored`, because many clients do not
+/// know that field. An empty object removes the locality.
 /// # Errors
 /// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_node_attributes(
     root: &JsonObject<'_>,
     meta_key: &'static str,
+    stored: Option<&Node>,
 ) -> Result<NodeAttributes, ApiError> {
     let id = root.get_str("ID")?;
     if !id.is_empty() {
@@ -128,7 +135,10 @@ pub(crate) fn parse_node_attributes(
             meta::parse_lenient(root.get_string_map(meta_key)?),
             meta_key,
         )?,
-        locality: parse_locality(root)?,
+        locality: match root.get_value("Locality") {
+            Some(_) => parse_locality(root)?,
+            None => stored.and_then(|node| node.locality.clone()),
+        },
     })
 }
 

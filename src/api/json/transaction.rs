@@ -6,6 +6,7 @@ use bytes::Bytes;
 use lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::number::Revision;
+use lictor_state::catalog::View;
 use lictor_state::catalog::command::{
     KvDelete, KvDeleteTree, KvLock, KvSet, Registration, SessionDestroy,
 };
@@ -39,6 +40,7 @@ pub(crate) struct ParsedTxnOp {
 pub(crate) fn parse_txn_ops(
     body: &[u8],
     options: &ApiOptions,
+    view: &View,
 ) -> Result<Vec<ParsedTxnOp>, ApiError> {
     let parse_error = |error| match error {
         ApiError::Decode(text) => ApiError::Invalid(format!("Failed to parse body: {text}")),
@@ -55,7 +57,7 @@ pub(crate) fn parse_txn_ops(
     }
     let mut ops = Vec::with_capacity(count);
     for (position, value) in list.iter().enumerate() {
-        match parse_txn_op(value, options) {
+        match parse_txn_op(value, options, view) {
             Ok(None) => {}
             Ok(Some(operation)) => ops.push(ParsedTxnOp { position, operation: Ok(operation) }),
             // Decoding and size errors fail the whole request. Other errors are reported per
@@ -76,13 +78,17 @@ pub(crate) fn parse_txn_ops(
     Ok(ops)
 }
 
-fn parse_txn_op(value: &Value, options: &ApiOptions) -> Result<Option<TxnOperation>, ApiError> {
+fn parse_txn_op(
+    value: &Value,
+    options: &ApiOptions,
+    view: &View,
+) -> Result<Option<TxnOperation>, ApiError> {
     let root = JsonObject::from_value(value, "api.TxnOp")?.reject_unknown_fields(OP_KEYS)?;
     if let Some(object) = root.get_object("KV", "api.KVTxnOp")? {
         return parse_kv_op(&object.reject_unknown_fields(KV_KEYS)?, options).map(Some);
     }
     if let Some(object) = root.get_object("Node", "api.NodeTxnOp")? {
-        return parse_node_op(&object.reject_unknown_fields(&["Verb", "Node"])?).map(Some);
+        return parse_node_op(&object.reject_unknown_fields(&["Verb", "Node"])?, view).map(Some);
     }
     if let Some(object) = root.get_object("Service", "api.ServiceTxnOp")? {
         return parse_service_op(&object.reject_unknown_fields(&["Verb", "Node", "Service"])?)
@@ -169,7 +175,7 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
 }
 
 /// Parses a node operation. Its `Datacenter` field is ignored, as in Consul.
-fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
+fn parse_node_op(object: &JsonObject<'_>, view: &View) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
     let input =
         get_required_object(object, "Node", "api.Node")?.reject_unknown_fields(NODE_KEYS)?;
@@ -179,7 +185,8 @@ fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     }
     let node = registration::parse_node_name(&input)?;
     let register = || {
-        let node_info = Some(registration::parse_node_attributes(&input, "Meta")?);
+        let stored = view.node(node.folded()).map(|entry| &*entry.node);
+        let node_info = Some(registration::parse_node_attributes(&input, "Meta", stored)?);
         let node = node.clone();
         Ok(Registration { node, node_info, service: None, checks: Vec::new() })
     };
