@@ -46,8 +46,10 @@ impl Command {
 
     /// Returns the level below which a server must stop at this command in its Raft log.
     ///
-    /// It disregards the check history, which every cluster writes and which changes no other
-    /// state. A single failing check would otherwise prevent the rollback of a server.
+    /// It disregards the check history, which every cluster writes. A single failing check would
+    /// otherwise prevent the rollback of a server. On a server that ignores the history, the SOA
+    /// serial and the indexes of blocking queries can be lower until the next change, but no
+    /// command has a different result.
     #[must_use]
     pub fn log_entry_level(&self) -> CommandLevel {
         if self.registrations().any(Registration::has_selection_fields) {
