@@ -26,10 +26,9 @@ use crate::zone;
 /// Formats a message. An unparsable message is shown as a hex dump, with the parse error.
 #[must_use]
 pub fn format_message(message: &[u8]) -> String {
-    // Try hickory first, because it reports why a message is invalid. Fall back to
-    // `decode_message`, because hickory also rejects some valid records.
-    let decoded =
-        Message::from_vec(message).or_else(|error| zone::decode_message(message).ok_or(error));
+    // `decode_message` preserves every record. hickory is the fallback, because it tolerates
+    // trailing bytes and reports why a message is invalid.
+    let decoded = zone::decode_message(message).map_or_else(|| Message::from_vec(message), Ok);
     let parsed = match (message.get(2..4), decoded) {
         (Some(&[high, low]), Ok(parsed)) => Ok((u16::from_be_bytes([high, low]), parsed)),
         (_, Err(fault)) => Err(fault.to_string()),
@@ -297,3 +296,17 @@ const OPTION_EXTENDED_ERROR: u16 = 15;
 
 /// Number of bytes per line in the hex dump of an unparsable message.
 const HEX_LINE_BYTES: usize = 32;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tsig_record_is_shown_in_the_additional_section() {
+        let header: &[u8] = b"\0\0\x80\0\0\0\0\0\0\0\0\x01";
+        let fields = b"\0\0\xfa\0\xff\0\0\0\0\0\x1e";
+        let data = b"\x0bhmac-sha256\0\0\0\0\0\0\x01\x01\x2c\0\x01m\0\0\0\0\0\0";
+        let text = format_message(&[header, fields, data].concat());
+        assert!(text.contains("\nadditional . 0 ANY TSIG "), "{text}");
+    }
+}

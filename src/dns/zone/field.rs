@@ -139,7 +139,8 @@ pub(super) fn target_name(data: &RData) -> Option<Name> {
 }
 
 /// Decodes wire-format data with hickory. Data that hickory cannot decode, or would re-encode
-/// differently, is kept as raw bytes.
+/// differently, is kept as raw bytes. So is DNSSEC data, which [`type_covered`] and the NSEC3 chain
+/// read as bytes.
 pub(super) fn rdata_from_wire(type_code: u16, wire: &[u8], length: u16) -> Option<RData> {
     let record_type = RecordType::from(type_code);
     let decoded = RData::read(&mut BinDecoder::new(wire), record_type, Restrict::new(length)).ok();
@@ -149,7 +150,9 @@ pub(super) fn rdata_from_wire(type_code: u16, wire: &[u8], length: u16) -> Optio
     }
     let lossless = decoded.filter(|data| {
         let mut written = Vec::with_capacity(wire.len());
-        data.emit(&mut BinEncoder::new(&mut written)).is_ok() && written == wire
+        !matches!(data, RData::DNSSEC(_))
+            && data.emit(&mut BinEncoder::new(&mut written)).is_ok()
+            && written == wire
     });
     Some(lossless.unwrap_or_else(|| {
         let mut rdata = NULL::new();

@@ -1,7 +1,8 @@
 //! Decodes a DNS message without changing or rejecting record data that a zone can hold.
 //!
 //! hickory's own decoder rejects a whole message for a SIG record, empty data or a long CAA tag,
-//! normalizes some data, and leaves compression pointers in the types that it does not know.
+//! normalizes some data, moves a TSIG record out of its section, and leaves compression pointers in
+//! the types that it does not know.
 
 use hickory_proto::op::{Edns, Header, Message, Query};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
@@ -60,4 +61,42 @@ fn decode_record(message: &[u8], decoder: &mut BinDecoder<'_>) -> Option<Record>
     let mut record = Record::from_rdata(owner, ttl, data);
     record.dns_class = DNSClass::from(class);
     Some(record)
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::rr::RData;
+
+    use super::*;
+
+    /// Returns a response whose additional section has one record at the root.
+    fn response_with(type_code: u16, data: &[u8]) -> Vec<u8> {
+        let header = [0, 0x8000, 0, 0, 0, 1].map(u16::to_be_bytes);
+        let fields = [type_code, 1, 0, 0, u16::try_from(data.len()).unwrap()].map(u16::to_be_bytes);
+        [header.as_flattened(), &[0], fields.as_flattened(), data].concat()
+    }
+
+    #[test]
+    fn dnssec_data_stays_undecoded() {
+        let key: &[u8] = b"\x01\x01\x03\x0fkey";
+        let digest: &[u8] = b"\0\x01\x0d\x02digest";
+        let signature: &[u8] = b"\0\x01\x0d\x01\0\0\0\x09\0\0\0\x02\0\0\0\x01\0\x07\x01A\0sig";
+        let cases = [
+            (RecordType::DNSKEY, key),
+            (RecordType::CDNSKEY, key),
+            (RecordType::KEY, key),
+            (RecordType::DS, digest),
+            (RecordType::CDS, digest),
+            (RecordType::RRSIG, signature),
+            (RecordType::SIG, signature),
+            (RecordType::NSEC, b"\x01A\0\0\x01\x40"),
+            (RecordType::NSEC3PARAM, b"\x01\0\0\0\0"),
+        ];
+        for (record_type, wire) in cases {
+            let message = decode_message(&response_with(record_type.into(), wire)).unwrap();
+            let data = &message.additionals[0].data;
+            let is_raw = matches!(data, RData::Unknown { rdata, .. } if rdata.anything == wire);
+            assert!(is_raw, "{data:?}");
+        }
+    }
 }

@@ -245,6 +245,17 @@ fn rdata_passes_through_with_names_decompressed() {
         unchanged(65_280, pointer),
         unchanged(257, b"\0\x14averyveryverylongtagvalue"),
         unchanged(257, b"\x01\x05IsSuEca.test;  a=b"),
+        // DNSSEC data that hickory rejects or normalizes: a DNSKEY and a CDNSKEY of protocol 2, a KEY
+        // with reserved flags, the CDS that deletes a DS, an NSEC bitmap with a trailing zero, and
+        // NSEC3PARAM with an unknown hash.
+        unchanged(48, b"\x01\x01\x02\x0dkey"),
+        unchanged(60, b"\x01\x01\x02\x0dkey"),
+        unchanged(25, b"\xff\xff\x03\x0dkey"),
+        unchanged(59, b"\0\0\0\0\0"),
+        unchanged(43, b"\0\x01\xf0\xf0digest"),
+        unchanged(47, b"\x01A\0\0\x02\x40\0"),
+        unchanged(51, b"\x09\xff\0\0\0"),
+        unchanged(46, &signature(1, name)),
         // The record types MB, MINFO, RP and AFSDB.
         (7, pointer.to_vec(), Some(name.to_vec())),
         (14, pointer.repeat(2), Some(name.repeat(2))),

@@ -245,7 +245,7 @@ impl WrittenMessage<'_> {
     /// Returns the report for the response, and the RDATA of each answer record, formatted by
     /// `rdata_comparison_key`.
     fn build_report(&self) -> (MessageReport, BTreeSet<String>) {
-        let parsed = Message::from_vec(self.out).unwrap_or_else(|_| Message::query());
+        let parsed = zone::decode_message(self.out).unwrap_or_else(Message::query);
         let budget = self.size_limits();
         let message = MessageReport {
             bytes: self.out.len(),

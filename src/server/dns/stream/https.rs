@@ -18,7 +18,6 @@ use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use h2::RecvStream;
 use h2::server::{Builder, Connection, SendResponse};
-use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use lictor_base::accept::ByteStream;
 use lictor_base::model::limits::{
@@ -26,6 +25,7 @@ use lictor_base::model::limits::{
     DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
 };
 use lictor_dns::responder::DnsTransport;
+use lictor_dns::zone::decode_message;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
@@ -169,7 +169,7 @@ fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'st
 
 /// Returns how many seconds a reply may be cached, based on its smallest TTL.
 fn http_cache_max_age_secs(reply: &[u8]) -> u32 {
-    let Ok(message) = Message::from_vec(reply) else { return 0 };
+    let Some(message) = decode_message(reply) else { return 0 };
     let ttl = |record: &Record| match &record.data {
         RData::SOA(soa) => record.ttl.min(soa.minimum),
         _ => record.ttl,
