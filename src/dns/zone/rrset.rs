@@ -4,8 +4,8 @@ use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::number::Ttl;
 use lictor_base::model::zone_update::ZoneRecord;
 
-use crate::zone::decode_rdata;
 use crate::zone::draft::DraftRrset;
+use crate::zone::{decode_rdata, field};
 
 /// The records of one name and type. An RRset is never empty, has a single TTL, and contains no
 /// duplicates.
@@ -44,6 +44,15 @@ impl Rrset {
     #[must_use]
     pub fn ttl(&self) -> Ttl {
         self.ttl
+    }
+
+    /// Returns the TTL of one of the records. Only RRSIG records differ from [`Rrset::ttl`]: each
+    /// has the TTL of the RRset that it covers (RFC 4034 §3).
+    pub(crate) fn record_ttl(&self, data: &RData) -> Ttl {
+        let signature =
+            field::undecoded_rdata_bytes(data).filter(|_| self.record_type == RecordType::RRSIG);
+        let original = signature.and_then(|wire| wire.get(4..)?.first_chunk());
+        original.map_or(self.ttl, |ttl| Ttl(u32::from_be_bytes(*ttl)))
     }
 
     /// Returns the record data in file order. Never empty.

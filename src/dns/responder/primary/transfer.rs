@@ -182,7 +182,7 @@ fn rrset_records(owner: &Name, set: &Rrset) -> Vec<ResourceRecord> {
         .iter()
         .map(|data| ResourceRecord {
             owner: OwnerName::Named(owner.into()),
-            ttl: set.ttl(),
+            ttl: set.record_ttl(data),
             data: data.clone().into(),
         })
         .collect()
