@@ -31,6 +31,7 @@
 //! | startup and shutdown | `server/start.rs`, `server/running` |
 //! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/instances` selects instances by the rules in `state/catalog/selection.rs` |
 //! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
+//! | DNSSEC signing | `config/dns_signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
 //! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
 //! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |
 //! | blocking queries | `api/read/blocking.rs`, `state/publish/wait` |
@@ -64,6 +65,7 @@
 //! | | `publish` | publishes each new state as an immutable `View` and wakes blocking queries |
 //! | | `cluster` | the traits through which other crates write, read consistently and find the leader |
 //! | [dns](lictor_dns) | `zone` | parses zone files and looks up names in them |
+//! | | `signer` | signs the zones of files, with hickory-server |
 //! | | `responder` | turns a DNS query into its response, without sockets or a clock |
 //! | | `forward` | forwards queries for other domains to recursors and caches the answers |
 //! | [cluster](lictor_cluster) | `outbound` | opens TCP connections to other agents from `bind_addr` |

@@ -32,12 +32,13 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("outbound", &["model"]),
     ("rpc", &["model", "supervise", "accept", "cluster", "tls", "outbound"]),
     ("gossip", &["model", "supervise", "durable", "accept", "outbound"]),
+    ("signer", &["model", "zone", "catalog"]),
     ("responder", &["model", "acl", "zone", "catalog"]),
     ("forward", &["model", "supervise", "zone", "responder"]),
     ("raft", &["model", "supervise", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
-    ("config", &["model", "acl", "zone", "catalog"]),
+    ("config", &["model", "acl", "zone", "signer", "catalog"]),
     ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls"]),
     (
         "api",
@@ -52,6 +53,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "durable",
             "acl",
             "zone",
+            "signer",
             "catalog",
             "publish",
             "cluster",
@@ -87,7 +89,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "server",
         ],
     ),
-    ("cli", &["model", "catalog", "responder", "forward", "tls", "config", "server"]),
+    ("cli", &["model", "signer", "catalog", "responder", "forward", "tls", "config", "server"]),
 ];
 
 /// Pairs of a module and the only submodule that it may import from another module.
@@ -114,6 +116,7 @@ const FORBIDDEN_CRATES: &[(&str, &[&str])] = &[
         "responder",
         &["tokio", "hickory_server", "std::net::UdpSocket", "std::net::TcpStream", "openraft"],
     ),
+    ("signer", &["tokio", "std::fs", "fs_err", "openraft", "fjall", "axum"]),
     ("forward", &["hickory_server", "openraft", "fjall", "axum"]),
     ("remote", &["tokio::net", "hickory_proto", "openraft", "fjall", "axum"]),
     ("leader", &["tokio", "openraft", "fjall"]),

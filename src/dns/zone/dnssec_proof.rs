@@ -1,7 +1,7 @@
 //! Selects the DNSSEC records that authenticate an answer, for queries with the DO bit.
 //!
 //! These are signatures and denial-of-existence records (RFC 4035 §3.1, RFC 5155 §7.2). The zone
-//! must have been signed by another program.
+//! must already be signed, by [`crate::signer`] or by another program.
 
 use std::borrow::Cow;
 

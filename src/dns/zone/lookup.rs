@@ -190,6 +190,11 @@ impl StaticZone {
             && !matches!(self.locate_name(name), NameMatch::NotFound | NameMatch::Wildcard(_))
     }
 
+    /// Returns whether `name`, which must be in the zone, is at or below a delegation.
+    pub(crate) fn is_delegated(&self, name: &Name) -> bool {
+        matches!(self.locate_name(name), NameMatch::Delegated(_))
+    }
+
     /// Looks up `name` and `qtype`, following CNAMEs within the zone. `ANY` is answered with a
     /// single RRset.
     #[must_use]

@@ -20,8 +20,8 @@
 //!   table ([`layout`]), and then decoded by hickory. hickory's text parsers are not used: they do
 //!   not support relative names in every type, error columns, or DNAME, LOC, URI, RP and `TYPEn`.
 //!
-//! Out of scope: file I/O (see [`IncludeResolver`]), classes other than IN, and signing. A zone
-//! signed by another program is served with its DNSSEC records.
+//! Out of scope: file I/O (see [`IncludeResolver`]), classes other than IN, and signing (see
+//! [`crate::signer`]). A zone signed by another program is served with its DNSSEC records.
 //!
 //! The following are rejected even though two of the three servers accept them:
 //! - a NUL byte, because such a file is not text;

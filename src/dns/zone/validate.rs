@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use lictor_base::model::limits::NSEC3_ITERATIONS_MAX;
 use lictor_base::model::number::Ttl;
 
 use crate::zone::diagnostics::{RecordAnomaly, ZoneDiagnostics};
-use crate::zone::draft::{DraftRrset, SOA, ZoneDraft};
+use crate::zone::draft::{DraftRecord, DraftRrset, SOA, ZoneDraft};
 use crate::zone::nsec_chain::{NsecChain, NsecLink};
 use crate::zone::rrset::NodeRrsets;
 use crate::zone::source::{Diagnostic, DiagnosticList, SourceMark};
@@ -15,6 +15,21 @@ use crate::zone::targets::RecordTargets;
 use crate::zone::token::{format_labels, format_name};
 use crate::zone::tree::{NameTree, labels_from_root};
 use crate::zone::{StaticZone, layout};
+
+impl StaticZone {
+    /// Builds a zone from generated records, with the same checks as for a file. Returns `None` if
+    /// a check fails.
+    pub(crate) fn from_records(records: Vec<Record>) -> Option<Self> {
+        let (mut draft, mut diagnostics) = (ZoneDraft::default(), ZoneDiagnostics::default());
+        for Record { name, ttl, data, .. } in records {
+            let (type_code, mark) =
+                (data.record_type().into(), SourceMark { source: 0, offset: 0 });
+            let record = DraftRecord { type_code, ttl: Some(Ttl(ttl)), data, mark };
+            draft.add(&name, record, &mut diagnostics);
+        }
+        build_zone(draft, &mut diagnostics)
+    }
+}
 
 /// Validates the parsed records and builds the zone. Returns `None` if there are errors. A missing
 /// SOA or NS record is reported only if there were no syntax errors, since it may be on a line that

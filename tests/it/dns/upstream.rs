@@ -110,6 +110,7 @@ fn start_hickory_server(runtime: &Runtime) -> (Server<Catalog>, SocketAddr) {
         origin.clone(),
         ZoneType::Primary,
         AxfrPolicy::Deny,
+        None,
     );
     zone.upsert_mut(record("example.org.", 60, RData::SOA(soa)), 1);
     zone.upsert_mut(record("www.example.org.", 1, RData::A(A::new(192, 0, 2, 7))), 1);

@@ -23,6 +23,10 @@ pub const WARNING_RECORDS_LISTED_MAX: usize = 3;
 /// zones above this limit.
 pub const NSEC3_ITERATIONS_MAX: u16 = 150;
 
+/// Maximum size of an RRset to sign, with uncompressed names and the fields of its signature. This
+/// is the size of hickory's encoding buffer.
+pub const SIGNED_RRSET_BYTES_MAX: usize = 65_535;
+
 /// Maximum number of whitespace-separated tokens in one zone file record or directive. Enough for
 /// RDATA of the maximum length written in hex with a space after every byte.
 pub const ZONE_ENTRY_TOKENS_MAX: usize = 65_536;
