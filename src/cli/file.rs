@@ -1,8 +1,11 @@
-//! Reads a file, or stdin for `-`, as bytes or as text.
+//! Reads a file, or stdin for `-`, as bytes or as text, and creates files.
 
 use std::ffi::OsStr;
-use std::io::Read;
+use std::io::{Read, Write as _};
+use std::path::Path;
 
+use fs_err::OpenOptions;
+use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::text;
 
@@ -30,4 +33,14 @@ pub(in crate::cli) fn read_text(file: &OsStr) -> Result<String, CliError> {
         hint: error.kind.hint().to_owned(),
     })?;
     Ok(text.into_owned())
+}
+
+/// Creates a file with the given permissions. Fails if it exists.
+pub(in crate::cli) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    let written = file.and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
+    written.map_err(CliError::File)
 }

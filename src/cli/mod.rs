@@ -114,6 +114,8 @@ mod catalog;
 
 mod dig;
 
+mod dnssec;
+
 mod debug;
 
 mod resolver;
@@ -178,6 +180,9 @@ enum TopCommand {
         after_help = "lictor dig web.service.consul SRV\nlictor dig -explain web.service.consul"
     )]
     Dig(dig::Flags),
+    /// Creates keys for signing zones, and prints their DS records
+    #[command(subcommand)]
+    Dnssec(dnssec::DnssecCommand),
     /// Fires a user event
     #[command(
         after_help = "lictor event -name deploy 1.4.2\nlictor event -name restart -service \"^web$\""
@@ -322,6 +327,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
         TopCommand::Debug(flags) => debug::run(&flags, output)?,
         TopCommand::Dev(flags) => dev::run(&flags, output)?,
         TopCommand::Dig(flags) => dig::run(&flags, output)?,
+        TopCommand::Dnssec(command) => dnssec::run(&command, output)?,
         TopCommand::Event(flags) => event::run(&flags, output)?,
         TopCommand::Exec(flags) => exec::run(&flags, output)?,
         TopCommand::ForceLeave(flags) => leave::force_leave(&flags, output)?,

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use lictor_config::{
-    ConfigFormat, ConfigLoadError, ConfigOutline, ConfigSources, LoadedZones, ValidatedConfig,
+    ConfigFormat, ConfigLoadError, ConfigOutline, ConfigSources, LoadedZones, SigningConfig,
+    ValidatedConfig,
 };
 use lictor_dns::responder::primary::ZoneImport;
 
@@ -56,6 +57,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let mut zones_dir = flags.zones_dir.clone();
     let mut outline = ConfigOutline::default();
     let mut dynamic_zones = BTreeSet::new();
+    let mut signing = SigningConfig::default();
     if !sources.paths.is_empty() {
         match lictor_config::validate(&sources) {
             Ok(ValidatedConfig { loaded, startup_blockers: notes }) => {
@@ -76,6 +78,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;
+                signing = loaded.config.dns_signing;
             }
             Err(error) => errors.extend(error.errors),
         }
@@ -84,15 +87,14 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             "Must specify at least one config file or directory".to_owned(),
         ));
     }
-    if let Some(dir) = &zones_dir {
-        let loaded = lictor_config::load_zones(dir);
-        if flags.diff {
-            outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
-        }
-        errors.extend(loaded.errors().cloned());
-        diagnostics.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
-        diagnostics.extend(describe_zone_file_imports(&loaded, &dynamic_zones));
+    let mut loaded = zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
+    signing.check_zones(&mut loaded);
+    if flags.diff {
+        outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
     }
+    errors.extend(loaded.errors().cloned());
+    diagnostics.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
+    diagnostics.extend(describe_zone_file_imports(&loaded, &dynamic_zones));
     if !flags.quiet {
         for remark in diagnostics {
             output.print_diagnostic(&remark);

@@ -23,6 +23,7 @@ use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::model::watch::WatchDefinition;
 
 use crate::acl::AclConfig;
+use crate::dns_signing::SigningConfig;
 use crate::encryption::GossipEncryption;
 use crate::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 use crate::join::JoinSettings;
@@ -96,6 +97,7 @@ pub struct Config {
     pub dns_access: DnsAccessList,
     /// Access control for zone transfers and dynamic updates.
     pub dns_primary: PrimaryConfig,
+    pub dns_signing: SigningConfig,
     pub log: LogSettings,
     /// Maximum bytes of check output to store; at least 1.
     pub check_output_max_size: usize,
@@ -223,6 +225,7 @@ impl Config {
             ports: ListenerPorts::default(),
             dns_access: DnsAccessList::default(),
             dns_primary: PrimaryConfig::default(),
+            dns_signing: SigningConfig::default(),
             forward: ForwardConfig::default(),
             log: LogSettings::with_level(if dev { LogLevel::Debug } else { LogLevel::Info }),
             check_output_max_size: CHECK_OUTPUT_BYTES_MAX,

@@ -90,7 +90,7 @@ fn parse_zone_block(block: &ConfigField, config: &Config) -> Result<String, Conf
     Ok(apex)
 }
 
-fn is_catalog_domain(apex: &str, config: &Config) -> bool {
+pub(crate) fn is_catalog_domain(apex: &str, config: &Config) -> bool {
     config.alt_domain.iter().chain([&config.domain]).any(|domain| apex == format!("{domain}."))
 }
 
@@ -152,7 +152,7 @@ fn parse_update_permission(
     ))
 }
 
-fn labeled_blocks<'v>(object: &'v ConfigValue, key: &str) -> &'v [ConfigField] {
+pub(crate) fn labeled_blocks<'v>(object: &'v ConfigValue, key: &str) -> &'v [ConfigField] {
     object.get(key).map(ConfigValue::fields).unwrap_or_default()
 }
 
@@ -171,7 +171,10 @@ fn parse_string_list<T, L: FromIterator<T>>(
         .collect()
 }
 
-fn parse_domain_name(text: &str, location: &SourceLocation) -> Result<String, ConfigError> {
+pub(crate) fn parse_domain_name(
+    text: &str,
+    location: &SourceLocation,
+) -> Result<String, ConfigError> {
     let name = parse_zone_name(text).filter(|name| !name.is_root());
     name.map(|name| folded_name(&name))
         .ok_or_else(|| ConfigError::at(location, format!("`{text}` is not a domain name")))

@@ -71,8 +71,8 @@ impl Config {
 
     /// Returns a warning for each world-readable TLS private key.
     pub(crate) fn world_readable_key_warnings(&self) -> impl Iterator<Item = String> {
-        let keys: BTreeSet<&PathBuf> =
-            self.tls.settings_per_protocol().flat_map(|it| &it.key_file).collect();
+        let tls_keys = self.tls.settings_per_protocol().flat_map(|it| &it.key_file);
+        let keys: BTreeSet<&PathBuf> = tls_keys.chain(self.dns_signing.key_files()).collect();
         let readable = keys.into_iter().filter(|path| is_world_readable(path));
         readable.map(|path| format_permission_warning(path, "a private key"))
     }

@@ -64,6 +64,8 @@ mod watch;
 
 mod dns_primary;
 
+mod dns_signing;
+
 mod body;
 
 mod config;
@@ -110,6 +112,7 @@ pub use self::acl_translation::translate_acl_rules;
 pub use self::body::{BodyDecodeError, check_from_json, service_from_json};
 pub use self::config::{Config, ListenerAddresses, ListenerPorts, RequestLimits};
 pub use self::consul_dir::read_consul_dir;
+pub use self::dns_signing::{SignedZones, SigningConfig};
 pub use self::encryption::GossipEncryption;
 pub use self::error::{ConfigError, ConfigLoadError, SourceLocation};
 pub use self::http::{HttpAddress, HttpConfig, UnixSocketPermissions};

@@ -22,6 +22,8 @@ pub struct LoadedZones {
     /// The valid zones and their files, in file name order.
     pub zones: Vec<(PathBuf, StaticZone)>,
     pub rejected: Vec<RejectedZone>,
+    /// Errors for zones in `dns_signing` that have no valid file.
+    pub signing_errors: Vec<ConfigError>,
     /// Warnings for all files, including rejected ones.
     pub warnings: Vec<ConfigError>,
 }
@@ -36,9 +38,9 @@ pub struct RejectedZone {
 }
 
 impl LoadedZones {
-    /// Returns the errors of all rejected files, in file order.
+    /// Returns the errors of all rejected files, followed by `signing_errors`.
     pub fn errors(&self) -> impl Iterator<Item = &ConfigError> {
-        self.rejected.iter().flat_map(|rejected| &rejected.errors)
+        self.rejected.iter().flat_map(|rejected| &rejected.errors).chain(&self.signing_errors)
     }
 
     /// Returns the loaded zones, plus the previous version of each zone whose file is now rejected.

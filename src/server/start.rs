@@ -53,6 +53,7 @@ pub(in crate::server) async fn start(
 ) -> Result<RunningAgent, ServerError> {
     let (data_dir, identity) = lock_data_dir_and_load_identity(&config)?;
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
+    config.dns_signing.check_keys()?;
     let sockets = ServerSockets::bind(&config, &tls, inherited)?;
     let http_addresses = sockets.http_addresses();
     let identity = AgentIdentity { dns: sockets.dns_addresses(), ..identity };

@@ -38,9 +38,16 @@ fn documented_commands_print_documented_output() {
 #[test]
 fn documented_configs_are_valid() {
     let dir = tempfile::tempdir().unwrap();
-    // Create the certificates that the example configurations refer to, using the documented
-    // commands.
-    for args in ["tls ca create", "tls cert create -server -dc dc1"] {
+    // Create the files that the example configurations refer to, using the documented commands.
+    fs::create_dir(dir.path().join("zones")).unwrap();
+    let zone = "@ 1h SOA ns.example.net. host 1 2h 10m 1w 5m\n@ 1h NS ns.example.net.\n";
+    fs::write(dir.path().join("zones/example.test.zone"), zone).unwrap();
+    for args in [
+        "tls ca create",
+        "tls cert create -server -dc dc1",
+        "dnssec keygen example.test.key",
+        "dnssec keygen example.test.next.key",
+    ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
         let created = command.args(args.split(' ')).current_dir(dir.path()).output().unwrap();
         assert!(created.status.success(), "{args}");

@@ -183,6 +183,7 @@ const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("dns_config.service_ttl", "{ a = \"7s\" }"),
     ("dns_keys", "{ k { secret = \"a2tra2tra2tra2tra2tr\" } }"),
     ("dns_secondaries", "{ \"127.0.0.2\" {} }"),
+    ("dns_signing", concat!("{ test { key_file = ", pem!("probe.example.key"), " } }")),
     ("dns_zones", "{ test {} }"),
     ("http_config.allow_write_http_from", "[\"127.0.0.0/8\"]"),
     ("http_config.block_endpoints", "[\"/v1/kv/\"]"),

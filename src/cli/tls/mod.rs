@@ -3,14 +3,11 @@
 
 mod check;
 
-use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use fs_err::OpenOptions;
-use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::Now;
 use lictor_base::tls::create::{
     self, CertificateAuthority, CertificateSubject, PemCertificate, ValidityPeriod,
@@ -19,6 +16,7 @@ use lictor_base::tls::{AgentTls, ServerCertNames, TlsError};
 use lictor_config::Config;
 
 use crate::cli::error::CliError;
+use crate::cli::file;
 use crate::cli::output::Output;
 
 /// Subcommands of `lictor tls`.
@@ -222,16 +220,8 @@ pub(super) fn write_pem_files(
     certificate: &Path,
     key: &Path,
 ) -> Result<(), CliError> {
-    let files = [(certificate, &pem.certificate, 0o644), (key, &pem.key, 0o600)];
-    for (path, text, mode) in files {
-        let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-        let written = file.and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        });
-        written.map_err(CliError::File)?;
-    }
-    Ok(())
+    file::write_new(certificate, &pem.certificate, 0o644)?;
+    file::write_new(key, &pem.key, 0o600)
 }
 
 pub(super) fn validity_from_now(days: u32) -> ValidityPeriod {

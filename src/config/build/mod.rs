@@ -19,6 +19,7 @@ use crate::acl;
 use crate::check::{self, CheckContext};
 use crate::config::Config;
 use crate::dns_primary;
+use crate::dns_signing;
 use crate::encryption;
 use crate::error::{ConfigError, SourceLocation};
 use crate::http;
@@ -45,6 +46,7 @@ pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &Conf
     config.dns_access = dns::read_dns_access_list(diagnostics, root);
     dns::read_domains(diagnostics, root, &mut config);
     config.dns_primary = dns_primary::read_dns_primary_config(diagnostics, root, &config);
+    config.dns_signing = dns_signing::read_signing_config(diagnostics, root, &config);
     config.forward = forward::read_forward_config(diagnostics, root);
     forward::reject_recursor_loops(diagnostics, root, &config);
     config.acl = acl::read_acl_config(diagnostics, root);

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::dns_primary::{DNS_KEY_SCHEMA, SECONDARY_SCHEMA, ZONE_SCHEMA};
+use crate::dns_signing::SIGNING_SCHEMA;
 use crate::probe::CHECK_SCHEMA;
 use crate::schema::SchemaType;
 use crate::service::SERVICE_SCHEMA;
@@ -157,6 +158,8 @@ settings! {
         "dns_secondaries": MapOfObjects(&SECONDARY_SCHEMA), "none", Reload;
         /// zones that accept dynamic updates, by name
         "dns_zones": MapOfObjects(&ZONE_SCHEMA), "none", Reload;
+        /// zone files to [sign](dnssec.md), by zone name, with `key_file` and `next_key_file`
+        "dns_signing": MapOfObjects(&SIGNING_SCHEMA), "none", Reload;
         /// upstream DNS servers for all other names, by address or host name; `system` means those
         /// in `/etc/resolv.conf`
         "recursors": Texts, "none", Reload;

@@ -38,8 +38,10 @@ mod secondaries;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lictor_base::model::name::NodeName;
+use lictor_base::supervise::spawn_blocking;
 use lictor_cluster::remote::CatalogCache;
 use lictor_config::Config;
 use lictor_dns::forward::{self, Forwarder};
@@ -47,8 +49,8 @@ use lictor_state::acl::TokenResolver;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::net::TcpListener;
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use crate::server::ServerError;
 use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::dns::responder::DnsResponder;
 use crate::server::dns::stream::StreamServer;
@@ -61,6 +63,7 @@ use crate::server::dns::udp::{UdpSockets, UdpThreads};
 use crate::server::dns::zone_files::ZoneFiles;
 use crate::server::open_files::OpenFileBudget;
 use crate::server::sockets::SocketHandover;
+use crate::server::{ServerError, clock};
 
 /// A running DNS server.
 #[must_use = "listeners answer until `stop`"]
@@ -69,6 +72,8 @@ pub(in crate::server) struct DnsServer {
     forwarder: Arc<Forwarder>,
     /// The zones loaded from zone files, each with the path of its file.
     pub(in crate::server) zone_files: ZoneFiles,
+    /// Schedules the checks of `wait_until_renewal_is_due`.
+    signature_checks: Interval,
     udp: Vec<UdpThreads>,
     stream: StreamServer,
     handover: Option<SocketHandover>,
@@ -127,7 +132,7 @@ impl DnsServer {
         let (questions_max, seed) = (files.forwarded_queries, rng.u64(..));
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         let forwarder = Arc::new(forwarder);
-        let zone_files = ZoneFiles::default().reload(config.settings.zones_dir.clone()).await;
+        let zone_files = ZoneFiles::default().reload(config, clock::now()).await;
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
         let tokens = Arc::clone(tokens);
         let responder = Arc::new(DnsResponder::new(
@@ -151,7 +156,9 @@ impl DnsServer {
             let error = |source| ServerError::Bind { purpose: "DNS over UDP", address, source };
             udp.push(threads.map_err(error)?);
         }
-        Ok(Self { responder, forwarder, zone_files, udp, stream, handover })
+        let mut signature_checks = interval(SIGNATURE_CHECK_INTERVAL);
+        signature_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Ok(Self { responder, forwarder, zone_files, signature_checks, udp, stream, handover })
     }
 
     /// Returns the service that answers DNS-over-HTTPS queries on the HTTPS port.
@@ -171,10 +178,44 @@ impl DnsServer {
 
     /// Applies a new DNS configuration and reloads the zone files.
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
-        let zone_files = std::mem::take(&mut self.zone_files);
-        self.zone_files = zone_files.reload(config.settings.zones_dir.clone()).await;
-        self.responder
-            .replace_settings_and_zones(config.to_dns_config(node), self.zone_files.zones());
+        let zone_files = self.zone_files.reload(config, clock::now()).await;
+        self.responder.replace_settings_and_zones(config.to_dns_config(node), zone_files.zones());
+        self.replace_zone_files(zone_files).await;
+    }
+
+    /// Waits until signatures need renewal, and updates their gauge meanwhile. It polls the wall
+    /// clock, because a timer misses clock steps and the time in suspend. This method is cancel
+    /// safe.
+    pub(in crate::server) async fn wait_until_renewal_is_due(&mut self) {
+        loop {
+            self.signature_checks.tick().await;
+            let now = clock::now();
+            if let Some(remaining) = self.zone_files.remaining_validity(now) {
+                metrics::gauge!("lictor.dns.signature.expiry").set(remaining.as_secs_f64().floor());
+            }
+            if self.zone_files.needs_renewal(now) {
+                return;
+            }
+        }
+    }
+
+    /// Renews the signatures that are due and serves the result, which notifies the secondaries.
+    pub(in crate::server) async fn renew_signatures(&mut self) {
+        let now = clock::now();
+        let zone_files = self.zone_files.renew_signatures(now).await;
+        if zone_files.needs_renewal(now) {
+            self.signature_checks.reset_after(RENEWAL_RETRY_DELAY);
+        }
+        self.responder.rebuild_served_zones(Some(zone_files.zones()));
+        self.replace_zone_files(zone_files).await;
+    }
+
+    /// Stores zone files that are already being served. Freeing the previous version of a large
+    /// zone is slow, so a blocking thread does it.
+    async fn replace_zone_files(&mut self, zone_files: ZoneFiles) {
+        let previous = std::mem::replace(&mut self.zone_files, zone_files);
+        // The only possible error is a panic, which has already been logged.
+        let _ = spawn_blocking(move || drop(previous)).await;
     }
 
     /// Stops accepting queries and waits for in-flight answers.
@@ -189,3 +230,8 @@ impl DnsServer {
         self.forwarder.stop().await;
     }
 }
+
+/// Short, so that all servers have the new serial at about the time of the leader's NOTIFY.
+const SIGNATURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(600);

@@ -1,43 +1,107 @@
-//! Loads a directory of zone files, keeping the last good version of any zone whose file is broken.
+//! Loads a directory of zone files and keeps their signatures current. A zone whose file is broken,
+//! or cannot be signed, keeps its last good version.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use lictor_config::LoadedZones;
+use lictor_base::model::time::Now;
+use lictor_config::{Config, LoadedZones, SignedZones};
+use lictor_dns::signer::{SIGNATURE_VALIDITY, SignedZone};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 
-/// The zones in use, each with the path of its file.
+/// The zones in use.
 #[derive(Clone, Default)]
 pub(in crate::server) struct ZoneFiles {
-    /// Sorted by file name.
+    /// The zones as their files define them, each with the path of its file. Sorted by file name.
     zones: Vec<(PathBuf, Arc<StaticZone>)>,
+    /// The signed versions, which are served instead.
+    signed: SignedZones,
+    /// The number of zones in `dns_signing`, or `None` if it has been empty since the start.
+    signing_count: Option<usize>,
 }
 
 impl ZoneFiles {
-    /// Reloads the directory. A broken file is logged and keeps its last good zone, if any, without
-    /// affecting the other files.
-    pub(in crate::server) async fn reload(self, dir: Option<PathBuf>) -> Self {
-        let Some(dir) = dir else { return Self::default() };
-        // Loading large zones takes seconds, so it must not block the async runtime.
-        let loaded = tokio::task::spawn_blocking(move || {
-            log_load_results(&dir, lictor_config::load_zones(&dir))
-        });
-        match loaded.await {
-            Ok(loaded) => Self { zones: loaded.merge_keeping_last_valid_zones(&self.zones) },
-            Err(error) => {
-                tracing::error!(error = %error, "the zone files could not be read; this is a bug");
-                self
-            }
+    /// Reloads the directory and signs the zones that changed. A broken file is logged and keeps
+    /// its last good zone, if any, without affecting the other files.
+    pub(in crate::server) async fn reload(&self, config: &Config, now: Now) -> Self {
+        let (dir, signing) = (config.settings.zones_dir.clone(), config.dns_signing.clone());
+        let count = signing.zone_count();
+        let signing_count = (0 < count || self.signing_count.is_some()).then_some(count);
+        if dir.is_none() && count == 0 {
+            return Self { signing_count, ..Self::default() };
         }
+        self.update_on_blocking_thread(move |previous| {
+            let mut loaded = dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
+            let signed = signing.sign_zones(&mut loaded, &previous.signed, now);
+            log_load_results(dir.as_deref(), &loaded);
+            let zones = loaded.merge_keeping_last_valid_zones(&previous.zones);
+            Self { zones, signed, signing_count }
+        })
+        .await
     }
 
-    /// Returns the zones as a `ZoneSet` for lookups.
+    pub(super) fn needs_renewal(&self, now: Now) -> bool {
+        self.signed.values().any(|zone| zone.needs_renewal(now))
+    }
+
+    /// Renews the signatures that are due, without reading any file.
+    pub(super) async fn renew_signatures(&self, now: Now) -> Self {
+        self.update_on_blocking_thread(move |previous| {
+            let mut files = previous.clone();
+            for (apex, zone) in files.signed.iter_mut().filter(|(_, it)| it.needs_renewal(now)) {
+                match zone.renew(now) {
+                    Ok(renewed) => *zone = renewed,
+                    Err(error) => tracing::error!("cannot sign `{apex}` again: {error}"),
+                }
+            }
+            files
+        })
+        .await
+    }
+
+    /// Returns the time until the first signature expires, which is zero while a zone of
+    /// `dns_signing` has no signatures. A gauge cannot be removed, so the full validity is reported
+    /// after a reload has disabled signing.
+    pub(super) fn remaining_validity(&self, now: Now) -> Option<Duration> {
+        if self.signed.len() < self.signing_count? {
+            return Some(Duration::ZERO);
+        }
+        let remaining = self.signed.values().map(|zone| zone.remaining_validity(now));
+        Some(remaining.min().unwrap_or(SIGNATURE_VALIDITY))
+    }
+
+    /// Returns the zones to serve.
     pub(in crate::server) fn zones(&self) -> ZoneSet {
+        let signed = self.signed.values().map(SignedZone::zone);
+        // The first zone with each apex wins.
+        ZoneSet::new(signed.chain(self.zones.iter().map(|(_, zone)| zone)).cloned())
+    }
+
+    /// Returns the zones as their files define them, without the signatures of `dns_signing`.
+    pub(in crate::server) fn source_zones(&self) -> ZoneSet {
         ZoneSet::new(self.zones.iter().map(|(_, zone)| Arc::clone(zone)))
+    }
+
+    /// Loading or signing large zones takes seconds, so it must not block the async runtime.
+    async fn update_on_blocking_thread(
+        &self,
+        update: impl FnOnce(&Self) -> Self + Send + 'static,
+    ) -> Self {
+        let previous = self.clone();
+        let updated = tokio::task::spawn_blocking(move || {
+            let updated = update(&previous);
+            log_signed_zones(&updated.signed, &previous.signed);
+            updated
+        });
+        updated.await.unwrap_or_else(|error| {
+            tracing::error!(error = %error, "the zone files could not be processed; this is a bug");
+            self.clone()
+        })
     }
 }
 
-fn log_load_results(dir: &Path, loaded: LoadedZones) -> LoadedZones {
+fn log_load_results(dir: Option<&Path>, loaded: &LoadedZones) {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
@@ -48,8 +112,27 @@ fn log_load_results(dir: &Path, loaded: LoadedZones) -> LoadedZones {
         let file = refused.path.display();
         tracing::error!("{file} was rejected; its previous contents, if any, stay in use");
     }
-    let names: usize = loaded.zones.iter().map(|(_, zone)| zone.name_count()).sum();
-    let (dir, zones) = (dir.display(), loaded.zones.len());
-    tracing::info!("{zones} zones with {names} names read from {dir}");
-    loaded
+    for error in &loaded.signing_errors {
+        tracing::error!("{error}");
+    }
+    if let Some(dir) = dir {
+        let names: usize = loaded.zones.iter().map(|(_, zone)| zone.name_count()).sum();
+        let (dir, zones) = (dir.display(), loaded.zones.len());
+        tracing::info!("{zones} zones with {names} names read from {dir}");
+    }
+}
+
+/// Logs each zone that has new signatures.
+fn log_signed_zones(signed: &SignedZones, previous: &SignedZones) {
+    for (apex, zone) in signed {
+        let serial = zone.serial();
+        if previous.get(apex).map(SignedZone::serial) == Some(serial) {
+            continue;
+        }
+        let tags: Vec<_> = zone.keys().iter().map(|key| key.tag().to_string()).collect();
+        tracing::info!(zone = apex, serial, key_tags = tags.join(","), "zone signed");
+        if let Some(warning) = zone.serial_warning() {
+            tracing::warn!("{warning}");
+        }
+    }
 }

@@ -112,6 +112,9 @@ enum MainLoopEvent {
     /// Reloads the configuration and sends the result to the channel, if any.
     Reload(Option<oneshot::Sender<Result<(), String>>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
+    /// The signatures of a zone need renewal. The main loop renews them, so that a renewal and a
+    /// reload never overlap.
+    RenewSignatures,
     /// Raft stopped with the given fatal error.
     RaftFailed(String),
     /// Another component reported the given fatal error.
@@ -150,6 +153,7 @@ impl RunningAgent {
                 MainLoopEvent::Outline(source, reply) => {
                     drop(reply.send(self.outline(source).await));
                 }
+                MainLoopEvent::RenewSignatures => self.dns.renew_signatures().await,
                 MainLoopEvent::Reload(reply) => {
                     notify::send_reloading();
                     let result = tokio::select! {
@@ -181,7 +185,7 @@ impl RunningAgent {
         config_watcher: Option<&mut ConfigWatcher>,
     ) -> MainLoopEvent {
         tokio::select! {
-            // Priority order: shutdown, reloads, then API requests.
+            // Priority order: shutdown, reloads, API requests, then signatures.
             biased;
             _ = signals.interrupt.recv() => {
                 MainLoopEvent::Stop { is_leave: !self.config.skip_leave_on_interrupt, left: None }
@@ -204,6 +208,7 @@ impl RunningAgent {
                 MainLoopRequest::Reload(result) => MainLoopEvent::Reload(Some(result)),
                 MainLoopRequest::Outline(source, result) => MainLoopEvent::Outline(source, result),
             },
+            () = self.dns.wait_until_renewal_is_due() => MainLoopEvent::RenewSignatures,
         }
     }
 

@@ -62,7 +62,7 @@ impl RunningAgent {
     /// DNS zones takes seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
-            (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
+            (self.sources.clone(), self.outline.clone(), self.dns.zone_files.source_zones());
         let work = move || match source {
             OutlineSource::Running => {
                 outline.add_zones(zones.iter().map(AsRef::as_ref));
@@ -74,21 +74,24 @@ impl RunningAgent {
     }
 }
 
-/// Loads the configuration files and the certificates that they reference.
+/// Loads the configuration files and the certificates that they reference, and checks the keys of
+/// signed zones.
 fn load_config_and_certificates(
     sources: &ConfigSources,
 ) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
     let loaded = loaded.map_err(|error| error.to_string())?;
+    loaded.config.dns_signing.check_keys().map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
     Ok((loaded, tls.map_err(|error| error.to_string())?))
 }
 
 fn summarize_config_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
     let (LoadedConfig { config, mut outline, .. }, _) = load_config_and_certificates(sources)?;
-    let loaded =
+    let mut loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
-    if !loaded.rejected.is_empty() {
+    config.dns_signing.check_zones(&mut loaded);
+    if loaded.errors().next().is_some() {
         return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());
     }
     outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));

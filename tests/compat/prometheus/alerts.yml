@@ -10,6 +10,7 @@ tests:
       - { series: 'consul_raft_state_candidate{instance="n2"}', values: "0+1x20" }
       - { series: 'consul_dns_stale_queries{instance="n2"}', values: "0+9x20" }
       - { series: 'consul_agent_tls_cert_expiry{instance="n2"}', values: "86400x20" }
+      - { series: 'lictor_dns_signature_expiry{instance="n2"}', values: "777600x20" }
       - { series: 'process_open_fds{job="lictor", instance="n2"}', values: "900x20" }
       - { series: 'process_max_fds{job="lictor", instance="n2"}', values: "1000x20" }
     alert_rule_test:
@@ -45,6 +46,11 @@ tests:
           - exp_labels: { instance: n2 }
             exp_annotations: { summary: a certificate of n2 expires within 30 days }
       - eval_time: 20m
+        alertname: LictorSignaturesExpire
+        exp_alerts:
+          - exp_labels: { instance: n2 }
+            exp_annotations: { summary: "n2 fails to sign a zone: see its log" }
+      - eval_time: 20m
         alertname: LictorFilesRunOut
         exp_alerts:
           - exp_labels: { job: lictor, instance: n2 }
@@ -57,6 +63,7 @@ tests:
       - { series: 'consul_raft_state_candidate{instance="n1"}', values: "1x20" }
       - { series: 'consul_dns_stale_queries{instance="n1"}', values: "3x20" }
       - { series: 'consul_agent_tls_cert_expiry{instance="n1"}', values: "8640000x20" }
+      - { series: 'lictor_dns_signature_expiry{instance="n1"}', values: "1123200x20" }
       - { series: 'process_open_fds{job="lictor", instance="n1"}', values: "90x20" }
       - { series: 'process_max_fds{job="lictor", instance="n1"}', values: "1000x20" }
     alert_rule_test:
@@ -66,4 +73,5 @@ tests:
       - { eval_time: 20m, alertname: LictorElections }
       - { eval_time: 20m, alertname: LictorOldAnswers }
       - { eval_time: 20m, alertname: LictorCertificateEnds }
+      - { eval_time: 20m, alertname: LictorSignaturesExpire }
       - { eval_time: 20m, alertname: LictorFilesRunOut }

@@ -166,6 +166,7 @@ fn zone_limits() -> Vec<(&'static str, String)> {
         ("CNAMEs followed within a zone", format_count(max::ZONE_CNAME_CHAIN_MAX)),
         ("`$INCLUDE` depth", format_count(max::ZONE_INCLUDE_DEPTH_MAX)),
         ("`$GENERATE` steps", format_count(to_usize(max::GENERATE_STEPS_MAX.into()))),
+        ("RRset to sign, in bytes", format_count(max::SIGNED_RRSET_BYTES_MAX)),
         ("NSEC3 iterations", format_count(max::NSEC3_ITERATIONS_MAX.into())),
     ]
 }
