@@ -32,6 +32,7 @@
 //! - `resolver`: how `lictor resolver` sets up, checks and repairs a host's resolvers.
 //! - `names`: secondaries, dynamic update clients and encrypted DNS clients, configured as in the
 //!   manual.
+//! - `dnssec`: signed zones, with BIND's tools and a validating unbound.
 //! - `lookups`: real DNS clients, directly and behind resolvers, against every shape of service.
 //! - `cluster`: the programs in `tests/cluster`.
 //! - `page`: the web UI in a browser.
@@ -79,6 +80,8 @@ mod cluster;
 mod moving;
 
 mod names;
+
+mod dnssec;
 
 mod lookups;
 
