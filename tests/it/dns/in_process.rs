@@ -313,7 +313,7 @@ impl InProcessServer {
                 config.settings.answers.insert(name, value.parse().map_err(|_| error())?);
             }
             ("locality", "") => {
-                Arc::make_mut(&mut config.settings.selection).locality = parse_locality(value)?
+                Arc::make_mut(&mut config.settings.selection).locality = parse_locality(value)?;
             }
             ("prefer", name) => {
                 Arc::make_mut(&mut config.settings.selection)

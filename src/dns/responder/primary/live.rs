@@ -8,8 +8,7 @@
 //! would make BIND reject most zones. `prefer` does not apply, because a secondary serves clients
 //! in any location.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashSet};
 
 use hickory_proto::rr::rdata::NS;
 use hickory_proto::rr::{RData, RecordType};
@@ -18,7 +17,6 @@ use lictor_base::model::limits::TRANSFER_RRSET_BYTES_MAX;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
-use lictor_state::catalog::Instance;
 use lictor_state::catalog::selection::{InstanceCriteria, NameFilters, Selection};
 use lictor_state::catalog::state::ServiceEntry;
 
