@@ -141,6 +141,9 @@ macro_rules! with_tls {
 /// Sample values for the settings that need a specific format.
 const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("ca_file", pem!("consul-agent-ca.pem")),
+    ("dns_config.prefer", "{ a = \"node\" }"),
+    ("dns_config.fail_open", "{ a = 0 }"),
+    ("locality.zone", "\"eu-a\" region = \"eu\""),
     ("ca_path", "\"\""),
     ("cert_file", concat!(pem!("probe.example.pem"), " key_file = ", pem!("probe.example.key"))),
     ("key_file", concat!(pem!("probe.example.key"), " cert_file = ", pem!("probe.example.pem"))),

@@ -60,6 +60,8 @@ fn catalog_limits() -> Vec<(&'static str, String)> {
         ("services per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
         ("checks per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
         ("checks per registration", format_count(max::CHECKS_MAX)),
+        ("named ports per service", format_count(max::SERVICE_PORTS_MAX)),
+        ("port name, region or zone", format_bytes(max::NAME_BYTES_MAX)),
         ("tags per service", format_count(max::SERVICE_TAGS_MAX)),
         ("tag", format_bytes(max::TAG_BYTES_MAX)),
         ("all tags of a service", format_bytes(max::SERVICE_TAGS_BYTES_MAX)),
