@@ -68,6 +68,9 @@ fn print_ds_record(DsFlags { zone, file }: &DsFlags, output: &mut Output) -> Res
 }
 
 fn create_key(flags: &KeygenFlags, output: &mut Output) -> Result<(), CliError> {
+    if flags.file.as_os_str() == "-" {
+        return Err(CliError::Message("Error! A private key needs a file, not `-`".to_owned()));
+    }
     let algorithm = match flags.algorithm {
         AlgorithmFlag::EcdsaP256 => KeyAlgorithm::EcdsaP256,
         AlgorithmFlag::Ed25519 => KeyAlgorithm::Ed25519,

@@ -88,9 +88,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         ));
     }
     let mut loaded = zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
-    signing.check_zones(&mut loaded);
+    let signed = signing.check_zones(&mut loaded);
     if flags.diff {
-        outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
+        outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);
     }
     errors.extend(loaded.errors().cloned());
     diagnostics.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));

@@ -23,6 +23,8 @@ use crate::zones::{LoadedZones, RejectedZone};
 pub struct SigningConfig {
     /// By lowercase apex.
     zones: BTreeMap<String, SigningBlock>,
+    /// The catalog's domains and the dynamic zones, which may be below a signed zone.
+    other_apexes: Vec<String>,
 }
 
 /// Signed zones by lowercase apex.
@@ -64,8 +66,11 @@ impl SigningConfig {
                 ConfigError::at(&block.location, format!("cannot sign `{apex}`{cause}"))
             };
             let Some((path, zone)) = files.remove(apex) else {
-                let missing = error(": no valid zone file defines it".to_owned())
-                    .with_hint("put its file in `zones_dir`, or remove this block");
+                let mut missing = error(": no valid zone file defines it".to_owned());
+                if loaded.rejected.is_empty() {
+                    missing =
+                        missing.with_hint("put its file in `zones_dir`, or remove this block");
+                }
                 loaded.signing_errors.extend([missing].into_iter().chain(keys.err()));
                 signed.extend(previous.map(|zone| (apex.clone(), zone.clone())));
                 continue;
@@ -84,13 +89,27 @@ impl SigningConfig {
             signed.extend(zone.map(|zone| (apex.clone(), zone)));
         }
         loaded.zones.retain(|(path, _)| loaded.rejected.iter().all(|it| it.path != *path));
+        let apexes = loaded.zones.iter().map(|(_, zone)| zone.folded_apex());
+        let apexes = apexes.chain(self.other_apexes.iter().cloned());
+        loaded.warnings.extend(apexes.filter_map(|apex| self.missing_delegation(&apex, &signed)));
         signed
     }
 
-    /// Signs the zones only to add any errors to `loaded`.
-    pub fn check_zones(&self, loaded: &mut LoadedZones) {
+    /// Returns a warning if a signed zone contains the zone `apex` without delegating it.
+    fn missing_delegation(&self, apex: &str, signed: &SignedZones) -> Option<ConfigError> {
+        let mut parents = apex.match_indices('.').filter_map(|(at, _)| apex.get(at + 1..));
+        let parent = parents.find(|it| signed.get(*it).is_some_and(|it| it.denies_zone(apex)))?;
+        let text = format!(
+            "validating resolvers will reject `{apex}`, because `{parent}` does not delegate it"
+        );
+        let hint = format!("add an NS record for `{apex}` to the file of `{parent}`");
+        Some(ConfigError::at(&self.zones.get(parent)?.location, text).with_hint(hint))
+    }
+
+    /// Signs the zones in order to add any errors to `loaded`. The result must not be served.
+    pub fn check_zones(&self, loaded: &mut LoadedZones) -> SignedZones {
         // No error depends on the time.
-        self.sign_zones(loaded, &SignedZones::new(), Now(0));
+        self.sign_zones(loaded, &SignedZones::new(), Now(0))
     }
 
     #[must_use]
@@ -130,7 +149,9 @@ pub(crate) fn read_signing_config(
     root: &ConfigValue,
     config: &Config,
 ) -> SigningConfig {
-    let mut signing = SigningConfig::default();
+    let domains = config.alt_domain.iter().chain([&config.domain]).map(|it| format!("{it}."));
+    let other_apexes = domains.chain(config.dns_primary.zones.iter().cloned()).collect();
+    let mut signing = SigningConfig { zones: BTreeMap::new(), other_apexes };
     for field in labeled_blocks(root, "dns_signing") {
         match parse_signing_block(field, &signing, config) {
             Ok(block) => signing.zones.extend([block]),
@@ -145,6 +166,9 @@ fn parse_signing_block(
     earlier: &SigningConfig,
     config: &Config,
 ) -> Result<(String, SigningBlock), ConfigError> {
+    if key == "." {
+        return Err(ConfigError::at(location, "the root zone cannot be signed"));
+    }
     let apex = parse_domain_name(key, location)?;
     let error = |cause: &str, hint: &str| {
         Err(ConfigError::at(location, format!("cannot sign `{apex}`: {cause}")).with_hint(hint))

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use lictor_base::model::secret_name::is_secret_name;
+use lictor_dns::signer::SignedZone;
 use lictor_dns::zone::{StaticZone, format_name};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::dns_signing::SignedZones;
 use crate::keys::CONFIG_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
 use crate::settings::{AppliesOn, ROWS};
@@ -58,8 +60,13 @@ impl ConfigOutline {
         outline
     }
 
-    /// Adds a record count and digest for each zone. Takes time linear in the number of records.
-    pub fn add_zones<'z>(&mut self, zones: impl Iterator<Item = &'z StaticZone>) {
+    /// Adds a record count and digest for each zone, and the keys of those in `signed`. Takes time
+    /// linear in the number of records.
+    pub fn add_zones<'z>(
+        &mut self,
+        zones: impl Iterator<Item = &'z StaticZone>,
+        signed: &SignedZones,
+    ) {
         for zone in zones {
             let (mut count, mut sum) = (0_usize, 0_u32);
             for (owner, set) in zone.rrsets() {
@@ -72,10 +79,12 @@ impl ConfigOutline {
                     )));
                 }
             }
-            let values = vec![
+            let mut values = vec![
                 ("records".to_owned(), count.to_string()),
                 ("content".to_owned(), format!("{DIGEST_PREFIX}{sum:x}")),
             ];
+            let keys = signed.get(&zone.folded_apex()).map(SignedZone::key_tags);
+            values.extend(keys.map(|tags| ("key_tags".to_owned(), tags)));
             self.items.insert(format!("{ZONE_PREFIX}{}", format_name(zone.apex())), values);
         }
     }

@@ -47,6 +47,8 @@ pub enum KeyError {
     Sec1,
     #[error("the key uses {0}, but only ECDSA P-256 and Ed25519 are supported")]
     Unsupported(&'static str),
+    #[error("the P-256 key is damaged, or its public part is missing or compressed")]
+    IncompleteP256,
     #[error("the key is damaged, or is neither an ECDSA P-256 nor an Ed25519 key")]
     Invalid,
 }
@@ -145,6 +147,9 @@ impl KeyError {
     pub fn hint(self) -> &'static str {
         match self {
             Self::Encrypted | Self::Sec1 => "convert it with `openssl pkey -in OLD -out NEW`",
+            Self::IncompleteP256 => {
+                "convert it with `openssl ec -in OLD -conv_form uncompressed | openssl pkey -out NEW`"
+            }
             Self::SeveralKeys => "put each key in its own file",
             Self::NotPem | Self::PublicKey | Self::Unsupported(_) | Self::Invalid => {
                 "`lictor dnssec keygen FILE` creates a key"
@@ -176,6 +181,9 @@ fn decode_pem(text: &str) -> Result<Vec<u8>, KeyError> {
 /// Names the algorithm of a rejected PKCS#8 key, from the object identifier near its start.
 fn explain_rejected_key(der: &[u8]) -> KeyError {
     let has_oid = |oid: &[u8]| der.windows(oid.len()).take(32).any(|bytes| bytes == oid);
+    if has_oid(P256_OID) {
+        return KeyError::IncompleteP256;
+    }
     let known = UNSUPPORTED_OIDS.iter().find(|(oid, _)| has_oid(oid));
     known.map_or(KeyError::Invalid, |(_, name)| KeyError::Unsupported(name))
 }
@@ -188,6 +196,8 @@ const UNSUPPORTED_OIDS: [(&[u8], &str); 5] = [
     (b"\x06\x03\x2b\x65\x6e", "X25519"),
     (b"\x06\x03\x2b\x65\x71", "Ed448"),
 ];
+
+const P256_OID: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 
 /// The bytes that precede the seed of an Ed25519 key in version 1 of PKCS#8 (RFC 8410 §7).
 const ED25519_PKCS8_PREFIX: &[u8] =

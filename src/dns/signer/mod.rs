@@ -28,7 +28,7 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::is_newer_serial;
 
 use crate::signer::records::SigningParams;
-use crate::zone::{StaticZone, format_name};
+use crate::zone::{StaticZone, format_name, parse_zone_name};
 
 /// A signed zone, with the keys that renew its signatures.
 #[derive(Clone, Debug)]
@@ -140,9 +140,34 @@ impl SignedZone {
         soa_serial(&self.zone)
     }
 
+    /// Returns the tags of the keys, separated by commas.
     #[must_use]
-    pub fn keys(&self) -> &[ZoneKey] {
-        &self.keys
+    pub fn key_tags(&self) -> String {
+        self.keys.iter().map(|key| key.tag().to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns whether a key signs both versions. If none does, validators that have cached the
+    /// older version's DS or DNSKEY records reject the newer one.
+    #[must_use]
+    pub fn shares_key_with(&self, other: &Self) -> bool {
+        self.keys.iter().any(|key| other.keys.contains(key))
+    }
+
+    /// Returns whether secondaries that have this zone would transfer `successor`.
+    #[must_use]
+    pub fn is_older_than(&self, successor: &StaticZone) -> bool {
+        is_newer_serial(soa_serial(successor), self.serial())
+    }
+
+    /// Returns whether `apex` is below this zone's apex and not delegated. The NSEC chain then
+    /// proves that no zone exists there, so validators reject its answers.
+    #[must_use]
+    pub fn denies_zone(&self, apex: &str) -> bool {
+        parse_zone_name(apex).is_some_and(|name| {
+            self.zone.is_at_or_below_apex(&name)
+                && name != *self.zone.apex()
+                && !self.zone.is_delegated(&name)
+        })
     }
 
     fn sign(

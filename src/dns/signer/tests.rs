@@ -176,7 +176,7 @@ fn generated_keys_sign_and_debug_output_hides_them() {
     for algorithm in [KeyAlgorithm::EcdsaP256, KeyAlgorithm::Ed25519] {
         let signed = sign(ZONE, &[&ZoneKey::generate_pem(algorithm).unwrap()], None, NOON);
         verify_signatures(signed.zone(), 1);
-        let key = &signed.keys()[0];
+        let key = &signed.keys[0];
         assert_eq!(format!("{key:?}"), format!("ZoneKey {{ tag: {}, .. }}", key.tag()));
     }
 }

@@ -76,6 +76,36 @@ impl StaticZone {
         }
         proof
     }
+
+    /// Returns the link that answers an NSEC query for `name`: its own, or that of the wildcard
+    /// that matches it.
+    pub(super) fn nsec_answering(&self, name: &Name) -> Option<&NsecLink> {
+        let wildcard = matches!(self.locate_name(name), NameMatch::Wildcard(_))
+            .then(|| self.source_of_synthesis(name))
+            .flatten();
+        let chain = self.nsec_chain()?;
+        let (link, is_match) =
+            chain.find_matching_or_covering(wildcard.as_ref().unwrap_or(name))?;
+        is_match.then_some(link)
+    }
+
+    /// Returns the only wildcard that could match `name` (RFC 4592 §3.3.1).
+    fn source_of_synthesis(&self, name: &Name) -> Option<Name> {
+        let encloser = name_suffix(name, self.closest_encloser_labels(name));
+        Name::from_labels(std::iter::once(&b"*"[..]).chain(encloser.iter())).ok()
+    }
+
+    /// Returns the label count of the longest suffix of `name` that exists in the zone.
+    fn closest_encloser_labels(&self, name: &Name) -> usize {
+        let apex = self.apex().iter().len();
+        let mut node = self.tree();
+        let below = labels_from_root(name).skip(apex).take_while(|label| {
+            let next = node.child(label);
+            node = next.unwrap_or(node);
+            next.is_some()
+        });
+        apex + below.count()
+    }
 }
 
 struct ProofBuilder<'z, 'p> {
@@ -88,29 +118,24 @@ impl<'z> ProofBuilder<'z, '_> {
     /// Adds the signatures of an RRset and, for a wildcard match, the proof that no exact match
     /// exists.
     fn add_rrset_dnssec_proof(&mut self, owner: &Name, record_type: RecordType) {
-        if record_type == RecordType::NSEC {
-            if let Some((link, true)) = self.chain.find_matching_or_covering(owner) {
-                self.proof.answers.extend(rrsigs_covering_type(
-                    &link.rrsets,
-                    record_type,
-                    owner,
-                    link.ttl(record_type),
-                ));
-            }
-            return;
-        }
         let (sets, is_expanded) = match self.zone.locate_name(owner) {
             NameMatch::Exact(node) => (&node.value, false),
             NameMatch::Wildcard(node) => (&node.value, true),
             NameMatch::Delegated(cut) => (&cut.node.value, false),
             NameMatch::Dname { .. } | NameMatch::NotFound => return,
         };
+        // NSEC records and their signatures are stored in the chain, not in the tree.
+        let link = (record_type == RecordType::NSEC).then(|| self.zone.nsec_answering(owner));
+        let sets = link.flatten().map_or(sets, |link| &link.rrsets);
         let ttl = sets.get(record_type).map_or(Ttl(0), Rrset::ttl);
         self.proof.answers.extend(rrsigs_covering_type(sets, record_type, owner, ttl));
         // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: a wildcard answer must prove that the queried name
         // does not exist.
         if is_expanded && self.chain.is_nsec3() {
-            self.add_covering_nsec(&name_suffix(owner, self.closest_encloser_labels(owner) + 1));
+            self.add_covering_nsec(&name_suffix(
+                owner,
+                self.zone.closest_encloser_labels(owner) + 1,
+            ));
         } else if is_expanded {
             self.add_covering_nsec(owner);
         }
@@ -136,14 +161,12 @@ impl<'z> ProofBuilder<'z, '_> {
     /// Adds the NSEC or NSEC3 records that prove that `name` does not exist, and that no wildcard
     /// can answer the query in its place (RFC 4035 §3.1.3.2 and §3.1.3.4).
     fn prove_nxdomain(&mut self, name: &Name) {
-        let encloser = name_suffix(name, self.closest_encloser_labels(name));
         if self.chain.is_nsec3() {
             self.prove_closest_encloser(name);
         } else {
             self.add_covering_nsec(name);
         }
-        let wildcard = Name::from_labels(std::iter::once(&b"*"[..]).chain(encloser.iter()));
-        if let Ok(wildcard) = wildcard {
+        if let Some(wildcard) = self.zone.source_of_synthesis(name) {
             self.add_covering_nsec(&wildcard);
         }
     }
@@ -164,7 +187,8 @@ impl<'z> ProofBuilder<'z, '_> {
     /// Proves that the closest encloser exists and the next closer name does not (RFC 5155 §7.2.1).
     fn prove_closest_encloser(&mut self, name: &Name) {
         let apex = self.zone.apex().iter().len();
-        let deepest = self.closest_encloser_labels(name).min(name.iter().len().saturating_sub(1));
+        let deepest =
+            self.zone.closest_encloser_labels(name).min(name.iter().len().saturating_sub(1));
         for labels in (apex..=deepest).rev() {
             if let Some((link, true)) =
                 self.chain.find_matching_or_covering(&name_suffix(name, labels))
@@ -197,18 +221,6 @@ impl<'z> ProofBuilder<'z, '_> {
             data,
         }));
         authorities.extend(rrsigs_covering_type(&link.rrsets, record_type, owner, ttl));
-    }
-
-    /// Returns the label count of the longest suffix of `name` that exists in the zone.
-    fn closest_encloser_labels(&self, name: &Name) -> usize {
-        let apex = self.zone.apex().iter().len();
-        let mut node = self.zone.tree();
-        let below = labels_from_root(name).skip(apex).take_while(|label| {
-            let next = node.child(label);
-            node = next.unwrap_or(node);
-            next.is_some()
-        });
-        apex + below.count()
     }
 }
 

@@ -290,7 +290,9 @@ impl StaticZone {
         let sets = &node.value;
         let matching = match qtype {
             RecordType::ANY => sets.0.first(),
-            RecordType::NSEC => self.nsec_at(&answer.name),
+            RecordType::NSEC => {
+                self.nsec_answering(&answer.name).and_then(|it| it.rrsets.get(qtype))
+            }
             _ => sets.get(qtype),
         };
         if let Some(set) = matching {
@@ -306,11 +308,6 @@ impl StaticZone {
         let owner = std::mem::replace(&mut answer.name, target.0.clone());
         answer.cname_chain.push(ChainRecord { owner, ttl: cname.ttl(), data: Cow::Borrowed(data) });
         None
-    }
-
-    fn nsec_at(&self, name: &Name) -> Option<&Rrset> {
-        let (link, is_at_name) = self.nsec_chain.as_ref()?.find_matching_or_covering(name)?;
-        link.rrsets.get(RecordType::NSEC).filter(|_| is_at_name)
     }
 
     /// Walks the tree from the apex to `name`, stopping at a delegation or DNAME.

@@ -3,7 +3,6 @@
 use data_encoding::BASE32_DNSSEC;
 use hickory_proto::rr::{Name, RData, RecordType};
 use lictor_base::model::limits::NSEC3_ITERATIONS_MAX;
-use lictor_base::model::number::Ttl;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::zone::field;
@@ -87,11 +86,6 @@ impl NsecChain {
 }
 
 impl NsecLink {
-    /// Returns the TTL of the RRset of this type, or 0 if there is none.
-    pub(super) fn ttl(&self, record_type: RecordType) -> Ttl {
-        self.rrsets.get(record_type).map_or(Ttl(0), Rrset::ttl)
-    }
-
     fn has_type(&self, record_type: RecordType) -> bool {
         self.rrsets.get(record_type).is_some()
     }

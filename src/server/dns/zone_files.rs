@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
-use lictor_config::{Config, LoadedZones, SignedZones};
+use lictor_config::{Config, ConfigOutline, LoadedZones, SignedZones};
 use lictor_dns::signer::{SIGNATURE_VALIDITY, SignedZone};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 
@@ -36,7 +36,9 @@ impl ZoneFiles {
             let signed = signing.sign_zones(&mut loaded, &previous.signed, now);
             log_load_results(dir.as_deref(), &loaded);
             let zones = loaded.merge_keeping_last_valid_zones(&previous.zones);
-            Self { zones, signed, signing_count }
+            let mut files = Self { zones, signed, signing_count };
+            files.carry_over_unsigned_zones(previous);
+            files
         })
         .await
     }
@@ -78,9 +80,31 @@ impl ZoneFiles {
         ZoneSet::new(signed.chain(self.zones.iter().map(|(_, zone)| zone)).cloned())
     }
 
-    /// Returns the zones as their files define them, without the signatures of `dns_signing`.
-    pub(in crate::server) fn source_zones(&self) -> ZoneSet {
-        ZoneSet::new(self.zones.iter().map(|(_, zone)| Arc::clone(zone)))
+    /// Adds the zones as their files define them, and their keys.
+    pub(in crate::server) fn add_to_outline(&self, outline: &mut ConfigOutline) {
+        outline.add_zones(self.zones.iter().map(|(_, zone)| &**zone), &self.signed);
+    }
+
+    /// Handles the zones that were signed in `previous` and have left `dns_signing`. One whose file
+    /// is now broken stays signed, because its last good version is the signed one.
+    fn carry_over_unsigned_zones(&mut self, previous: &Self) {
+        for (_, zone) in &self.zones {
+            let apex = zone.folded_apex();
+            let Some(signed) =
+                previous.signed.get(&apex).filter(|_| !self.signed.contains_key(&apex))
+            else {
+                continue;
+            };
+            if previous.zones.iter().any(|(_, old)| Arc::ptr_eq(old, zone)) {
+                self.signed.insert(apex, signed.clone());
+            } else if !signed.is_older_than(zone) {
+                tracing::warn!(
+                    "`{apex}` is no longer signed, but secondaries keep the signed version: set \
+                     the file's serial above {}",
+                    signed.serial()
+                );
+            }
+        }
     }
 
     /// Loading or signing large zones takes seconds, so it must not block the async runtime.
@@ -129,8 +153,13 @@ fn log_signed_zones(signed: &SignedZones, previous: &SignedZones) {
         if previous.get(apex).map(SignedZone::serial) == Some(serial) {
             continue;
         }
-        let tags: Vec<_> = zone.keys().iter().map(|key| key.tag().to_string()).collect();
-        tracing::info!(zone = apex, serial, key_tags = tags.join(","), "zone signed");
+        tracing::info!(zone = apex, serial, key_tags = zone.key_tags(), "zone signed");
+        if previous.get(apex).is_some_and(|old| !old.shares_key_with(zone)) {
+            tracing::warn!(
+                "`{apex}` has none of its previous keys, so validators with its old DS record \
+                 reject it: roll keys over with `next_key_file`"
+            );
+        }
         if let Some(warning) = zone.serial_warning() {
             tracing::warn!("{warning}");
         }

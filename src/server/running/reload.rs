@@ -61,11 +61,11 @@ impl RunningAgent {
     /// secrets and without applying anything. Runs on a blocking thread, because processing large
     /// DNS zones takes seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
-        let (sources, mut outline, zones) =
-            (self.sources.clone(), self.outline.clone(), self.dns.zone_files.source_zones());
+        let (sources, mut outline, files) =
+            (self.sources.clone(), self.outline.clone(), self.dns.zone_files.clone());
         let work = move || match source {
             OutlineSource::Running => {
-                outline.add_zones(zones.iter().map(AsRef::as_ref));
+                files.add_to_outline(&mut outline);
                 Ok(outline)
             }
             OutlineSource::Files => summarize_config_files(&sources),
@@ -90,11 +90,11 @@ fn summarize_config_files(sources: &ConfigSources) -> Result<ConfigOutline, Stri
     let (LoadedConfig { config, mut outline, .. }, _) = load_config_and_certificates(sources)?;
     let mut loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
-    config.dns_signing.check_zones(&mut loaded);
+    let signed = config.dns_signing.check_zones(&mut loaded);
     if loaded.errors().next().is_some() {
         return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());
     }
-    outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
+    outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);
     Ok(outline)
 }
 

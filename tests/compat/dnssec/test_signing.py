@@ -62,6 +62,7 @@ class Tools(SigningTest):
             self.configure(key=key)
             server.run("reload")
             positive = ["www A", "alias A", "x.y.wild A", "secure DS", "dname DNAME", "case RP", "case NAPTR"]
+            positive += ["www NSEC", "x.wild NSEC"]
             negative = ["missing A", "www AAAA", "b.ent A", "x.wild TXT", "insecure DS", "self DS"]
             for question in positive + negative:
                 expected = "; fully validated" if question in positive else "; negative response, fully validated"
@@ -87,11 +88,30 @@ class Tools(SigningTest):
             ("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384", "uses ECDSA P-384"),
             ("genpkey -algorithm ed448", "uses Ed448"),
             ("pkey -in p256.key -aes256 -passout pass:secret", "is encrypted"),
+            ("pkey -in p256.key -ec_conv_form compressed", "missing or compressed"),
             ("pkey -in ed25519.key -pubout", "a public key"),
             ("pkey -in p256.key -outform DER", "PEM format"),
         ]:
             self.shell(f"openssl {command} > bad.key")
             self.assertIn(cause, self.shell("lictor dnssec ds example.test bad.key", code=1))
+
+    def test_reload_warns_of_changes_that_break_validators_or_secondaries(self):
+        self.shell("lictor dnssec keygen example.test.key; lictor dnssec keygen other.key")
+        server = self.server_with_zone(ZONE).start().ready()
+        self.shell("cp other.key example.test.key")
+        self.assertIn("key_tags", server.run("reload", "-dry-run"))
+        server.run("reload")
+        until(lambda: "none of its previous keys" in server.log(), "the warning about the key")
+
+        # While the file is broken, the signed version is the last good one.
+        self.write("conf/a.hcl", f'zones_dir = "{self.folder}/zones"')
+        self.write("zones/example.test.zone", ZONE + "www A nonsense\n")
+        server.run("reload")
+        self.assertEqual(len(short(server.dns, "example.test", "DNSKEY")), 1)
+        self.write("zones/example.test.zone", ZONE)
+        server.run("reload")
+        self.assertEqual(short(server.dns, "example.test", "DNSKEY"), [])
+        until(lambda: "is no longer signed" in server.log(), "the warning about the serial")
 
     def test_client_agent_signs_without_servers(self):
         self.shell(self.documented("dnssec keygen"))
