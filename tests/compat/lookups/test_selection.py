@@ -110,11 +110,12 @@ class Selection(Topology):
         self.assertNotIn("Fail-open", without_rule.run("status"))
 
         # That the checks once passed survives a restart of the agent and a restore.
-        with_rule.kill()
+        with_rule.stop()
         with_rule.start().ready()
         snapshot = self.write("snapshot", "")
         server.run("snapshot", "save", snapshot)
         server.run("snapshot", "restore", snapshot)
+        until(lambda: "Fail-open  web: 0 of 2 healthy" in with_rule.run("status"), "the service to fail open again")
         self.expect(with_rule, "web.service.consul", "10.0.0.1", "10.0.0.2")
 
         # Secondaries must learn of a drain, although the instance was already critical.
