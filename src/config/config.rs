@@ -271,6 +271,7 @@ impl Config {
             access: self.dns_access.clone(),
             primary,
             server_zones: zones_of_servers,
+            signed_zones: self.dns_signing.apexes().cloned().collect(),
             settings: DnsSettings { selection: selection.into(), ..self.dns.clone() },
         }
     }

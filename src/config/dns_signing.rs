@@ -7,6 +7,7 @@ use std::sync::Arc;
 use lictor_base::model::limits::CONFIG_FILE_BYTES_MAX;
 use lictor_base::model::time::Now;
 use lictor_dns::signer::{SignedZone, ZoneKey};
+use lictor_dns::zone::StaticZone;
 
 use crate::config::Config;
 use crate::dns_primary::{is_catalog_domain, labeled_blocks, parse_domain_name};
@@ -115,6 +116,15 @@ impl SigningConfig {
     #[must_use]
     pub fn zone_count(&self) -> usize {
         self.zones.len()
+    }
+
+    #[must_use]
+    pub fn has_zone(&self, zone: &StaticZone) -> bool {
+        self.zones.contains_key(&zone.folded_apex())
+    }
+
+    pub(crate) fn apexes(&self) -> impl Iterator<Item = &String> {
+        self.zones.keys()
     }
 
     pub(crate) fn key_files(&self) -> impl Iterator<Item = &PathBuf> {

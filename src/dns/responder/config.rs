@@ -17,7 +17,8 @@ pub struct ResponderConfig {
     config: DnsConfig,
     domain: CatalogDomain,
     alt_domain: Option<CatalogDomain>,
-    /// The lowercase apexes of the zones in `dns_zones`.
+    /// The lowercase apexes of the zones in `dns_zones` and `dns_signing`, which are not always
+    /// loaded.
     dynamic_zones: Vec<WireName>,
     /// Maps an apex to its index in `dynamic_zones`.
     dynamic_index: ApexIndex,
@@ -47,7 +48,7 @@ impl ResponderConfig {
     pub fn new(config: DnsConfig) -> Self {
         let domain = CatalogDomain::new(&config.domain, &config);
         let alt_domain = config.alt_domain.as_deref().map(|text| CatalogDomain::new(text, &config));
-        let apexes = config.primary.zones.union(&config.server_zones);
+        let apexes = config.primary.zones.union(&config.server_zones).chain(&config.signed_zones);
         let mut dynamic_index = ApexIndex::default();
         let apexes = apexes
             .filter_map(|apex| parse_zone_name(apex))

@@ -132,7 +132,7 @@ impl DnsServer {
         let (questions_max, seed) = (files.forwarded_queries, rng.u64(..));
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         let forwarder = Arc::new(forwarder);
-        let zone_files = ZoneFiles::default().reload(config, clock::now()).await;
+        let zone_files = ZoneFiles::load(config, clock::now()).await;
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
         let tokens = Arc::clone(tokens);
         let responder = Arc::new(DnsResponder::new(

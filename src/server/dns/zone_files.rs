@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
-use lictor_config::{Config, ConfigOutline, LoadedZones, SignedZones};
+use lictor_config::{Config, ConfigOutline, LoadedZones, SignedZones, SigningConfig};
 use lictor_dns::signer::{SIGNATURE_VALIDITY, SignedZone};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 
@@ -19,12 +19,25 @@ pub(in crate::server) struct ZoneFiles {
     signed: SignedZones,
     /// The number of zones in `dns_signing`, or `None` if it has been empty since the start.
     signing_count: Option<usize>,
+    /// The files that were loaded at startup, if they have yet to be signed.
+    unsigned: Option<Arc<(SigningConfig, LoadedZones)>>,
 }
 
 impl ZoneFiles {
+    /// Loads the directory at startup. Large zones are left for `renew_signatures` to sign, so that
+    /// other names resolve in the meantime.
+    pub(in crate::server) async fn load(config: &Config, now: Now) -> Self {
+        Self::default().read_files(config, now, SIGNED_AT_STARTUP_RRSETS_MAX).await
+    }
+
     /// Reloads the directory and signs the zones that changed. A broken file is logged and keeps
     /// its last good zone, if any, without affecting the other files.
     pub(in crate::server) async fn reload(&self, config: &Config, now: Now) -> Self {
+        self.read_files(config, now, usize::MAX).await
+    }
+
+    /// Reads the directory, and signs its zones unless they have more than `rrsets_max` RRsets.
+    async fn read_files(&self, config: &Config, now: Now, rrsets_max: usize) -> Self {
         let (dir, signing) = (config.settings.zones_dir.clone(), config.dns_signing.clone());
         let count = signing.zone_count();
         let signing_count = (0 < count || self.signing_count.is_some()).then_some(count);
@@ -32,24 +45,47 @@ impl ZoneFiles {
             return Self { signing_count, ..Self::default() };
         }
         self.update_on_blocking_thread(move |previous| {
-            let mut loaded = dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
-            let signed = signing.sign_zones(&mut loaded, &previous.signed, now);
-            log_load_results(dir.as_deref(), &loaded);
-            let zones = loaded.merge_keeping_last_valid_zones(&previous.zones);
-            let mut files = Self { zones, signed, signing_count };
-            files.carry_over_unsigned_zones(previous);
-            files
+            let loaded = dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
+            let to_sign = loaded.zones.iter().filter(|(_, zone)| signing.has_zone(zone));
+            if to_sign.flat_map(|(_, zone)| zone.rrsets()).count() <= rrsets_max {
+                let files = previous.sign_and_merge(&signing, loaded, dir.as_deref(), now);
+                return Self { signing_count, ..files };
+            }
+            let others = loaded.zones.iter().filter(|(_, zone)| !signing.has_zone(zone));
+            let zones = others.map(|(path, zone)| (path.clone(), Arc::new(zone.clone()))).collect();
+            tracing::info!("signing zones in the background");
+            let unsigned = Some(Arc::new((signing, loaded)));
+            Self { zones, signed: SignedZones::new(), signing_count, unsigned }
         })
         .await
     }
 
-    pub(super) fn needs_renewal(&self, now: Now) -> bool {
-        self.signed.values().any(|zone| zone.needs_renewal(now))
+    /// Returns the successor of these zones. `dir` is only logged.
+    fn sign_and_merge(
+        &self,
+        signing: &SigningConfig,
+        mut loaded: LoadedZones,
+        dir: Option<&Path>,
+        now: Now,
+    ) -> Self {
+        let signed = signing.sign_zones(&mut loaded, &self.signed, now);
+        log_load_results(dir, &loaded);
+        let zones = loaded.merge_keeping_last_valid_zones(&self.zones);
+        let mut files = Self { zones, signed, signing_count: self.signing_count, unsigned: None };
+        files.carry_over_unsigned_zones(self);
+        files
     }
 
-    /// Renews the signatures that are due, without reading any file.
+    pub(super) fn needs_renewal(&self, now: Now) -> bool {
+        self.unsigned.is_some() || self.signed.values().any(|zone| zone.needs_renewal(now))
+    }
+
+    /// Renews the signatures that are due, without reading any zone file.
     pub(super) async fn renew_signatures(&self, now: Now) -> Self {
         self.update_on_blocking_thread(move |previous| {
+            if let Some((signing, loaded)) = previous.unsigned.as_deref() {
+                return previous.sign_and_merge(signing, loaded.clone(), None, now);
+            }
             let mut files = previous.clone();
             for (apex, zone) in files.signed.iter_mut().filter(|(_, it)| it.needs_renewal(now)) {
                 match zone.renew(now) {
@@ -66,7 +102,7 @@ impl ZoneFiles {
     /// `dns_signing` has no signatures. A gauge cannot be removed, so the full validity is reported
     /// after a reload has disabled signing.
     pub(super) fn remaining_validity(&self, now: Now) -> Option<Duration> {
-        if self.signed.len() < self.signing_count? {
+        if self.signed.len() < self.signing_count.filter(|_| self.unsigned.is_none())? {
             return Some(Duration::ZERO);
         }
         let remaining = self.signed.values().map(|zone| zone.remaining_validity(now));
@@ -165,3 +201,6 @@ fn log_signed_zones(signed: &SignedZones, previous: &SignedZones) {
         }
     }
 }
+
+/// The most RRsets that are signed before the agent starts to answer, which takes about a second.
+const SIGNED_AT_STARTUP_RRSETS_MAX: usize = 5_000;

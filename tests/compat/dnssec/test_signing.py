@@ -113,6 +113,16 @@ class Tools(SigningTest):
         self.assertEqual(short(server.dns, "example.test", "DNSKEY"), [])
         until(lambda: "is no longer signed" in server.log(), "the warning about the serial")
 
+    def test_large_zone_is_signed_after_the_start(self):
+        self.shell("lictor dnssec keygen -algorithm ed25519 example.test.key")
+        server = self.server_with_zone(ZONE + "$GENERATE 1-5000 host$.example.test. A 192.0.2.1\n").start().ready()
+        answers = []
+        until(lambda: answers.append(server.dig("host1.example.test")) or answers[-1], "the signed zone")
+        self.assertNotIn([], answers)
+        self.assertIn("; fully validated", self.delv(server, "example.test.key", "host5000.example.test A"))
+        until(lambda: "zone signed" in server.log(), "the log")
+        self.assertRegex(server.log(), r"(?s)in the background.*==> ready.*zone signed")
+
     def test_client_agent_signs_without_servers(self):
         self.shell(self.documented("dnssec keygen"))
         self.write("zones/example.test.zone", ZONE)

@@ -39,6 +39,8 @@ pub struct DnsConfig {
     /// On a client agent, the zones that accept dynamic updates (`dns_zones`). The client agent
     /// forwards queries for them to a lictor server.
     pub server_zones: BTreeSet<String>,
+    /// The zones of `dns_signing`. Queries for one get SERVFAIL until it has been signed.
+    pub signed_zones: BTreeSet<String>,
     pub settings: DnsSettings,
 }
 
@@ -195,6 +197,7 @@ impl DnsConfig {
             access: DnsAccessList::default(),
             primary: PrimaryConfig::default(),
             server_zones: BTreeSet::new(),
+            signed_zones: BTreeSet::new(),
             settings,
         }
     }

@@ -54,7 +54,9 @@ pub(super) fn describe_query_name_meaning(target: &Target<'_>) -> String {
         NameKind::Absent(reason) => NxDomainReason::InvalidName(*reason).to_string(),
         NameKind::Elsewhere => match target.zone {
             MatchedZone::Static(_) => "a name in a zone file".to_owned(),
-            MatchedZone::Unloaded(_) => "a name in a dynamic zone stored on the servers".to_owned(),
+            MatchedZone::Unloaded(_) => {
+                "a name in a zone that this agent has not loaded".to_owned()
+            }
             MatchedZone::Domain(_)
             | MatchedZone::Reverse4
             | MatchedZone::Reverse6

@@ -29,7 +29,7 @@ use crate::responder::target::{self, MatchedZone, NameKind, Target};
 use crate::responder::upstream::{PendingLookup, UpstreamQuery, UpstreamResult};
 use crate::responder::wire_name::WireName;
 use crate::responder::{dns_sd, remote};
-use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome};
+use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome, folded_name};
 
 /// The result of looking up one name.
 #[derive(Clone, Debug)]
@@ -164,6 +164,11 @@ fn resolve_by_zone_kind<'k>(
                 found.proof = zone.dnssec_proof(&found);
             }
             reverse_zone::fall_back_to_catalog_ptr(zone, found, question, client, context)
+        }
+        MatchedZone::Unloaded(apex)
+            if context.config.signed_zones.contains(&folded_name(&apex.to_name())) =>
+        {
+            LookupOutcome::NotReady(ExtendedErrorKind::NotSigned)
         }
         MatchedZone::Unloaded(_) if context.config.server_zones.is_empty() => {
             LookupOutcome::NotReady(ExtendedErrorKind::NotReady)

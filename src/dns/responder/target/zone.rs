@@ -17,6 +17,7 @@ pub(in crate::responder) enum MatchedZone<'c> {
     Static(&'c StaticZone),
     /// A dynamic zone (`dns_zones`) whose records this agent does not have, identified by its apex.
     /// This is always the case on a client agent, and on a server until its catalog is loaded.
+    /// A zone of `dns_signing` is also unloaded until it has been signed.
     Unloaded(&'c WireName),
     Domain(&'c CatalogDomain),
     /// The `in-addr.arpa` tree.
