@@ -21,7 +21,7 @@ use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::relay::{
     Relay, RelayingAgent, build_forwarded_request_head, local_agent_forwarding_info,
-    prepare_cross_datacenter_forward, relay_request,
+    local_dns_profile, prepare_cross_datacenter_forward, relay_request,
 };
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
@@ -156,7 +156,10 @@ fn forward_or_call_handler(
         return immediate(route.methods.options_or_405_response(&head.method));
     };
     if let Some(servers) = server_relay_for_request(api, route, head) {
-        let agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
+        let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
+        if head.uri.path().starts_with("/v1/internal/ui/") {
+            agent.dns_profile = Some(local_dns_profile(api));
+        }
         let head = build_forwarded_request_head(&agent, caller.client, head);
         let relayed = relay_request(Arc::clone(servers), head, body);
         return Box::pin(relayed.map(IntoResponse::into_response));

@@ -38,6 +38,7 @@ use crate::server::dns::responder::DnsResponder;
 use crate::server::settings::ServerIdentity;
 use crate::server::telemetry::metrics::MetricsRecorder;
 use crate::server::telemetry::monitor::LogMonitors;
+use crate::server::telemetry::service_health::service_gauges;
 use crate::server::telemetry::statistics::{AgentStats, StatsCollector};
 use crate::server::telemetry::{host, process};
 
@@ -256,14 +257,20 @@ impl AgentBackend for RunningAgentHandle {
         let dropped = self.log_lines_dropped.iter().map(ErrorCounter::dropped_lines).sum();
         set("lictor.log.lines_dropped", to_u64(dropped));
         process::set_runtime_gauges(self.reader.load().object_count());
-        match span {
+        let mut snapshot = match span {
             MetricsWindow::Interval => self.metrics.interval_snapshot(),
             MetricsWindow::Cumulative => {
                 let mut snapshot = self.metrics.cumulative_snapshot(clock::now());
                 process::add_process_metrics(&mut snapshot, self.metrics.started_at);
                 snapshot
             }
+        };
+        // Only the leader reports services, so that a sum over all agents counts each once.
+        if cluster.is_leader {
+            let gauges = service_gauges(&self.reader.load(), &self.dns_settings());
+            snapshot.gauges.extend(self.metrics.rename_and_filter(gauges));
         }
+        snapshot
     }
 
     fn explain_dns<'a>(

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use lictor_base::model::name::ServiceName;
 use lictor_base::model::terminal::escape_for_terminal;
 use serde::Serialize;
 
@@ -22,7 +23,11 @@ pub(crate) fn routes() -> Routes {
 
 async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
-    let backend = &api.services.backend;
+    let snapshot = |window| {
+        let mut snapshot = api.services.backend.metrics(window);
+        snapshot.gauges.retain(|gauge| is_gauge_readable(&call, gauge));
+        snapshot
+    };
     if call.params.first_value("format") == Some("prometheus") {
         if !api.options.prometheus_enabled {
             return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
@@ -30,11 +35,19 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         let text = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
         return Ok((
             [(header::CONTENT_TYPE, text)],
-            to_prometheus(&backend.metrics(MetricsWindow::Cumulative)),
+            to_prometheus(&snapshot(MetricsWindow::Cumulative)),
         )
             .into_response());
     }
-    json(call.pretty, &MetricsSnapshotJson::new(&backend.metrics(MetricsWindow::Interval)))
+    json(call.pretty, &MetricsSnapshotJson::new(&snapshot(MetricsWindow::Interval)))
+}
+
+/// The gauges of a service require `service:read` for that service.
+fn is_gauge_readable(call: &ApiCall, gauge: &Metric) -> bool {
+    !gauge.name.starts_with("lictor.service.")
+        || gauge.labels.iter().all(|(_, service)| {
+            ServiceName::new(service).is_ok_and(|name| call.acl.can_read_service(&name))
+        })
 }
 
 /// The JSON response of `/v1/agent/metrics`.

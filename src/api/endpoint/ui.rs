@@ -1,15 +1,21 @@
 //! Handles `/v1/internal/ui/*`, which returns the data for each of a web UI's main pages in a
 //! single response.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
 use axum::response::Response;
+use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::severity::ClusterFacts;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::severity::HealthEvaluator;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
+use crate::endpoint::dns::selection_policy;
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
@@ -39,16 +45,18 @@ pub(crate) fn routes() -> Routes {
 /// Returns catalog totals and the most urgent problems. Consul has no such endpoint.
 async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
+        let settings = api.services.backend.dns_settings();
+        let evaluator = build_evaluator(&call, &settings);
         let mut overview = OverviewJson::default();
         for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
             overview.add_node_health(entry);
         }
         for entry in view.services() {
-            let visible =
-                entry.instances.values().filter(|instance| call.can_see_instance(instance));
-            overview.add_service_health(&entry.name, visible.map(AsRef::as_ref));
+            let visible = || entry.instances.values().filter(|it| call.can_see_instance(it));
+            let health = evaluator.evaluate(entry, visible().map(AsRef::as_ref));
+            overview.add_service_health(health, visible().map(AsRef::as_ref));
         }
-        call.serialize_body(&overview.sort_and_truncate_failures())
+        call.serialize_body(&overview.rank_and_truncate(&collect_cluster_facts(&api, &call, view)))
     })
     .await
 }
@@ -56,26 +64,40 @@ async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// Lists all nodes with their service and check counts. Consul has no such endpoint.
 async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
+        let settings = api.services.backend.dns_settings();
+        let evaluator = build_evaluator(&call, &settings);
+        let excluded = excluded_ids_by_node(&call, view, &evaluator);
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
         let summaries = nodes.map(|entry| {
             let services = entry.services.values().filter(|it| call.can_see_service(&it.name));
             let checks = entry.checks.values().filter(|check| call.can_see_check(check));
-            NodeSummaryJson::new(&entry.node, services.count(), checks)
+            let services: Vec<_> = services.map(|service| &**service).collect();
+            let not_in_dns = excluded.get(entry.node.name.folded()).map_or(0, Vec::len);
+            NodeSummaryJson::new(entry, &services, not_in_dns, checks)
         });
         call.serialize_body(&summaries.collect::<Vec<_>>())
     })
     .await
 }
 
-/// Lists all nodes with their services and checks.
+/// Lists all nodes with their services and checks. `?dns` adds the instances that DNS excludes.
 async fn list_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::NODE_DUMP)?;
     let scope = if filter.can_exclude_items() { TopicScope::Summary } else { TopicScope::Full };
     respond_from_catalog(&api, &call, scope, |view| {
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
-        call.serialize_body(
-            &filter.retain_matching(nodes.map(|entry| build_node_dump(&call, entry)))?,
-        )
+        let settings = api.services.backend.dns_settings();
+        let evaluator = build_evaluator(&call, &settings);
+        let excluded =
+            call.params.has("dns").then(|| excluded_ids_by_node(&call, view, &evaluator));
+        let dumps = nodes.map(|entry| {
+            let mut dump = build_node_dump(&call, entry);
+            let node = entry.node.name.folded();
+            dump.not_in_dns =
+                excluded.as_ref().map(|ids| ids.get(node).cloned().unwrap_or_default());
+            dump
+        });
+        call.serialize_body(&filter.retain_matching(dumps)?)
     })
     .await
 }
@@ -110,6 +132,8 @@ async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, Api
     // Check output is not in the response, so a change in output alone does not wake a blocking
     // query.
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
+        let settings = api.services.backend.dns_settings();
+        let evaluator = build_evaluator(&call, &settings);
         let mut summaries = Vec::new();
         for entry in view.services().filter(|entry| call.can_see_service(&entry.name)) {
             let visible =
@@ -120,7 +144,8 @@ async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, Api
                     matching.push(&**instance);
                 }
             }
-            summaries.extend(ServiceSummaryJson::new(&entry.name, matching.into_iter()));
+            let health = evaluator.evaluate(entry, matching.iter().copied());
+            summaries.extend(ServiceSummaryJson::new(&health, matching.into_iter()));
         }
         call.serialize_body(&summaries)
     })
@@ -160,6 +185,42 @@ async fn respond_from_catalog(
         read_view_with_blocking_query(api, options, read_topics, &build_body).await?;
     let body = build_body(&view)?;
     Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
+}
+
+/// Evaluates services under the selection policy of the agent that was asked.
+fn build_evaluator<'a>(call: &'a ApiCall, settings: &'a DnsSettings) -> HealthEvaluator<'a> {
+    HealthEvaluator::new(selection_policy(call, settings), settings.only_passing)
+}
+
+/// Returns the IDs of the readable instances that SRV answers exclude, by case-folded node name.
+fn excluded_ids_by_node<'a>(
+    call: &ApiCall,
+    view: &'a View,
+    evaluator: &'a HealthEvaluator<'a>,
+) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let mut ids: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for instance in view.services().flat_map(|entry| evaluator.excluded_instances(entry)) {
+        if call.acl.can_read_instance(&instance.node.name, &instance.service.name) {
+            ids.entry(instance.node.name.folded()).or_default().push(instance.service.id.as_str());
+        }
+    }
+    ids
+}
+
+/// Returns the state of the Raft cluster. The health of the servers requires `operator:read`.
+fn collect_cluster_facts(api: &Api, call: &ApiCall, view: &View) -> ClusterFacts {
+    let cluster = api.services.proposer.cluster_status();
+    let mut facts = ClusterFacts { has_leader: cluster.leader.is_some(), ..Default::default() };
+    if 1 < cluster.peers.len() && call.acl.can_read_operator() {
+        let (members, settings) = (api.services.backend.members(), view.autopilot_settings());
+        let health = cluster.compute_server_health(&api.options.node, &members, &settings);
+        for (_, is_healthy) in cluster.peers.iter().zip(health.peers).filter(|(it, _)| it.is_voter)
+        {
+            facts.voters += 1;
+            facts.healthy_voters += usize::from(is_healthy);
+        }
+    }
+    facts
 }
 
 /// Builds the JSON for a node with those of its services and checks that the caller may read.

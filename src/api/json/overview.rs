@@ -1,15 +1,19 @@
 //! Builds the `/v1/internal/ui/overview` response, which counts failing nodes and services and
-//! lists the most urgent failures.
+//! ranks the problems.
 
 use std::sync::Arc;
 
 use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::name::ServiceName;
+use lictor_base::model::severity::{
+    ClusterFacts, FailingCheck, Problem, ProblemKind, ServiceHealth, ServiceState, rank_problems,
+};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Instance;
 use lictor_state::catalog::state::NodeEntry;
 use serde::Serialize;
+
+use crate::json::ui::NodeState;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -21,6 +25,34 @@ pub(crate) struct OverviewJson<'a> {
     /// from the size-limited `urgent` list.
     last_failure: Option<String>,
     urgent: Vec<OverviewFailureJson<'a>>,
+    service_states: ServiceStateCounts,
+    node_states: NodeStateCounts,
+    problem_count: usize,
+    problems: Vec<Problem>,
+    #[serde(skip)]
+    failing_nodes: Vec<FailingCheck<'a>>,
+    #[serde(skip)]
+    failing_services: Vec<ServiceHealth<'a>>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceStateCounts {
+    down: usize,
+    degraded: usize,
+    warning: usize,
+    maintenance: usize,
+    healthy: usize,
+}
+
+/// The number of nodes in each state. A node with any critical node check counts as failed, as in
+/// the list of problems.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeStateCounts {
+    failed: usize,
+    maintenance: usize,
+    alive: usize,
 }
 
 #[derive(Default, Serialize)]
@@ -47,22 +79,42 @@ struct OverviewFailureJson<'a> {
     since: Option<String>,
     /// The first line of the check's output, or of the maintenance reason.
     output: String,
+    #[serde(skip)]
+    rank: (ProblemKind, usize),
 }
 
 impl<'a> OverviewJson<'a> {
     pub(crate) fn add_node_health(&mut self, entry: &'a NodeEntry) {
         self.nodes.total += 1;
-        if let Some(check) = most_severe_check(entry.node_checks.iter()) {
+        let failing = entry.most_severe_node_check();
+        let has_failed = failing.is_some_and(|it| it.severity == HealthSeverity::Critical);
+        match if has_failed { NodeState::Failed } else { NodeState::from_entry(entry).0 } {
+            NodeState::Failed => self.node_states.failed += 1,
+            NodeState::Maintenance => self.node_states.maintenance += 1,
+            NodeState::Alive | NodeState::External => self.node_states.alive += 1,
+        }
+        if let Some((failing, check)) = failing.zip(most_severe_check(entry.node_checks.iter())) {
             self.nodes.failing += 1;
-            self.urgent.push(OverviewFailureJson::new(check));
+            self.urgent.push(OverviewFailureJson::new(check, (failing.node_problem_kind(), 0)));
+            self.failing_nodes.push(failing);
         }
     }
 
     pub(crate) fn add_service_health(
         &mut self,
-        name: &'a ServiceName,
+        health: ServiceHealth<'a>,
         instances: impl Iterator<Item = &'a Instance>,
     ) {
+        if health.instances() == 0 {
+            return;
+        }
+        match health.state() {
+            ServiceState::Down => self.service_states.down += 1,
+            ServiceState::Degraded => self.service_states.degraded += 1,
+            ServiceState::Warning => self.service_states.warning += 1,
+            ServiceState::Maintenance => self.service_states.maintenance += 1,
+            ServiceState::Healthy => self.service_states.healthy += 1,
+        }
         let (mut total, mut failing) = (0, Vec::new());
         for instance in instances {
             total += 1;
@@ -71,7 +123,7 @@ impl<'a> OverviewJson<'a> {
             let checks = instance.service_checks.iter().chain(instance.node_checks.iter());
             failing.extend(most_severe_check(checks).map(|check| (instance, check)));
         }
-        self.services.total += total.min(1);
+        self.services.total += 1;
         self.instances.total += total;
         self.instances.failing += failing.len();
         if let Some((instance, check)) =
@@ -79,27 +131,30 @@ impl<'a> OverviewJson<'a> {
         {
             self.services.failing += 1;
             self.urgent.push(OverviewFailureJson {
-                service: name.as_str(),
+                service: health.name,
                 instances: total,
                 passing: total - failing.len(),
                 service_id: instance.service.id.as_str(),
-                ..OverviewFailureJson::new(check)
+                ..OverviewFailureJson::new(check, health.rank())
             });
+            self.failing_services.push(health);
         }
     }
 
-    /// Sorts the failures by severity and keeps the first `URGENT_MAX`. Equally severe failures
-    /// stay in insertion order.
-    pub(crate) fn sort_and_truncate_failures(mut self) -> Self {
+    /// Ranks the failures and the problems, and keeps the first `URGENT_MAX` of each.
+    pub(crate) fn rank_and_truncate(mut self, cluster: &ClusterFacts) -> Self {
+        self.problems = rank_problems(cluster, &self.failing_nodes, &self.failing_services);
+        self.problem_count = self.problems.len();
+        self.problems.truncate(URGENT_MAX);
         self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
-        self.urgent.sort_by_key(|failure| failure.status);
+        self.urgent.sort_by_key(|failure| failure.rank);
         self.urgent.truncate(URGENT_MAX);
         self
     }
 }
 
 impl<'a> OverviewFailureJson<'a> {
-    fn new(check: &'a Check) -> Self {
+    fn new(check: &'a Check, rank: (ProblemKind, usize)) -> Self {
         let status = severity_of_check(check);
         Self {
             service: "",
@@ -109,6 +164,7 @@ impl<'a> OverviewFailureJson<'a> {
             service_id: "",
             check: check.id.as_str(),
             status,
+            rank,
             since: (check.status_since != Now(0)).then(|| check.status_since.to_string()),
             output: redacted_first_line(if status == HealthSeverity::Maintenance {
                 &check.notes

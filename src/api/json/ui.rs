@@ -7,10 +7,13 @@ use std::sync::Arc;
 use lictor_base::model::address::Address;
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::name::{ServiceName, Tag};
+use lictor_base::model::name::Tag;
 use lictor_base::model::node::{Meta, Node};
-use lictor_base::model::service::Service;
+use lictor_base::model::service::{CONSUL_SERVICE, Service};
+use lictor_base::model::severity::{InstanceStates, ServiceHealth, ServiceState};
+use lictor_base::model::time::Now;
 use lictor_state::catalog::Instance;
+use lictor_state::catalog::state::NodeEntry;
 use serde::Serialize;
 
 use crate::json::check::CheckJson;
@@ -34,6 +37,9 @@ pub(crate) struct NodeDumpJson<'a> {
     services: Vec<ServiceJson<'a>>,
     /// The node's checks, including those of its services.
     checks: Vec<CheckJson<'a>>,
+    /// The IDs of the services that SRV answers exclude. Present only with `?dns`.
+    #[serde(rename = "NotInDNS", skip_serializing_if = "Option::is_none")]
+    pub(crate) not_in_dns: Option<Vec<&'a str>>,
 }
 
 impl<'a> NodeDumpJson<'a> {
@@ -51,6 +57,7 @@ impl<'a> NodeDumpJson<'a> {
             locality: node.locality.as_deref().map(LocalityJson::new),
             services: services.map(ServiceJson::new).collect(),
             checks: checks.map(CheckJson::new).collect(),
+            not_in_dns: None,
         }
     }
 }
@@ -64,16 +71,61 @@ pub(crate) struct NodeSummaryJson<'a> {
     services: usize,
     #[serde(flatten)]
     checks: CheckCounts,
+    state: NodeState,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_server: bool,
+    #[serde(rename = "InstancesInDNS")]
+    instances_in_dns: usize,
+}
+
+/// The state of a node, regardless of the health of its services.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum NodeState {
+    Alive,
+    Failed,
+    Maintenance,
+    /// The node has no agent.
+    External,
+}
+
+impl NodeState {
+    /// Returns the node's state, and the check that determines it.
+    pub(crate) fn from_entry(entry: &NodeEntry) -> (Self, Option<&Arc<Check>>) {
+        let serf = entry.node_checks.iter().find(|check| check.is_serf_health());
+        let maintenance = entry.node_checks.iter().find(|check| check.is_maintenance());
+        match (serf, maintenance) {
+            (Some(check), _) if check.status == HealthStatus::Critical => (Self::Failed, serf),
+            (_, Some(_)) => (Self::Maintenance, maintenance),
+            (Some(_), None) => (Self::Alive, serf),
+            (None, None) => (Self::External, None),
+        }
+    }
 }
 
 impl<'a> NodeSummaryJson<'a> {
+    /// Summarizes a node. `not_in_dns` is the number of `services` that SRV answers exclude.
     pub(crate) fn new(
-        node: &'a Node,
-        services: usize,
+        entry: &'a NodeEntry,
+        services: &[&Service],
+        not_in_dns: usize,
         checks: impl Iterator<Item = &'a Arc<Check>>,
     ) -> Self {
         let checks = checks.fold(CheckCounts::default(), CheckCounts::count_check_by_status);
-        Self { node: node.name.as_str(), address: AsDisplay(&node.address), services, checks }
+        let (state, check) = NodeState::from_entry(entry);
+        let since = check.map(|check| check.status_since).filter(|since| *since != Now(0));
+        Self {
+            node: entry.node.name.as_str(),
+            address: AsDisplay(&entry.node.address),
+            services: services.len(),
+            checks,
+            state,
+            since: since.map(|since| since.to_string()),
+            is_server: services.iter().any(|service| service.id.folded() == CONSUL_SERVICE),
+            instances_in_dns: services.len().saturating_sub(not_in_dns),
+        }
     }
 }
 
@@ -116,12 +168,18 @@ pub(crate) struct ServiceSummaryJson<'a> {
     /// instances.
     external_sources: Option<BTreeSet<&'a str>>,
     gateway_config: EmptyObject,
+    state: ServiceState,
+    #[serde(rename = "InDNS")]
+    in_dns: usize,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    failing_open: bool,
+    instance_states: InstanceStates,
 }
 
 impl<'a> ServiceSummaryJson<'a> {
     /// Summarizes a service's instances. Returns `None` if there are none.
     pub(crate) fn new(
-        name: &'a ServiceName,
+        health: &ServiceHealth<'a>,
         instances: impl Iterator<Item = &'a Instance>,
     ) -> Option<Self> {
         let (mut tags, mut external_sources) = (BTreeSet::new(), BTreeSet::new());
@@ -135,13 +193,17 @@ impl<'a> ServiceSummaryJson<'a> {
         }
         let non_empty = |set: BTreeSet<&'a str>| (!set.is_empty()).then_some(set);
         (!nodes.is_empty()).then(|| Self {
-            name: name.as_str(),
+            name: health.name,
             tags: non_empty(tags),
             instance_count: nodes.len(),
             nodes,
             checks,
             external_sources: non_empty(external_sources),
             gateway_config: EmptyObject::default(),
+            state: health.state(),
+            in_dns: health.in_dns,
+            failing_open: health.is_failing_open,
+            instance_states: health.states,
         })
     }
 }

@@ -99,8 +99,8 @@ pub struct RelayingAgent {
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
     /// The permissions and rules with which the forwarding agent answers DNS queries. They are sent
-    /// with `/v1/dns/*` requests, so that the receiving server computes the answer that the agent
-    /// would give.
+    /// with `/v1/dns/*` and `/v1/internal/ui/*` requests, so that the receiving server computes
+    /// the answer that the agent would give.
     pub(crate) dns_profile: Option<Arc<DnsProfile>>,
 }
 
@@ -270,12 +270,8 @@ pub(crate) async fn forward_dns_api_request(
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, ApiError> {
     let target = format!("{}?{}", call.path(), call.params.to_query_string());
-    let profile = DnsProfile {
-        permissions: DnsPermissions::from_token_resolver(&*api.services.tokens),
-        selection: api.services.backend.dns_settings().selection,
-    };
     let agent = RelayingAgent {
-        dns_profile: Some(Arc::new(profile)),
+        dns_profile: Some(local_dns_profile(api)),
         ..local_agent_forwarding_info(api, api.services.rules.load_full())
     };
     forward_with_caller_token(
@@ -285,6 +281,14 @@ pub(crate) async fn forward_dns_api_request(
         Bytes::new(),
     )
     .await
+}
+
+/// Returns the permissions and rules with which this agent answers DNS queries.
+pub(crate) fn local_dns_profile(api: &Api) -> Arc<DnsProfile> {
+    Arc::new(DnsProfile {
+        permissions: DnsPermissions::from_token_resolver(&*api.services.tokens),
+        selection: api.services.backend.dns_settings().selection,
+    })
 }
 
 /// Forwards the request through `relay` to the same path, with the given method and body.

@@ -30,6 +30,8 @@ pub mod address;
 
 pub mod health;
 
+pub mod severity;
+
 pub mod locality;
 
 pub mod named_port;

@@ -16,4 +16,6 @@ pub(in crate::server) mod statistics;
 
 pub(in crate::server) mod process;
 
+pub(in crate::server) mod service_health;
+
 pub(in crate::server) mod host;

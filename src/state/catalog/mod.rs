@@ -50,6 +50,8 @@ pub mod prepared;
 
 pub mod selection;
 
+pub mod severity;
+
 mod level;
 
 mod acl;

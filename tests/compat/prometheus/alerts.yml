@@ -13,7 +13,13 @@ tests:
       - { series: 'lictor_dns_signature_expiry{instance="n2"}', values: "777600x20" }
       - { series: 'process_open_fds{job="lictor", instance="n2"}', values: "900x20" }
       - { series: 'process_max_fds{job="lictor", instance="n2"}', values: "1000x20" }
+      - { series: 'lictor_service_down{instance="n2", service="payments"}', values: "1x20" }
     alert_rule_test:
+      - eval_time: 20m
+        alertname: LictorServiceDown
+        exp_alerts:
+          - exp_labels: { service: payments }
+            exp_annotations: { summary: payments has no instance in DNS }
       - eval_time: 20m
         alertname: LictorAgentSilent
         exp_alerts:
@@ -66,7 +72,9 @@ tests:
       - { series: 'lictor_dns_signature_expiry{instance="n1"}', values: "1123200x20" }
       - { series: 'process_open_fds{job="lictor", instance="n1"}', values: "90x20" }
       - { series: 'process_max_fds{job="lictor", instance="n1"}', values: "1000x20" }
+      - { series: 'lictor_service_down{instance="n1", service="payments"}', values: "0x20" }
     alert_rule_test:
+      - { eval_time: 20m, alertname: LictorServiceDown }
       - { eval_time: 20m, alertname: LictorAgentSilent }
       - { eval_time: 20m, alertname: LictorUnhealthy }
       - { eval_time: 20m, alertname: LictorNoSpareServer }

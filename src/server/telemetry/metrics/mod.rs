@@ -129,6 +129,11 @@ impl MetricsRecorder {
         sort_snapshot(self.naming.apply(snapshot))
     }
 
+    /// Applies the telemetry configuration to gauges that are not stored in the registry.
+    pub(in crate::server) fn rename_and_filter(&self, gauges: Vec<Metric>) -> Vec<Metric> {
+        sort_snapshot(self.naming.apply(MetricsSnapshot { gauges, ..Default::default() })).gauges
+    }
+
     /// Starts a new metrics interval every `INTERVAL` until `stop` is cancelled.
     pub(in crate::server) async fn rotate_intervals_periodically(self, stop: CancellationToken) {
         self.lock_intervals().started_at = clock::now();
