@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::arguments::{reject_extra_args, warn_ignored_args};
 use crate::cli::client::{AgentClient, ClientFlags};
+use crate::cli::color::Palette;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
@@ -59,6 +60,22 @@ impl ListingFlags {
         match self.format {
             OutputFormat::Json => output.print_json(&serde_json::json!(result)),
             OutputFormat::Pretty => output.render_and_print_escaped(result, render),
+        }
+    }
+
+    /// Prints `result` like `print`, with a `render` function that may use color.
+    ///
+    /// # Errors
+    /// Returns [`CliError::Output`] if writing fails.
+    pub(super) fn print_colored<T: Serialize + DeserializeOwned>(
+        &self,
+        result: &T,
+        output: &mut Output,
+        render: impl FnOnce(&T, Palette) -> String,
+    ) -> Result<(), CliError> {
+        match self.format {
+            OutputFormat::Json => output.print_json(&serde_json::json!(result)),
+            OutputFormat::Pretty => output.render_and_print_colored(result, render),
         }
     }
 

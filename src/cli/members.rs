@@ -5,10 +5,11 @@ use regex::Regex;
 
 use crate::cli::api::agent::AgentMember;
 use crate::cli::client::ApiRequest;
+use crate::cli::color::Palette;
 use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
-use crate::cli::table::{render_with_header, row};
+use crate::cli::table::{render_with_state_column, row};
 
 /// Flags of `lictor members`.
 #[derive(Args)]
@@ -49,10 +50,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         return Err(CliError::Silent(2));
     }
     let render = if flags.detailed { render_detailed } else { render_member_table };
-    flags.listing.print(&members, output, |members| render(members))
+    flags.listing.print_colored(&members, output, |members, palette| render(members, palette))
 }
 
-fn render_member_table(members: &[AgentMember]) -> String {
+fn render_member_table(members: &[AgentMember], palette: Palette) -> String {
     let heading =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {
@@ -81,10 +82,10 @@ fn render_member_table(members: &[AgentMember]) -> String {
             version,
         ])
     });
-    render_with_header(&heading, rows)
+    render_table(&heading, rows, palette)
 }
 
-fn render_detailed(members: &[AgentMember]) -> String {
+fn render_detailed(members: &[AgentMember], palette: Palette) -> String {
     let rows = members.iter().map(|member| {
         let mut tags = member.tags.clone();
         if member.tag("role") == "consul" {
@@ -94,5 +95,15 @@ fn render_detailed(members: &[AgentMember]) -> String {
         let tags: Vec<String> = tags.iter().map(|(key, tag)| format!("{key}={tag}")).collect();
         row(&[&member.name, &member.address(), member.status(), &tags.join(",")])
     });
-    render_with_header(&["Node", "Address", "Status", "Tags"], rows)
+    render_table(&["Node", "Address", "Status", "Tags"], rows, palette)
+}
+
+/// Renders a table whose third column is the member's status.
+fn render_table(
+    heading: &[&str],
+    rows: impl Iterator<Item = Vec<String>>,
+    palette: Palette,
+) -> String {
+    let rows: Vec<_> = std::iter::once(row(heading)).chain(rows).collect();
+    render_with_state_column(&rows, 2, palette)
 }

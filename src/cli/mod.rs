@@ -36,6 +36,8 @@ mod output;
 
 mod terminal;
 
+mod color;
+
 mod file;
 
 mod table;
@@ -276,7 +278,8 @@ enum TopCommand {
     /// Shows what needs attention: leader, nodes, services
     #[command(
         after_help = "lictor status\nlictor status -since 8h\nThe exit code is 0 even if the cluster is \
-         unhealthy, and 1 if the agent cannot be queried."
+         unhealthy, and 1 if the agent cannot be queried. With -check, it is 0 (OK), 1 (warning) \
+         or 2 (critical)."
     )]
     Status(status::Flags),
     /// Creates and checks certificates for TLS

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::PrettyFormatter;
 
+use crate::cli::color::Palette;
 use crate::cli::error::CliError;
 use crate::cli::terminal::escape_json_strings;
 
@@ -25,6 +26,7 @@ pub(super) struct Output {
 struct OutputStream {
     sink: Box<dyn Write>,
     is_terminal: bool,
+    palette: Palette,
     /// The first bytes of a UTF-8 character that was split between two `print_chunk` calls,
     /// buffered until the rest arrives.
     partial_char: Vec<u8>,
@@ -34,9 +36,13 @@ impl Output {
     pub(super) fn from_stdio() -> Self {
         let (stdout, stderr) = (std::io::stdout(), std::io::stderr());
         let (is_stdout_tty, is_stderr_tty) = (stdout.is_terminal(), stderr.is_terminal());
+        let with_color = |stream: OutputStream| OutputStream {
+            palette: Palette::detect(stream.is_terminal),
+            ..stream
+        };
         Self {
-            stdout: OutputStream::new(stdout, is_stdout_tty),
-            stderr: OutputStream::new(stderr, is_stderr_tty),
+            stdout: with_color(OutputStream::new(stdout, is_stdout_tty)),
+            stderr: with_color(OutputStream::new(stderr, is_stderr_tty)),
         }
     }
 
@@ -87,9 +93,22 @@ impl Output {
         if !self.stdout.is_terminal {
             return self.print_text(&render(data));
         }
-        let sanitized =
-            serde_json::to_value(data).map(escape_json_strings).and_then(serde_json::from_value);
-        self.print_text(&render(&sanitized.map_err(|error| CliError::Output(error.into()))?))
+        self.print_text(&render(&escape_strings(data)?))
+    }
+
+    /// Like [`Output::render_and_print_escaped`], but `render` may use color. Its result is then
+    /// not escaped again, so all untrusted text must come from its first argument.
+    pub(super) fn render_and_print_colored<T: Serialize + DeserializeOwned>(
+        &mut self,
+        data: &T,
+        render: impl FnOnce(&T, Palette) -> String,
+    ) -> Result<(), CliError> {
+        if self.stdout.palette == Palette::Plain {
+            return self.render_and_print_escaped(data, |data| render(data, Palette::Plain));
+        }
+        let text = render(&escape_strings(data)?, self.stdout.palette);
+        let written = writeln!(self.stdout.sink, "{text}");
+        written.and_then(|()| self.stdout.sink.flush()).map_err(CliError::Output)
     }
 
     /// Prompts the user, and returns whether the answer is `y` or `yes`.
@@ -147,10 +166,12 @@ impl Output {
     /// On a terminal, continuation lines are indented, so that untrusted text cannot look like a
     /// separate message.
     pub(super) fn print_diagnostic(&mut self, text: &str) {
-        if self.stderr.is_terminal {
-            return self.print_stderr(&text.replace('\n', "\n  "));
+        if !self.stderr.is_terminal {
+            return self.print_stderr(text);
         }
-        self.print_stderr(text);
+        let escaped = escape_for_terminal(text.replace('\n', "\n  ").as_bytes(), &['\n', '\t']);
+        let line = self.stderr.palette.paint_prefix(&escaped) + "\n";
+        let _ = self.stderr.sink.write_all(line.as_bytes());
     }
 
     /// Overwrites the progress line on stderr with trusted text, if stderr is a terminal. An empty
@@ -179,7 +200,12 @@ impl Output {
 
 impl OutputStream {
     fn new(sink: impl Write + 'static, is_terminal: bool) -> Self {
-        Self { sink: Box::new(sink), is_terminal, partial_char: Vec::new() }
+        Self {
+            sink: Box::new(sink),
+            is_terminal,
+            palette: Palette::Plain,
+            partial_char: Vec::new(),
+        }
     }
 
     fn escape_if_terminal<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
@@ -188,6 +214,12 @@ impl OutputStream {
         }
         Cow::Borrowed(bytes)
     }
+}
+
+/// Returns a copy of `data` in which all strings are escaped for a terminal.
+fn escape_strings<T: Serialize + DeserializeOwned>(data: &T) -> Result<T, CliError> {
+    let escaped = serde_json::to_value(data).map(escape_json_strings);
+    escaped.and_then(serde_json::from_value).map_err(|error| CliError::Output(error.into()))
 }
 
 /// Progress lines are padded to this width, which exceeds the longest of them.

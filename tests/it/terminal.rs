@@ -43,8 +43,26 @@ enum HostileServerMode {
 /// Runs a CLI command on a pseudoterminal or with pipes, and returns its stdout and stderr.
 fn run_cli(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: bool) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
+    command.env("NO_COLOR", "1");
     command.args(arguments).stdin(Stdio::null());
     command.env("CONSUL_HTTP_ADDR", http.to_string()).env("LICTOR_DNS_ADDR", dns.to_string());
+    capture_output(command, on_terminal)
+}
+
+#[test]
+fn color_requires_a_terminal_that_wants_it() {
+    let run = |term: &str, no_color: &str, on_terminal: bool| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
+        command.args(["status", "a", "b"]).env("TERM", term).env("NO_COLOR", no_color);
+        capture_output(command, on_terminal)
+    };
+    assert!(run("xterm", "", true).contains("\u{1b}[36mhint\u{1b}[0m: "));
+    for output in [run("xterm", "1", true), run("dumb", "", true), run("xterm", "", false)] {
+        assert!(!output.contains('\u{1b}'), "{output:?}");
+    }
+}
+
+fn capture_output(mut command: Command, on_terminal: bool) -> String {
     let mut printed = Vec::new();
     if on_terminal {
         let pty = openpty(None, None).unwrap();

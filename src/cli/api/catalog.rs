@@ -37,6 +37,9 @@ pub(in crate::cli) struct NodeInfo {
     pub(in crate::cli) address: String,
     pub(in crate::cli) services: Option<Vec<AgentService>>,
     pub(in crate::cli) checks: Option<Vec<HealthCheck>>,
+    /// The IDs of the services that DNS excludes. Consul and older servers omit the field.
+    #[serde(rename = "NotInDNS")]
+    pub(in crate::cli) not_in_dns: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]

@@ -70,6 +70,10 @@ pub(in crate::cli) struct OperatorServerHealth {
     pub(in crate::cli) name: String,
     #[serde(default)]
     pub(in crate::cli) leader: bool,
+    #[serde(default)]
+    pub(in crate::cli) voter: bool,
+    #[serde(default)]
+    pub(in crate::cli) healthy: bool,
     /// Whether the server rejects writes because its disk is full.
     #[serde(default)]
     pub(in crate::cli) disk_full: bool,

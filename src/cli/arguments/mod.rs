@@ -331,7 +331,7 @@ fn render_usage(command: &clap::Command) -> String {
 }
 
 /// Returns the candidate closest to `word`, if it is within one edit or otherwise similar enough.
-fn suggest_similar_name<'a>(
+pub(super) fn suggest_similar_name<'a>(
     word: &str,
     candidates: impl Iterator<Item = &'a str>,
 ) -> Option<String> {

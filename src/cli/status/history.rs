@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use lictor_base::model::history::HistoryLine;
-use lictor_base::model::time::GoDuration;
+use lictor_base::model::history::{HistoryKind, HistoryLine};
+use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
 
 use crate::cli::api::agent::AgentHistory;
 use crate::cli::client::{AgentClient, ApiRequest};
@@ -29,28 +29,44 @@ pub(super) fn run(
     if !history.unanswered.is_empty() {
         output.print_diagnostic(&format!("note: no answer from {}", history.unanswered.join(", ")));
     }
-    let lines_max = if flags.all { usize::MAX } else { LINES_MAX };
-    output.render_and_print_escaped(&history, |history| render_history(history, lines_max))
+    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))
 }
 
-fn render_history(history: &AgentHistory, lines_max: usize) -> String {
-    let mut lines: Vec<_> = history.summary.iter().enumerate().collect();
-    lines.sort_by_key(|(_, line)| (!line.flaps, line.kind));
-    lines.truncate(lines_max);
-    lines.sort_by_key(|(number, _)| *number);
+/// Parses a duration that may start with a number of days, such as `1d` or `2d12h`.
+pub(super) fn parse_period(text: &str) -> Result<Duration, DurationError> {
+    let Some((days, rest)) = text.split_once('d') else { return parse_duration(text) };
+    let Ok(days) = days.parse::<u16>() else { return parse_duration(text) };
+    parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
+}
+
+/// Lists failures, then other changes, each in chronological order. Without `all`, routine
+/// registrations are only counted.
+fn render_history(history: &AgentHistory, all: bool) -> String {
+    let (routine, mut lines): (Vec<_>, Vec<_>) =
+        history.summary.iter().enumerate().partition(|(_, line)| !all && is_routine(line));
+    lines.sort_by_key(|(_, line)| (!line.flaps, !is_failure(line), line.kind));
+    let more = if all { 0 } else { lines.len().saturating_sub(LINES_MAX) };
+    lines.truncate(lines.len() - more);
+    lines.sort_by_key(|(number, line)| (!is_failure(line), is_routine(line), *number));
     let row = |line: &HistoryLine| {
         let (first, last) = (format_minute(&line.first), format_minute(&line.last));
         let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
         let end = end.filter(|_| first != last).map(|end| format!(" to {end}"));
         vec![first + &end.unwrap_or_default(), line.text.clone()]
     };
-    let rows: Vec<_> = lines.iter().map(|(_, line)| row(line)).collect();
+    let mut rows: Vec<_> = lines.iter().map(|(_, line)| row(line)).collect();
+    if let Some(((_, first), (_, last))) = routine.first().zip(routine.last()) {
+        let text = match routine.len() {
+            1 => first.text.clone(),
+            count => format!("{count} registrations, which `-all` shows"),
+        };
+        rows.push(row(&HistoryLine { last: last.last.clone(), text, ..HistoryLine::clone(first) }));
+    }
     let mut text = vec![if rows.is_empty() {
         "Nothing happened.".to_owned()
     } else {
         table::render_rows(&rows)
     }];
-    let more = history.summary.len() - rows.len();
     text.extend((0 < more).then(|| format!("And {more} more, which `-all` shows.")));
     text.extend(match &history.known_since {
         Some(since) => {
@@ -59,6 +75,20 @@ fn render_history(history: &AgentHistory, lines_max: usize) -> String {
         None => (!rows.is_empty()).then(|| "Times are UTC.".to_owned()),
     });
     text.join("\n")
+}
+
+/// Returns whether the line reports nothing but the registration of a node or service.
+fn is_routine(line: &HistoryLine) -> bool {
+    matches!(line.kind, HistoryKind::Node | HistoryKind::Service)
+        && line.text.ends_with(": registered")
+}
+
+fn is_failure(line: &HistoryLine) -> bool {
+    match line.kind {
+        HistoryKind::Leader | HistoryKind::Check => true,
+        HistoryKind::Node => line.text.rsplit(": ").next().is_some_and(|it| it.contains("failed")),
+        HistoryKind::Service => false,
+    }
 }
 
 /// Shortens a timestamp such as `2026-11-23T16:12:50Z` to `11-23 16:12`.

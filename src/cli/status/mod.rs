@@ -8,22 +8,28 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::dns_config::FailOpenReport;
-use lictor_base::model::time::parse_duration;
 use serde::de::DeserializeOwned;
 
-use crate::cli::api::agent::AgentSelf;
+use crate::cli::api::agent::{AgentHistory, AgentSelf};
 use crate::cli::api::operator::{OperatorHealth, OperatorServerHealth};
-use crate::cli::arguments::reject_extra_args;
+use crate::cli::arguments::too_many_args_error;
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::color::Palette;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use crate::cli::status::problems::CheckResult;
 use crate::cli::status::report::{StatusData, StatusReport};
+use crate::cli::status::service::{find_service, render_headline, render_instances};
 use crate::cli::table::OutputFormat;
 use crate::cli::terminal;
 
 mod report;
 
 mod render;
+
+mod problems;
+
+mod service;
 
 mod history;
 
@@ -33,14 +39,17 @@ pub(super) struct Flags {
     /// Shows every service and every failing instance, without truncation
     #[arg(long)]
     all: bool,
-    /// Shows the changes within this period, such as `8h`, instead of the current state
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Shows the changes within this period, such as `8h` or `1d`, instead of the current state
+    #[arg(long, value_name = "DURATION", value_parser = history::parse_period)]
     since: Option<Duration>,
+    /// Prints a summary line first, and exits with 0, 1 or 2 like a Nagios plugin
+    #[arg(long)]
+    check: bool,
     /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Positional arguments, which are rejected.
-    #[arg(hide = true)]
+    /// Lists the instances of this service
+    #[arg(value_name = "SERVICE")]
     operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
@@ -48,46 +57,108 @@ pub(super) struct Flags {
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    reject_extra_args(&flags.operands)?;
-    // Use stale reads: they are the only ones that work without a leader, when this command is
-    // needed most.
-    let client = AgentClient::new(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
+    if 1 < flags.operands.len() {
+        return Err(too_many_args_error("0 or 1", flags.operands.len()));
+    }
     if let Some(span) = flags.since {
+        if flags.check || !flags.operands.is_empty() {
+            let message = "-since cannot be combined with -check or a service name";
+            return Err(CliError::Message(message.to_owned()));
+        }
+        let client = open_client(flags, output)?;
         return history::run(&client, span, flags, output);
     }
+    match print_status(flags, output) {
+        Ok(result) if flags.check && result.exit_code != 0 => {
+            Err(CliError::Silent(result.exit_code))
+        }
+        Ok(_) => Ok(()),
+        Err(error) if flags.check => {
+            let result = CheckResult::critical(error.to_string());
+            output.print_line(&result.summary_line())?;
+            Err(CliError::Silent(result.exit_code))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Uses stale reads: they are the only ones that work without a leader, when this command is needed
+/// most.
+fn open_client(flags: &Flags, output: &mut Output) -> Result<AgentClient, CliError> {
+    AgentClient::new(&ClientFlags { stale: true, ..flags.client.clone() }, output)
+}
+
+/// Prints the status of the cluster or of one service.
+fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliError> {
+    let client = open_client(flags, output)?;
+    let is_pretty = flags.format == OutputFormat::Pretty;
     let notices = client.block_on(fetch_messages_for_operator(&client))?;
     let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
+        Ok(data) if is_pretty => StatusReport::from_data(data).with_summarized_checks(),
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
             // Print the agent's messages for the operator before the error, since they may explain
             // why the catalog is unavailable.
-            for notice in notices.iter().filter(|_| matches!(flags.format, OutputFormat::Pretty)) {
+            for notice in notices.iter().filter(|_| is_pretty && !flags.check) {
                 output.print_text(&format!("Notice     {notice}"))?;
             }
             return Err(error);
         }
     };
     client.warn_if_acl_filtered(output);
-    match flags.format {
-        OutputFormat::Json => output.print_json(&serde_json::json!(report)),
-        OutputFormat::Pretty => output
-            .render_and_print_escaped(&report.with_summarized_checks(), |report| {
-                render::render_report(report, terminal::width(), flags.all)
-            }),
+    let service = flags.operands.first().map(|name| find_service(&report, name)).transpose()?;
+    let result = match service {
+        Some(it) => CheckResult::from_service_state(it.state, render_headline(it, Palette::Plain)),
+        None => CheckResult::from_problems(&report.problems),
+    };
+    if flags.check && is_pretty {
+        output.print_line(&result.summary_line())?;
     }
+    let width = terminal::width();
+    match service {
+        Some(service) if is_pretty => {
+            output.render_and_print_colored(service, |service, palette| {
+                let table = render_instances(service, width.filter(|_| !flags.all), palette);
+                if flags.check {
+                    table
+                } else {
+                    format!("{}\n\n{table}", render_headline(service, palette))
+                }
+            })
+        }
+        Some(service) => output.print_json(&serde_json::json!(service)),
+        None if is_pretty => output.render_and_print_colored(&report, |report, palette| {
+            render::render_report(report, width, flags.all, palette)
+        }),
+        None => output.print_json(&serde_json::json!(report)),
+    }?;
+    Ok(result)
 }
 
 async fn fetch_status_data(
     client: &AgentClient,
     notices: Vec<String>,
 ) -> Result<StatusData, CliError> {
-    let leader = fetch_json_or_default(client, "/v1/status/leader").await?;
+    let leader = ApiRequest::get(ERROR_CONTEXT, "/v1/status/leader");
+    let leader = fetch_json_or_default(client, &leader).await?;
     // Fetch the full node list, because `-format json` lists every instance. The smaller overview
     // endpoint of the web UI includes only failing ones.
-    let nodes = fetch_json_or_default(client, "/v1/internal/ui/nodes").await?;
+    let nodes = ApiRequest::get(ERROR_CONTEXT, "/v1/internal/ui/nodes").with_param("dns", None);
+    let nodes = fetch_json_or_default(client, &nodes).await?;
     let servers = fetch_server_health(client).await?;
     let failing_open = fetch_services_failing_open(client).await?;
-    Ok(StatusData { leader, servers, nodes, notices, failing_open })
+    let flapping = fetch_flapping_checks(client).await.unwrap_or_default();
+    Ok(StatusData { leader, servers, nodes, notices, failing_open, flapping })
+}
+
+/// Describes the checks that flapped within the last hour, or returns `None` if the agent does not
+/// provide its history.
+async fn fetch_flapping_checks(client: &AgentClient) -> Option<Vec<String>> {
+    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/agent/history")
+        .with_param("since", Some("1h".to_owned()));
+    let response = client.send(&request).await.ok()?;
+    let history: AgentHistory = decode_json(ERROR_CONTEXT, &response.body).ok()?;
+    Some(history.summary.into_iter().filter(|line| line.flaps).map(|line| line.text).collect())
 }
 
 /// Fetches the services that fail open. The list is empty if the agent lacks the endpoint.
@@ -128,10 +199,9 @@ async fn fetch_server_health(client: &AgentClient) -> Result<Vec<OperatorServerH
 /// Fetches and decodes a JSON response, treating `null` as the default value.
 async fn fetch_json_or_default<T: DeserializeOwned + Default>(
     client: &AgentClient,
-    path: &str,
+    request: &ApiRequest<'_>,
 ) -> Result<T, CliError> {
-    let body =
-        client.send(&ApiRequest::get(ERROR_CONTEXT, path)).await?.into_body(ERROR_CONTEXT)?;
+    let body = client.send(request).await?.into_body(ERROR_CONTEXT)?;
     Ok(decode_json::<Option<T>>(ERROR_CONTEXT, &body)?.unwrap_or_default())
 }
 

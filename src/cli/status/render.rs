@@ -7,59 +7,57 @@ use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 
 use crate::cli::api::catalog::HealthCheck;
+use crate::cli::color::Palette;
+use crate::cli::status::problems::render_problems;
 use crate::cli::status::report::{
     InstanceStatusReport, NodeStatusReport, ServiceStatusReport, StatusReport,
 };
-use crate::cli::table::render_with_header;
+use crate::cli::table::{render_rows, row};
 
-/// Renders the report. `width` is the terminal width, if known; `all` disables the row limits.
-pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bool) -> String {
+/// Renders the problems, the summary, and as many passing services as fit on the screen. `width` is
+/// the terminal width, if known. `all` disables the limits and adds every failing instance.
+pub(super) fn render_report(
+    report: &StatusReport,
+    width: Option<usize>,
+    all: bool,
+    palette: Palette,
+) -> String {
     let width = width.unwrap_or(usize::MAX);
-    let mut text = format!("{}\n", render_summary(report));
-    let limit = if all { usize::MAX } else { ROWS_MAX };
-    let unhealthy = report.nodes.iter().filter(|node| node.status != HealthSeverity::Passing);
-    let rows: Vec<Vec<String>> = unhealthy.map(node_row).collect();
+    let mut sections = Vec::new();
+    if !report.problems.is_empty() {
+        let limit = if all { usize::MAX } else { PROBLEM_ROWS_MAX };
+        sections.push(render_problems(&report.problems, limit, width, palette));
+    }
+    sections.push(render_summary(report));
+    let unhealthy = report.nodes.iter().filter(|it| all && it.status != HealthSeverity::Passing);
+    let rows: Vec<_> = unhealthy.map(node_row).collect();
     if !rows.is_empty() {
-        text.push('\n');
-        text.push_str(&render_table_within_width(
-            &["Node", "Status", "Reason"],
-            rows,
-            limit,
-            "nodes",
-            width,
-        ));
+        sections.push(render_table_within_width(["Node", "Status", "Reason"], rows, width));
     }
-    if report.services.is_empty() {
-        return text.trim_end().to_owned();
-    }
-    let is_passing = |service: &&ServiceStatusReport| service.status == HealthSeverity::Passing;
-    let (passing, failing): (Vec<_>, Vec<_>) = report.services.iter().partition(is_passing);
-    let mut rows: Vec<Vec<String>> = Vec::new();
-    for service in failing.iter().take(limit) {
-        rows.extend(service_rows(service, if all { usize::MAX } else { INSTANCES_MAX }));
-    }
-    let omitted = failing.len().saturating_sub(limit);
-    if 0 < omitted {
-        rows.push(vec![format!("{omitted} more"), String::new(), "`-all` shows them".to_owned()]);
-    }
-    rows.extend(passing.iter().take(limit).flat_map(|service| service_rows(service, 0)));
-    let omitted = passing.len().saturating_sub(limit);
+    let limit = if all {
+        usize::MAX
+    } else if report.problems.is_empty() {
+        ROWS_MAX
+    } else {
+        // The table also needs a header and a last row, and the shell a line for its prompt.
+        let used: usize = sections.iter().map(|section| section.lines().count() + 1).sum();
+        SCREEN_LINES.saturating_sub(used + 3)
+    };
+    let listed: Vec<_> =
+        report.services.iter().filter(|it| all || it.status == HealthSeverity::Passing).collect();
+    let mut rows: Vec<_> = listed.iter().take(limit).flat_map(|it| service_rows(it)).collect();
+    let omitted = listed.len().saturating_sub(limit);
     if 0 < omitted {
         let note = "all of their instances pass; `-all` shows them";
         rows.push(vec![format!("{omitted} more"), String::new(), note.to_owned()]);
     }
-    text.push('\n');
-    text.push_str(&render_table_within_width(
-        &["Service", "Passing", "Reason"],
-        rows,
-        usize::MAX,
-        "",
-        width,
-    ));
-    text.trim_end().to_owned()
+    if !rows.is_empty() {
+        sections.push(render_table_within_width(["Service", "Passing", "Reason"], rows, width));
+    }
+    sections.join("\n\n")
 }
 
-/// Renders the summary at the top of the report: the leader, the agent's messages for the operator,
+/// Renders the summary of the report: the leader, the agent's messages for the operator,
 /// and the numbers of nodes and services.
 fn render_summary(report: &StatusReport) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
@@ -117,20 +115,13 @@ fn node_row(node: &NodeStatusReport) -> Vec<String> {
     vec![node.node.clone(), node.status.as_str().to_owned(), reason.to_owned()]
 }
 
-/// Returns the table rows of a service, with one line for each of its first `instances_max` failing
-/// instances.
-fn service_rows(service: &ServiceStatusReport, instances_max: usize) -> Vec<Vec<String>> {
+/// Returns the table rows of a service, with one line for each failing instance.
+fn service_rows(service: &ServiceStatusReport) -> Vec<Vec<String>> {
     let failing: Vec<_> =
         service.instances.iter().filter(|item| item.status != HealthSeverity::Passing).collect();
     let total = service.instances.len();
     let passing = format!("{} of {total}", total - failing.len());
-    let mut reasons: Vec<String> =
-        failing.iter().take(instances_max).map(|item| format_failure_reason(item)).collect();
-    let omitted = failing.len().saturating_sub(instances_max);
-    if 0 < omitted {
-        reasons.push(format!("{omitted} more; `-all` shows them"));
-    }
-    let mut reasons = reasons.into_iter();
+    let mut reasons = failing.into_iter().map(format_failure_reason);
     let first = vec![service.service.clone(), passing, reasons.next().unwrap_or_default()];
     let others = reasons.map(|reason| vec![String::new(), String::new(), reason]);
     std::iter::once(first).chain(others).collect()
@@ -147,51 +138,52 @@ fn format_failure_reason(instance: &InstanceStatusReport) -> String {
     }
 }
 
-/// Renders a three-column table within `width`. The first column takes at most a third, and the
-/// last one the remaining space.
+/// Renders a three-column table within `width`. The first column takes at most a third.
 fn render_table_within_width(
-    heading: &[&str; 3],
+    heading: [&str; 3],
     mut rows: Vec<Vec<String>>,
-    rows_max: usize,
-    label: &str,
     width: usize,
 ) -> String {
-    let omitted = rows.len().saturating_sub(rows_max);
-    rows.truncate(rows_max);
-    let truncate = |text: &str, limit: usize| {
-        if text.chars().count() <= limit {
-            return text.to_owned();
-        }
-        text.chars().take(limit.saturating_sub(1)).chain(['…']).collect()
-    };
-    let widest = |column: usize, rows: &[Vec<String>]| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
-        cells.chain(heading.get(column).map(|head| head.len())).max().unwrap_or_default()
-    };
     for cell in rows.iter_mut().filter_map(|row| row.first_mut()) {
         *cell = truncate(cell, (width / 3).max(NAME_WIDTH_MIN));
     }
-    // The 4 accounts for two gaps of two spaces between the columns.
-    let used_width = widest(0, &rows) + widest(1, &rows) + 4;
-    for cell in rows.iter_mut().filter_map(|row| row.get_mut(2)) {
-        *cell = truncate(cell, width.saturating_sub(used_width).max(REASON_WIDTH_MIN));
-    }
-    let mut text = render_with_header(heading, rows.into_iter());
-    text.push('\n');
-    if 0 < omitted {
-        let _ = writeln!(text, "{omitted} more {label}; `-all` shows them");
-    }
-    text
+    rows.insert(0, row(&heading));
+    fit_last_column(&mut rows, width);
+    render_rows(&rows)
 }
 
-/// Row limit for each group: unhealthy nodes, failing services and passing services.
+/// Truncates the last column to the space that the other columns leave within `width`.
+pub(super) fn fit_last_column(rows: &mut [Vec<String>], width: usize) {
+    let last = rows.first().map_or(0, Vec::len).saturating_sub(1);
+    let widest = |column: usize| {
+        let cells = rows.iter().filter_map(|row| row.get(column));
+        cells.map(|cell| cell.chars().count()).max().unwrap_or_default()
+    };
+    // Two spaces follow each column.
+    let used: usize = (0..last).map(|column| widest(column) + 2).sum();
+    for cell in rows.iter_mut().filter_map(|row| row.get_mut(last)) {
+        *cell = truncate(cell, width.saturating_sub(used).max(REASON_WIDTH_MIN));
+    }
+}
+
+pub(super) fn truncate(text: &str, limit: usize) -> String {
+    if text.chars().count() <= limit {
+        return text.to_owned();
+    }
+    text.chars().take(limit.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// Height of the screen that a report with problems should fit.
+const SCREEN_LINES: usize = 24;
+
+/// Row limit for problems, which leaves room for the summary.
+const PROBLEM_ROWS_MAX: usize = 13;
+
+/// Row limit for passing services.
 const ROWS_MAX: usize = 20;
 
-/// Number of failing instances listed per service.
-const INSTANCES_MAX: usize = 3;
-
 /// Minimum width of the name column when a table is shrunk to fit the terminal.
-const NAME_WIDTH_MIN: usize = 10;
+pub(super) const NAME_WIDTH_MIN: usize = 10;
 
 /// Minimum width of the failure reason column when a table is shrunk to fit the terminal.
 const REASON_WIDTH_MIN: usize = 16;

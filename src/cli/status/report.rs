@@ -5,6 +5,10 @@ use std::collections::HashMap;
 
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::severity::{
+    ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState, rank_problems,
+};
+use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
@@ -20,6 +24,8 @@ pub(super) struct StatusData {
     pub(super) nodes: Vec<NodeInfo>,
     pub(super) notices: Vec<String>,
     pub(super) failing_open: Vec<FailOpenReport>,
+    /// A description of each flapping check.
+    pub(super) flapping: Vec<String>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -41,6 +47,7 @@ pub(super) struct StatusReport {
     /// Sorted by severity, most urgent first, and then by name.
     pub(super) nodes: Vec<NodeStatusReport>,
     pub(super) services: Vec<ServiceStatusReport>,
+    pub(super) problems: Vec<Problem>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -61,6 +68,7 @@ pub(super) struct ServiceStatusReport {
     pub(super) status: HealthSeverity,
     /// Sorted by severity, most urgent first, and then by node and ID.
     pub(super) instances: Vec<InstanceStatusReport>,
+    pub(super) state: ServiceState,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -76,6 +84,9 @@ pub(super) struct InstanceStatusReport {
     pub(super) status: HealthSeverity,
     /// The instance's and its node's checks that are not passing, most urgent first.
     pub(super) checks: Vec<HealthCheck>,
+    /// Whether SRV answers include the instance.
+    #[serde(rename = "InDNS")]
+    pub(super) in_dns: bool,
 }
 
 impl StatusData {
@@ -104,13 +115,17 @@ impl StatusReport {
         let mut nodes = Vec::new();
         // Group by lowercase service name, as the catalog does.
         let mut by_name: HashMap<String, (String, Vec<InstanceStatusReport>)> = HashMap::new();
-        for NodeInfo { node, address: node_address, services, checks } in data.nodes {
+        for NodeInfo { node, address: node_address, services, checks, not_in_dns } in data.nodes {
             let mut failing = group_failing_checks(checks.unwrap_or_default());
             let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
             for AgentService { id, service, address, port, .. } in services.unwrap_or_default() {
                 let instance_checks = failing.remove(&id).unwrap_or_default();
                 let (checks, status) =
                     sort_by_severity([instance_checks, node_checks.clone()].concat());
+                let in_dns = match &not_in_dns {
+                    Some(excluded) => !excluded.contains(&id),
+                    None => is_in_dns_by_health(&checks, fails_open(&data.failing_open, &service)),
+                };
                 let address = if address.is_empty() { node_address.clone() } else { address };
                 let (_, lines) =
                     by_name.entry(service.to_lowercase()).or_insert((service, Vec::new()));
@@ -121,6 +136,7 @@ impl StatusReport {
                     port,
                     status,
                     checks,
+                    in_dns,
                 });
             }
             nodes.push(NodeStatusReport {
@@ -136,15 +152,30 @@ impl StatusReport {
                 (one.status, &one.node, &one.id).cmp(&(other.status, &other.node, &other.id))
             });
             let status = instances.first().map_or(HealthSeverity::Passing, |first| first.status);
-            ServiceStatusReport { service, status, instances }
+            ServiceStatusReport { service, status, instances, state: ServiceState::Healthy }
         });
         let mut services: Vec<ServiceStatusReport> = services.collect();
         services
             .sort_by(|one, other| (one.status, &one.service).cmp(&(other.status, &other.service)));
+        let voters = || data.servers.iter().filter(|server| server.voter);
+        let cluster = ClusterFacts {
+            has_leader: !data.leader.is_empty(),
+            voters: voters().count(),
+            healthy_voters: voters().filter(|server| server.healthy).count(),
+            flapping: data.flapping,
+        };
+        let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
+        let failing_nodes: Vec<_> =
+            nodes.iter().filter_map(|it| it.checks.first()).map(to_failing_check).collect();
+        let problems = rank_problems(&cluster, &failing_nodes, &health);
+        let states: Vec<_> = health.into_iter().map(|it| it.state()).collect();
+        for (service, state) in services.iter_mut().zip(states) {
+            service.state = state;
+        }
         let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
         let StatusData { leader, notices, failing_open, .. } = data;
-        Self { leader, leader_node, full_disks, notices, failing_open, nodes, services }
+        Self { leader, leader_node, full_disks, notices, failing_open, nodes, services, problems }
     }
 
     /// Reduces the output and notes of every check to a one-line summary.
@@ -156,6 +187,44 @@ impl StatusReport {
             check.notes.clone_from(&check.output);
         }
         self
+    }
+}
+
+impl ServiceStatusReport {
+    fn evaluate(&self, failing_open: &[FailOpenReport]) -> ServiceHealth<'_> {
+        let mut health = ServiceHealth::new(&self.service, fails_open(failing_open, &self.service));
+        for instance in &self.instances {
+            let checks = instance.checks.iter().map(to_failing_check);
+            health.add_instance(&instance.id, instance.in_dns, checks);
+        }
+        health
+    }
+}
+
+/// Returns whether the service fails open as a whole, and not only for a tag or port.
+fn fails_open(reports: &[FailOpenReport], service: &str) -> bool {
+    reports.iter().any(|it| {
+        it.tag.is_none() && it.port_name.is_none() && it.service.eq_ignore_ascii_case(service)
+    })
+}
+
+/// Estimates whether DNS includes an instance, for a server that does not report it.
+fn is_in_dns_by_health(checks: &[HealthCheck], is_failing_open: bool) -> bool {
+    checks.iter().all(|check| match check.status {
+        HealthSeverity::Passing | HealthSeverity::Warning => true,
+        HealthSeverity::Critical => is_failing_open,
+        HealthSeverity::Maintenance => false,
+    })
+}
+
+fn to_failing_check(check: &HealthCheck) -> FailingCheck<'_> {
+    FailingCheck {
+        node: &check.node,
+        id: &check.id,
+        is_node_check: check.service_id.is_empty(),
+        severity: check.status,
+        output: check.one_line_summary(),
+        since: Now(0),
     }
 }
 

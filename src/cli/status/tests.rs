@@ -4,6 +4,8 @@ use expect_test::{Expect, expect};
 use serde_json::{Value, json};
 
 use crate::cli::api::agent::AgentSelf;
+use crate::cli::color::Palette;
+use crate::cli::status::history::parse_period;
 use crate::cli::status::render::render_report;
 use crate::cli::status::report::{StatusData, StatusReport};
 
@@ -31,20 +33,40 @@ fn failures_are_listed_first_with_reasons() {
         &services,
         Some(80),
         &expect![[r#"
+        node n2          failed       Agent not live or unreachable
+                                      affects 1 service: web
+        web      1 of 3  degraded     web-1 on n1: HTTP GET http://10.0.0.1:8080/: 500 …
+        db       0 of 1  maintenance  db on n1: new disk
+
         Leader     n1 at 10.0.0.1:8300
         Nodes      3: 1 critical, 2 passing
         Services   3
         Instances  6: 2 critical, 1 maintenance, 3 passing
 
-        Node  Status    Reason
-        n2    critical  Agent not live or unreachable
-
         Service  Passing  Reason
-        web      1 of 3   web-1 on n1 critical: HTTP GET http://10.0.0.1:8080/: 500 Int…
-                          web-2 on n2 critical, because of its node
-        db       0 of 1   db on n1 maintenance: new disk
         api      2 of 2"#]],
     );
+}
+
+#[test]
+fn outage_precedes_failed_node_and_its_services_are_folded() {
+    let checks = json!([
+        check_json("n2", "serfHealth", "", "critical", "gone"),
+        check_json("n1", "c", "db", "critical", "refused"),
+    ]);
+    let services = [("api", web_instances()), ("payments", instances_json("n1", 1))];
+    let text = render_status(checks, &services, None, false);
+    expect![[r"
+        payments  0 of 1  down    db on n1: refused
+        node n2           failed  gone
+                                  affects 1 service: api"]]
+    .assert_eq(text.split("\n\n").next().unwrap());
+}
+
+#[test]
+fn periods_accept_days() {
+    let hours = |text| parse_period(text).ok().map(|period| period.as_secs() / 3_600);
+    assert_eq!(["1d", "2d12h", "8h", "d"].map(hours), [Some(24), Some(60), Some(8), None]);
 }
 
 #[test]
@@ -54,7 +76,7 @@ fn long_lists_are_truncated() {
         names.iter().map(|name| (name.as_str(), instances_json("n2", 100))).collect();
     let checks = json!([check_json("n2", "serfHealth", "", "critical", "gone")]);
     let text = render_status(checks, &services, Some(60), false);
-    assert!(text.lines().count() < 100, "{text}");
+    assert!(text.lines().count() < 24, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 60), "{text}");
     let text = render_all(&services);
     assert!(10_000 < text.lines().count(), "{text}");
@@ -64,11 +86,13 @@ fn long_lists_are_truncated() {
 fn missing_leader_is_reported() {
     let data = StatusData::default();
     expect![[r#"
+        cluster    no leader  see `lictor operator raft list-peers -stale`
+
         Leader     none: writes fail, and answers may be stale
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&render_report(&StatusReport::from_data(data), None, false));
+    .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
 }
 
 #[test]
@@ -90,7 +114,7 @@ fn servers_with_full_disks_are_listed() {
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&render_report(&StatusReport::from_data(data), None, false));
+    .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
 }
 
 #[test]
@@ -113,7 +137,7 @@ fn agent_notices_are_printed() {
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&render_report(&StatusReport::from_data(data), None, false));
+    .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
 }
 
 #[test]
@@ -192,7 +216,7 @@ fn render_status(
         nodes: serde_json::from_value(nodes.collect()).unwrap(),
         ..StatusData::default()
     };
-    render_report(&StatusReport::from_data(data), width, all)
+    render_report(&StatusReport::from_data(data), width, all, Palette::Plain)
 }
 
 fn check_rendered(

@@ -1,8 +1,19 @@
 //! Formats tables as aligned columns separated by two spaces, as Consul does.
 
+use crate::cli::color::Palette;
+
 /// Renders rows as aligned columns, without trailing whitespace. A header is passed as the first
 /// row.
 pub(super) fn render_rows(rows: &[Vec<String>]) -> String {
+    render_with_state_column(rows, 0, Palette::Plain)
+}
+
+/// Renders rows like [`render_rows`], and colors the state words in `state_column`.
+pub(super) fn render_with_state_column(
+    rows: &[Vec<String>],
+    state_column: usize,
+    palette: Palette,
+) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
         .map(|column| {
@@ -10,7 +21,8 @@ pub(super) fn render_rows(rows: &[Vec<String>]) -> String {
         })
         .map(Option::unwrap_or_default)
         .collect();
-    let lines: Vec<String> = rows.iter().map(|row| render_row(row, &widths)).collect();
+    let lines: Vec<String> =
+        rows.iter().map(|row| render_row(row, &widths, state_column, palette)).collect();
     lines.join("\n")
 }
 
@@ -26,10 +38,14 @@ pub(super) fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|&cell| cell.to_owned()).collect()
 }
 
-fn render_row(row: &[String], widths: &[usize]) -> String {
+fn render_row(row: &[String], widths: &[usize], state_column: usize, palette: Palette) -> String {
     let mut text = String::new();
-    for (cell, &width) in row.iter().zip(widths) {
-        text.push_str(cell);
+    for (column, (cell, &width)) in row.iter().zip(widths).enumerate() {
+        if column == state_column {
+            text.push_str(&palette.paint(cell));
+        } else {
+            text.push_str(cell);
+        }
         let padding = width.saturating_sub(char_count(cell)).saturating_add(2);
         text.extend(std::iter::repeat_n(' ', padding));
     }

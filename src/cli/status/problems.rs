@@ -1,0 +1,135 @@
+//! Renders the ranked problems, and derives the result of `status -check` from them.
+
+use lictor_base::model::severity::{Problem, ProblemKind, ServiceState};
+
+use crate::cli::color::Palette;
+use crate::cli::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};
+use crate::cli::table::render_with_state_column;
+
+/// Renders problems as a table without a header, until it has `rows_max` rows.
+pub(super) fn render_problems(
+    problems: &[Problem],
+    rows_max: usize,
+    width: usize,
+    palette: Palette,
+) -> String {
+    let mut rows = Vec::new();
+    let mut shown = 0;
+    for problem in problems {
+        if rows_max <= rows.len() {
+            break;
+        }
+        shown += 1;
+        let count = problem.in_dns.zip(problem.instances);
+        rows.push(vec![
+            truncate(&subject(problem), (width / 3).max(NAME_WIDTH_MIN)),
+            count.map(|(in_dns, total)| format!("{in_dns} of {total}")).unwrap_or_default(),
+            label(problem.kind).to_owned(),
+            reason(problem),
+        ]);
+        if let Some(count) = problem.affected_count.filter(|count| 0 < *count) {
+            let listed = problem.affected.iter().flatten();
+            let names: Vec<_> = listed.map(|it| it.service.as_str()).collect();
+            let plural = if count == 1 { "" } else { "s" };
+            let more = if names.len() < count { ", …" } else { "" };
+            let text = format!("affects {count} service{plural}: {}{more}", names.join(", "));
+            rows.push(vec![String::new(), String::new(), String::new(), text]);
+        }
+    }
+    fit_last_column(&mut rows, width);
+    let table = render_with_state_column(&rows, 2, palette);
+    match problems.len() - shown {
+        0 => table,
+        omitted => format!("{table}\n{omitted} more; `-all` shows them"),
+    }
+}
+
+/// The result of `status -check`, in the conventions of a Nagios plugin.
+pub(super) struct CheckResult {
+    pub(super) exit_code: u8,
+    detail: String,
+}
+
+impl CheckResult {
+    pub(super) fn critical(detail: String) -> Self {
+        Self { exit_code: 2, detail }
+    }
+
+    pub(super) fn from_problems(problems: &[Problem]) -> Self {
+        let codes = problems.iter().map(|problem| match problem.kind {
+            ProblemKind::NoLeader | ProblemKind::Down => 2,
+            ProblemKind::NoTolerance
+            | ProblemKind::FailedNode
+            | ProblemKind::Degraded
+            | ProblemKind::Flapping
+            | ProblemKind::Warning => 1,
+            ProblemKind::Maintenance => 0,
+        });
+        let named = problems.iter().take(SUMMARY_PROBLEMS_MAX);
+        let mut parts: Vec<_> =
+            named.map(|it| format!("{} {}", subject(it), label(it.kind))).collect();
+        if parts.len() < problems.len() {
+            parts.push(format!("{} more", problems.len() - parts.len()));
+        }
+        let detail = if parts.is_empty() { "no problems".to_owned() } else { parts.join(", ") };
+        Self { exit_code: codes.max().unwrap_or(0), detail }
+    }
+
+    pub(super) fn from_service_state(state: ServiceState, detail: String) -> Self {
+        let exit_code = match state {
+            ServiceState::Down => 2,
+            ServiceState::Degraded | ServiceState::Warning => 1,
+            ServiceState::Maintenance | ServiceState::Healthy => 0,
+        };
+        Self { exit_code, detail }
+    }
+
+    pub(super) fn summary_line(&self) -> String {
+        let word = match self.exit_code {
+            0 => "OK",
+            1 => "WARNING",
+            _ => "CRITICAL",
+        };
+        // Nagios parses the text after `|` as performance data.
+        format!("{word}: {}", self.detail.replace(['\n', '\r', '|'], " "))
+    }
+}
+
+fn subject(problem: &Problem) -> String {
+    match (problem.service.as_str(), problem.node.as_str()) {
+        ("", "") if problem.kind == ProblemKind::Flapping => "check".to_owned(),
+        ("", "") => "cluster".to_owned(),
+        ("", node) => format!("node {node}"),
+        (service, _) => service.to_owned(),
+    }
+}
+
+fn label(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::NoLeader => "no leader",
+        ProblemKind::NoTolerance => "at risk",
+        ProblemKind::Down => "down",
+        ProblemKind::FailedNode => "failed",
+        ProblemKind::Degraded => "degraded",
+        ProblemKind::Flapping => "flapping",
+        ProblemKind::Warning => "warning",
+        ProblemKind::Maintenance => "maintenance",
+    }
+}
+
+fn reason(problem: &Problem) -> String {
+    let Problem { service_id, node, output, .. } = problem;
+    if problem.kind == ProblemKind::NoLeader {
+        "see `lictor operator raft list-peers -stale`".to_owned()
+    } else if let Some((healthy, servers)) = problem.healthy_servers.zip(problem.servers) {
+        format!("{healthy} of {servers} servers healthy; one more failure stops writes")
+    } else if service_id.is_empty() {
+        output.clone()
+    } else {
+        let note = if problem.failing_open { "fails open; " } else { "" };
+        format!("{note}{service_id} on {node}: {output}")
+    }
+}
+
+/// Number of problems that the summary line of `-check` names.
+const SUMMARY_PROBLEMS_MAX: usize = 3;

@@ -1,0 +1,69 @@
+//! Implements `lictor status SERVICE`, which lists the instances of one service.
+
+use lictor_base::model::health::HealthSeverity;
+
+use crate::cli::api::catalog::HealthCheck;
+use crate::cli::arguments::suggest_similar_name;
+use crate::cli::color::Palette;
+use crate::cli::error::CliError;
+use crate::cli::status::render::fit_last_column;
+use crate::cli::status::report::{InstanceStatusReport, ServiceStatusReport, StatusReport};
+use crate::cli::table::{render_with_state_column, row};
+
+/// Finds a service by name, ignoring case.
+///
+/// # Errors
+/// Returns an error that suggests a similar name if the report has no such service.
+pub(super) fn find_service<'a>(
+    report: &'a StatusReport,
+    name: &str,
+) -> Result<&'a ServiceStatusReport, CliError> {
+    let folded = name.to_lowercase();
+    report.services.iter().find(|it| it.service.to_lowercase() == folded).ok_or_else(|| {
+        let names = report.services.iter().map(|it| it.service.as_str());
+        let suggestion = suggest_similar_name(&folded, names);
+        let suggestion = suggestion.map(|similar| format!("; did you mean {similar:?}?"));
+        CliError::Message(format!("Unknown service {name:?}{}", suggestion.unwrap_or_default()))
+    })
+}
+
+/// Returns a line such as `web degraded: 1 of 2 instances in DNS`.
+pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -> String {
+    let in_dns = service.instances.iter().filter(|instance| instance.in_dns).count();
+    let (state, total) = (palette.paint(service.state.as_str()), service.instances.len());
+    format!("{} {state}: {in_dns} of {total} instances in DNS", service.service)
+}
+
+pub(super) fn render_instances(
+    service: &ServiceStatusReport,
+    width: Option<usize>,
+    palette: Palette,
+) -> String {
+    let mut rows = vec![row(&["Instance", "Node", "Address", "Health", "In DNS", "Output"])];
+    rows.extend(service.instances.iter().map(instance_row));
+    fit_last_column(&mut rows, width.unwrap_or(usize::MAX));
+    render_with_state_column(&rows, 3, palette)
+}
+
+fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
+    let InstanceStatusReport { id, node, address, port, checks, .. } = instance;
+    let address = match port {
+        0 => address.clone(),
+        _ if address.contains(':') => format!("[{address}]:{port}"),
+        _ => format!("{address}:{port}"),
+    };
+    let maintenance = checks.iter().find(|check| check.status == HealthSeverity::Maintenance);
+    let check = maintenance.or(checks.first());
+    let status = check.map_or(HealthSeverity::Passing, |check| check.status);
+    let is_node_check = check.is_some_and(|check| check.service_id.is_empty());
+    let in_dns = match (instance.in_dns, status) {
+        (true, HealthSeverity::Critical) => "yes: fails open",
+        (true, _) => "yes",
+        (false, HealthSeverity::Maintenance) => "no: maintenance",
+        (false, HealthSeverity::Warning) => "no: only_passing",
+        (false, _) if is_node_check => "no: node failed",
+        (false, _) => "no: check failed",
+    };
+    let output = check.map_or("", HealthCheck::one_line_summary);
+    row(&[id, node, &address, status.as_str(), in_dns, output])
+}
