@@ -17,8 +17,10 @@ impl Palette {
 
     /// Colors a known state word or message prefix, and returns any other text unchanged.
     pub(super) fn paint(self, word: &str) -> String {
+        if self == Self::Plain {
+            return word.to_owned();
+        }
         let code = match word {
-            _ if self == Self::Plain => return word.to_owned(),
             "down" | "failed" | "critical" | "no leader" | "error" | "Error" => "1;31",
             "degraded" | "flapping" | "at risk" | "leaving" | "warning" | "Warning" => "1;33",
             "alive" | "passing" | "healthy" => "32",
