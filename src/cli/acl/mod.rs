@@ -1,5 +1,7 @@
 //! Implements the `lictor acl` commands on top of the `/v1/acl/*` endpoints.
 
+mod agent_token;
+
 mod auth_method;
 
 mod binding_rule;
@@ -238,8 +240,14 @@ fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), C
     let context = format!("Failed to set ACL token {kind:?}");
     let path = if kind == "recovery" { "agent_recovery" } else { kind.as_str() };
     let body = json!({ "Token": token }).to_string().into_bytes();
+    // Check first, because a new default token can change the caller's own permissions.
+    let warning = agent_token::find_problem(&client, &flags.client, path, token, output);
     client.fetch(&ApiRequest::put(&context, format!("/v1/agent/token/{path}"), body))?;
-    output.print_line(&format!("ACL token {kind:?} set successfully"))
+    output.print_line(&format!("ACL token {kind:?} set successfully"))?;
+    if let Some(warning) = warning {
+        output.print_diagnostic(&format!("warning: {warning}"));
+    }
+    Ok(())
 }
 
 fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), CliError> {
