@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use serde_json::Value;
 
 use crate::cli::api::catalog::HealthCheck;
 use crate::cli::arguments::warn_ignored_args;
@@ -87,13 +88,72 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.drain.drain {
         drain::confirm_draining_last_instance(&client, &flags.service, &flags.drain, output)?;
     }
-    client.fetch(&request)?;
+    let before = fetch_reason(&client, &flags.service);
+    client.fetch(&request).map_err(|error| suggest_service_ids(&client, &flags.service, error))?;
     output.print_line(&done)?;
+    let note = match before {
+        Ok(None) if !is_enabled => Some("already disabled; nothing changed"),
+        Ok(Some(old)) if is_enabled => match fetch_reason(&client, &flags.service) {
+            Ok(Some(new)) if new == old => Some("already enabled; nothing changed"),
+            Ok(Some(_)) => Some("already enabled; only the reason changed"),
+            _ => None,
+        },
+        _ => None,
+    };
+    if let Some(note) = note {
+        output.print_diagnostic(&format!("note: maintenance was {note}"));
+    }
     if flags.drain.drain {
         drain::wait_until_drained(&client, &flags.service, &flags.drain, output)
     } else {
         Ok(())
     }
+}
+
+/// Returns the maintenance reason of the service, or of the node if `service` is empty. Returns
+/// `None` if it is not in maintenance.
+fn fetch_reason(client: &AgentClient, service: &str) -> Result<Option<String>, CliError> {
+    let id = if service.is_empty() {
+        NODE_MAINTENANCE.to_owned()
+    } else {
+        format!("{SERVICE_MAINTENANCE_PREFIX}{service}")
+    };
+    let mut request = ApiRequest::get("Error querying Consul agent", "/v1/agent/checks");
+    // The filter only shortens the response, so omit it for an ID that would need escaping.
+    if !id.contains(|c: char| c.is_control() || c == '"' || c == '\\') {
+        request = request.with_param("filter", Some(format!("CheckID == \"{id}\"")));
+    }
+    let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.fetch_json(&request)?;
+    Ok(checks.remove(&id).map(|check| check.notes))
+}
+
+/// Adds a hint to a 404 error if `name` is the name of services on this agent instead of an ID.
+fn suggest_service_ids(client: &AgentClient, name: &str, error: CliError) -> CliError {
+    if name.is_empty() || !matches!(error, CliError::HttpStatus { code: 404, .. }) {
+        return error;
+    }
+    let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/services");
+    let services: BTreeMap<String, Value> = client.fetch_json(&request).unwrap_or_default();
+    let has_name = |service: &Value| {
+        service
+            .get("Service")
+            .and_then(Value::as_str)
+            .is_some_and(|it| it.eq_ignore_ascii_case(name))
+    };
+    let matching = services.iter().filter(|(_, service)| has_name(service));
+    let mut ids: Vec<String> = matching.map(|(id, _)| format!("{id:?}")).collect();
+    if ids.is_empty() {
+        return error;
+    }
+    if SUGGESTED_IDS_MAX < ids.len() {
+        let omitted = ids.split_off(SUGGESTED_IDS_MAX).len();
+        ids.push(format!("and {omitted} more"));
+    }
+    let hint = format!(
+        "`-service` takes an ID; on this agent, {name:?} is registered as {}",
+        ids.join(", ")
+    );
+    CliError::WithHint { message: error.to_string(), hint }
 }
 
 /// Prints the node and the services that are in maintenance, in that order. Prints nothing if there
@@ -116,3 +176,5 @@ fn print_maintenance_status(client: &AgentClient, output: &mut Output) -> Result
         blocks.collect::<Vec<_>>().join("\n")
     })
 }
+
+const SUGGESTED_IDS_MAX: usize = 10;
