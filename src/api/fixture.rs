@@ -24,7 +24,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigOutline, LogLevel};
+use lictor_config::{ConfigChange, ConfigOutline, LogLevel};
 use lictor_state::acl::{AclsDisabled, Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::NodeAttributes;
@@ -42,7 +42,7 @@ use crate::router::{HttpService as _, Router};
 use crate::{
     AgentBackend, ApiOptions, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpCaller,
     HttpRules, KeyringFuture, LogSubscription, Metric, MetricSample, MetricsSnapshot,
-    MetricsWindow, OutlineSource, router,
+    MetricsWindow, OutlineSource, ReloadReport, router,
 };
 use lictor_agent::{Agent, AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
 
@@ -129,8 +129,8 @@ struct StubBackend {
 }
 
 impl AgentBackend for StubBackend {
-    fn reload_config(&self) -> BackendFuture<'_> {
-        Box::pin(async { Ok(()) })
+    fn reload_config(&self, _: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
     fn summarize_config(&self, _: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
         Box::pin(async { Ok(ConfigOutline::default()) })

@@ -81,7 +81,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigOutline, LogLevel, UiSettings};
+use lictor_config::{ConfigChange, ConfigOutline, LogLevel, UiSettings};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::selection::DnsProfile;
@@ -122,8 +122,8 @@ pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> +
 
 /// The operations that the API needs from the running agent.
 pub trait AgentBackend: Send + Sync + 'static {
-    /// Reloads the configuration.
-    fn reload_config(&self) -> BackendFuture<'_>;
+    /// Reloads the configuration. The list of changes is empty unless `report` requests it.
+    fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>>;
     /// Returns a summary of the running or on-disk configuration, without secrets.
     fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
@@ -187,6 +187,15 @@ pub enum OutlineSource {
     Running,
     /// The configuration that a reload would read now.
     Files,
+}
+
+/// Selects the result of a reload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReloadReport {
+    /// Only success or failure.
+    Nothing,
+    /// Also the changes. Comparing large zones takes seconds.
+    Changes,
 }
 
 /// A live stream of log lines.

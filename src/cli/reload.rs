@@ -2,7 +2,7 @@
 //! shows what that would change.
 
 use clap::Args;
-use lictor_config::ConfigOutline;
+use lictor_config::{ConfigChange, ConfigOutline};
 
 use crate::cli::arguments::warn_ignored_args;
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
@@ -30,8 +30,14 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let next = client.fetch_json(&config_summary_request().with_param("next", None))?;
         return print_config_changes(&client.fetch_json(&config_summary_request())?, &next, output);
     }
-    client.fetch(&ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]))?;
-    output.print_text("Configuration reload triggered")
+    let request = ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]);
+    let body = client.fetch(&request.with_param("changes", None))?;
+    output.print_text("Configuration reload triggered")?;
+    // Consul and older agents ignore the parameter and return an empty body.
+    match serde_json::from_slice::<Vec<ConfigChange>>(&body) {
+        Ok(changes) => print_changes(&changes, "No changes found.", "Applied", output),
+        Err(_) => Ok(()),
+    }
 }
 
 /// Builds the request for a summary of the agent's running configuration, without secrets
@@ -45,15 +51,24 @@ pub(super) fn print_config_changes(
     next: &ConfigOutline,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let changes = running.diff(next);
-    for change in &changes {
+    print_changes(&running.diff(next), "Nothing would change.", "A reload would apply", output)
+}
+
+/// Prints each change, then a summary that starts with `summary_prefix`.
+fn print_changes(
+    changes: &[ConfigChange],
+    empty_text: &str,
+    summary_prefix: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    for change in changes {
         output.print_line(&change.to_string())?;
     }
     match (changes.len(), changes.iter().filter(|change| change.needs_restart).count()) {
-        (0, _) => output.print_text("Nothing would change."),
-        (_, 0) => output.print_text("A reload would apply all of this."),
+        (0, _) => output.print_text(empty_text),
+        (_, 0) => output.print_text(&format!("{summary_prefix} all of this.")),
         (total, restart_count) => output.print_text(&format!(
-            "A reload would apply {} of {total}; the rest needs a restart.",
+            "{summary_prefix} {} of {total}; the rest needs a restart.",
             total - restart_count
         )),
     }

@@ -29,7 +29,8 @@ pub struct ConfigOutline {
 }
 
 /// An added, changed or removed item in a configuration diff.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct ConfigChange {
     sign: char,
     item: String,
@@ -115,11 +116,14 @@ impl ConfigOutline {
         let all: BTreeSet<&String> = self.items.keys().chain(next.items.keys()).collect();
         let change = |item: &String| {
             let (before, after) = (self.items.get(item), next.items.get(item));
-            let (sign, details) = match (before, after) {
+            let (sign, mut details) = match (before, after) {
                 (None, _) if !item.starts_with(SETTING_PREFIX) => ('+', Vec::new()),
                 (_, None) if !item.starts_with(SETTING_PREFIX) => ('-', Vec::new()),
                 _ => ('~', Some(diff_values([before, after])).filter(|it| !it.is_empty())?),
             };
+            if applies_on(item) == AppliesOn::TlsReload {
+                details.push("a reload applies it to TLS only".to_owned());
+            }
             Some(ConfigChange {
                 sign,
                 item: item.clone(),
@@ -128,6 +132,14 @@ impl ConfigOutline {
             })
         };
         all.into_iter().filter(|item| !self.fixed.contains(*item)).filter_map(change).collect()
+    }
+}
+
+impl ConfigChange {
+    /// Returns the configuration key, or `None` for a service, check, watch or zone.
+    #[must_use]
+    pub fn setting_key(&self) -> Option<&str> {
+        self.item.strip_prefix(SETTING_PREFIX)
     }
 }
 
@@ -254,9 +266,13 @@ fn short_digest(text: &str) -> u32 {
 }
 
 fn needs_restart(item: &str) -> bool {
-    item.strip_prefix(SETTING_PREFIX).is_some_and(|key| {
-        ROWS.iter().any(|row| row.key == key && row.applies_on != AppliesOn::Reload)
-    })
+    applies_on(item) != AppliesOn::Reload
+}
+
+/// Definitions, zones and the keys of the `tls` block have no row. A reload applies all of them.
+fn applies_on(item: &str) -> AppliesOn {
+    let key = item.strip_prefix(SETTING_PREFIX);
+    ROWS.iter().find(|row| Some(row.key) == key).map_or(AppliesOn::Reload, |row| row.applies_on)
 }
 
 const SETTING_PREFIX: &str = "setting ";

@@ -8,7 +8,7 @@ use lictor_agent::Agent;
 use lictor_api::relay::{DatacenterDirectory, Relay};
 use lictor_api::{
     AgentBackend, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
-    KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource,
+    KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
 };
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
@@ -19,7 +19,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigOutline, LogLevel, SeedAddress};
+use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
@@ -45,7 +45,7 @@ use crate::server::telemetry::{host, process};
 /// A request to the agent's main loop, such as a reload or a shutdown.
 pub(in crate::server) enum MainLoopRequest {
     /// Reloads the configuration and replies with the result.
-    Reload(oneshot::Sender<Result<(), String>>),
+    Reload(ReloadReport, oneshot::Sender<Result<Vec<ConfigChange>, String>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// Leaves the cluster and shuts down. The reply is sent once the other members have been
     /// notified.
@@ -118,8 +118,8 @@ impl RunningAgentHandle {
 }
 
 impl AgentBackend for RunningAgentHandle {
-    fn reload_config(&self) -> BackendFuture<'_> {
-        Box::pin(self.send_to_main_loop(MainLoopRequest::Reload))
+    fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>> {
+        Box::pin(self.send_to_main_loop(move |result| MainLoopRequest::Reload(report, result)))
     }
 
     fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline> {

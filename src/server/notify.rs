@@ -24,9 +24,9 @@ pub(in crate::server) fn send_reloading() {
 
 /// Notifies systemd of a reload's result. After a rejected reload the agent is ready too, with its
 /// old configuration.
-pub(in crate::server) fn send_reloaded(result: &Result<(), String>) {
+pub(in crate::server) fn send_reloaded<T>(result: &Result<T, String>) {
     let status = match result {
-        Ok(()) => "ready".to_owned(),
+        Ok(_) => "ready".to_owned(),
         Err(error) => {
             // The protocol is line-based, so send only the first line.
             let reason = error.lines().next().unwrap_or_default();

@@ -101,7 +101,7 @@ fn monitor_logs_each_operator_action() {
     log.expect_line("[INFO]  agent: Changed service: service=filed changed=port by=file");
     log.expect_line(
         "[INFO]  agent: configuration reloaded: services_added=0 services_changed=1 services_removed=0 \
-         settings=DNSOnlyPassing",
+         settings=dns_config.only_passing",
     );
 
     put(

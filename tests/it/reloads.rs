@@ -1,11 +1,11 @@
-//! Changes each setting in turn and checks that a reload applies it exactly if the manual documents
-//! it as reloadable.
+//! Changes each setting in turn and checks that a reload reports it as the manual documents.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use fs_err as fs;
 use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 
 use crate::harness::TestAgent;
 use crate::transcript::repository_root;
@@ -55,6 +55,27 @@ fn reload_applies_settings_documented_as_reloadable() {
         }
     }
     assert!(errors.is_empty(), "\n{errors}");
+}
+
+#[test]
+fn reload_reports_a_pending_restart_every_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    let text = r#"service { name = "web" }
+        acl { tokens { agent = "hunter2" config_file_service_registration = "hunter2" } }"#;
+    fs::write(dir.path().join("a.hcl"), text).unwrap();
+    let reload = || -> Value {
+        serde_json::from_str(&agent.http_ok("PUT", "/v1/agent/reload?changes", "")).unwrap()
+    };
+    let token = |name: &str, needs_restart: bool| {
+        let item = format!("setting acl.tokens.{name}");
+        json!({"Sign": "~", "Item": item, "Details": ["differs"], "NeedsRestart": needs_restart})
+    };
+    let web = json!({"Sign": "+", "Item": "service web", "Details": [], "NeedsRestart": false});
+    let applied = token("config_file_service_registration", false);
+    assert_eq!(reload(), json!([web, token("agent", true), applied]));
+    assert_eq!(reload(), json!([token("agent", true)]));
+    assert_eq!(agent.http_ok("PUT", "/v1/agent/reload", ""), "");
 }
 
 /// Parses a row of the manual's settings table into the key and its type, default and reload

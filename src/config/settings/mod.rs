@@ -34,13 +34,6 @@ macro_rules! settings {
             pub(crate) fn to_json(&self) -> serde_json::Value {
                 [$($($(($debug_name, self.$field.to_json()),)?)+)+].into_iter().collect()
             }
-
-            /// Copies the settings that can change on reload from `source`.
-            pub fn copy_reloadable(&mut self, source: &Self) {
-                $($($(if AppliesOn::$applies_on == AppliesOn::Reload {
-                    self.$field.clone_from(&source.$field);
-                })?)+)+
-            }
         }
     };
 }

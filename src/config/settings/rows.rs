@@ -456,7 +456,7 @@ settings! {
         /// token for DNS queries
         "acl.tokens.dns": Text, "`default`", Restart;
         /// token for services in configuration files that do not set one
-        "acl.tokens.config_file_service_registration": Text, "none", Restart;
+        "acl.tokens.config_file_service_registration": Text, "none", Reload;
         /// accepted and stored; tokens are not replicated
         "acl.tokens.replication": Text, "none", Restart;
     }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use lictor_agent::Agent;
-use lictor_api::{HttpRules, OutlineSource};
+use lictor_api::{HttpRules, OutlineSource, ReloadReport};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
-use lictor_config::{Config, ConfigOutline, ConfigSources};
+use lictor_config::{Config, ConfigChange, ConfigOutline, ConfigSources};
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
@@ -110,7 +110,7 @@ enum MainLoopEvent {
         left: Option<oneshot::Sender<()>>,
     },
     /// Reloads the configuration and sends the result to the channel, if any.
-    Reload(Option<oneshot::Sender<Result<(), String>>>),
+    Reload(ReloadReport, Option<oneshot::Sender<Result<Vec<ConfigChange>, String>>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// The signatures of a zone need renewal. The main loop renews them, so that a renewal and a
     /// reload never overlap.
@@ -154,13 +154,13 @@ impl RunningAgent {
                     drop(reply.send(self.outline(source).await));
                 }
                 MainLoopEvent::RenewSignatures => self.dns.renew_signatures().await,
-                MainLoopEvent::Reload(reply) => {
+                MainLoopEvent::Reload(report, reply) => {
                     notify::send_reloading();
                     let result = tokio::select! {
                         // A stop signal does not wait for a slow reload.
                         biased;
                         () = signals.wait_for_stop_signal() => break (false, None),
-                        result = self.reload_catching_panics() => result,
+                        result = self.reload_catching_panics(report) => result,
                     };
                     notify::send_reloaded(&result);
                     if let Err(error) = &result {
@@ -196,16 +196,16 @@ impl RunningAgent {
             reason = self.backend.wait_for_fatal_raft_error() => MainLoopEvent::RaftFailed(reason),
             _ = signals.hangup.recv() => {
                 tracing::info!(signal = "hangup", "Caught");
-                MainLoopEvent::Reload(None)
+                MainLoopEvent::Reload(ReloadReport::Nothing, None)
             }
             () = wait_for_config_change(config_watcher) => {
                 tracing::info!("configuration files changed, reloading");
-                MainLoopEvent::Reload(None)
+                MainLoopEvent::Reload(ReloadReport::Nothing, None)
             }
             Some(request) = self.requests.recv() => match request {
                 MainLoopRequest::Leave(left) => MainLoopEvent::Stop { is_leave: true, left: Some(left) },
                 MainLoopRequest::Fail(reason) => MainLoopEvent::Failed(reason),
-                MainLoopRequest::Reload(result) => MainLoopEvent::Reload(Some(result)),
+                MainLoopRequest::Reload(report, result) => MainLoopEvent::Reload(report, Some(result)),
                 MainLoopRequest::Outline(source, result) => MainLoopEvent::Outline(source, result),
             },
             () = self.dns.wait_until_renewal_is_due() => MainLoopEvent::RenewSignatures,

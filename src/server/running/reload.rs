@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
-use lictor_api::OutlineSource;
+use lictor_api::{OutlineSource, ReloadReport};
 use lictor_base::supervise::catch_panic_async;
 use lictor_base::tls::AgentTls;
 use lictor_config::{
-    Config, ConfigLoadError, ConfigOutline, ConfigSources, HttpConfig, LoadedConfig,
+    Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,
 };
-use serde_json::Value;
 
 use crate::server::running::RunningAgent;
 use crate::server::{certificates, debug_config, settings};
@@ -19,14 +18,38 @@ use crate::server::{certificates, debug_config, settings};
 impl RunningAgent {
     /// Reloads the configuration. A panic becomes an error, so that a file that triggers a bug
     /// cannot crash the agent.
-    pub(super) async fn reload_catching_panics(&mut self) -> Result<(), String> {
-        let reloaded = catch_panic_async(self.reload()).await;
+    pub(super) async fn reload_catching_panics(
+        &mut self,
+        report: ReloadReport,
+    ) -> Result<Vec<ConfigChange>, String> {
+        let reloaded = catch_panic_async(self.reload_and_report(report)).await;
         reloaded.unwrap_or_else(|panic| Err(format!("the reload panicked: {panic}")))
     }
 
-    /// Reloads the configuration, applying either all changes or none.
-    async fn reload(&mut self) -> Result<(), String> {
-        let (loaded, tls) = load_config_and_certificates(&self.sources)?;
+    /// Reloads the configuration and returns the changes, if requested. They are computed as in a
+    /// dry run, but from the zones that are actually in use afterwards.
+    async fn reload_and_report(
+        &mut self,
+        report: ReloadReport,
+    ) -> Result<Vec<ConfigChange>, String> {
+        if report == ReloadReport::Nothing {
+            return self.reload().await.map(|_| Vec::new());
+        }
+        let (mut before, old_zones) = (self.outline.clone(), self.dns.zone_files.clone());
+        let mut after = self.reload().await?;
+        let new_zones = self.dns.zone_files.clone();
+        let diff = move || {
+            old_zones.add_to_outline(&mut before);
+            new_zones.add_to_outline(&mut after);
+            before.diff(&after)
+        };
+        tokio::task::spawn_blocking(diff).await.map_err(|error| error.to_string())
+    }
+
+    /// Reloads the configuration, applying either all changes or none. Returns the summary of the
+    /// files, without zones.
+    async fn reload(&mut self) -> Result<ConfigOutline, String> {
+        let (loaded, tls) = load_config_and_certificates(&self.sources, &self.config)?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
@@ -41,20 +64,18 @@ impl RunningAgent {
         self.log_level.set_level(loaded.config.log.level);
         self.rules.store(Arc::new(settings::build_http_rules(&loaded.config)));
         self.http_limiter.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
-        let needs_restart = changed_settings_needing_restart(&self.config, &loaded.config);
-        let mut settings = changed_setting_names(&self.config, &loaded.config);
-        settings.retain(|key| !needs_restart.contains(key));
-        for key in &needs_restart {
+        let changes = self.outline.diff(&loaded.outline);
+        for key in setting_keys(&changes, true) {
             tracing::warn!("`{key}` changed, which takes effect at the next start");
         }
         self.debug_config.store(Arc::new(debug_config::to_json(&loaded.config, &self.identity)));
         self.config = loaded.config;
-        self.outline.update_after_reload(loaded.outline);
-        log_reload(&before, &self.agent.local(), &settings);
+        self.outline.update_after_reload(loaded.outline.clone());
+        log_reload(&before, &self.agent.local(), &setting_keys(&changes, false));
         if self.config.tls.settings_per_protocol().any(|files| files.cert_file.is_some()) {
             tracing::info!("certificates reloaded: new connections will use them");
         }
-        Ok(())
+        Ok(loaded.outline)
     }
 
     /// Summarizes either the running configuration or the configuration files on disk, without
@@ -63,12 +84,13 @@ impl RunningAgent {
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, files) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.clone());
+        let running = self.config.clone();
         let work = move || match source {
             OutlineSource::Running => {
                 files.add_to_outline(&mut outline);
                 Ok(outline)
             }
-            OutlineSource::Files => summarize_config_files(&sources),
+            OutlineSource::Files => summarize_config_files(&sources, &running),
         };
         tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
     }
@@ -78,16 +100,54 @@ impl RunningAgent {
 /// signed zones.
 fn load_config_and_certificates(
     sources: &ConfigSources,
+    running: &Config,
 ) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
-    let loaded = loaded.map_err(|error| error.to_string())?;
+    let mut loaded = loaded.map_err(|error| error.to_string())?;
+    retain_startup_settings(&mut loaded.config, running);
+    reject_scripts_until_restart(&loaded.config)?;
     loaded.config.dns_signing.check_keys().map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
     Ok((loaded, tls.map_err(|error| error.to_string())?))
 }
 
-fn summarize_config_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
-    let (LoadedConfig { config, mut outline, .. }, _) = load_config_and_certificates(sources)?;
+/// Restores the settings that need a restart but are also read by reloadable components, so that a
+/// reload does not apply them to DNS or TLS alone.
+fn retain_startup_settings(next: &mut Config, running: &Config) {
+    next.datacenter.clone_from(&running.datacenter);
+    next.server = running.server;
+    next.locality.clone_from(&running.locality);
+    Arc::make_mut(&mut next.dns.selection).locality.clone_from(&running.locality);
+    next.settings.translate_wan_addrs = running.settings.translate_wan_addrs;
+    next.settings.enable_script_checks = running.settings.enable_script_checks;
+    next.settings.enable_local_script_checks = running.settings.enable_local_script_checks;
+    // The listeners for encrypted DNS stay open after their ports are removed from the files.
+    if next.tls.dns.is_none() {
+        next.tls.dns.clone_from(&running.tls.dns);
+    }
+}
+
+/// Rejects script checks that the files allow, but that the running agent does not.
+fn reject_scripts_until_restart(config: &Config) -> Result<(), String> {
+    if config.settings.enable_script_checks || config.settings.enable_local_script_checks {
+        return Ok(());
+    }
+    let mut checks = config.services.iter().flat_map(|it| &it.checks).chain(&config.checks);
+    match checks.find(|check| check.probe.runs_user_program()) {
+        Some(check) => Err(format!(
+            "check `{}` runs a program, and enabling script checks needs a restart",
+            check.id
+        )),
+        None => Ok(()),
+    }
+}
+
+fn summarize_config_files(
+    sources: &ConfigSources,
+    running: &Config,
+) -> Result<ConfigOutline, String> {
+    let (LoadedConfig { config, mut outline, .. }, _) =
+        load_config_and_certificates(sources, running)?;
     let mut loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
     let signed = config.dns_signing.check_zones(&mut loaded);
@@ -98,8 +158,14 @@ fn summarize_config_files(sources: &ConfigSources) -> Result<ConfigOutline, Stri
     Ok(outline)
 }
 
+/// Returns the keys of the changed settings that need a restart, or of those that do not.
+fn setting_keys(changes: &[ConfigChange], needs_restart: bool) -> Vec<&str> {
+    let selected = changes.iter().filter(|change| change.needs_restart == needs_restart);
+    selected.filter_map(ConfigChange::setting_key).collect()
+}
+
 /// Logs a summary of a reload. The individual service changes have already been logged.
-fn log_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
+fn log_reload(before: &LocalView, after: &LocalView, settings: &[&str]) {
     let (mut added, mut changed, mut removed) = (0, 0, 0);
     for difference in before.services.diff(&after.services) {
         match difference {
@@ -116,40 +182,4 @@ fn log_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
         settings,
         "configuration reloaded"
     );
-}
-
-/// Returns the changed settings that a reload cannot apply, by their names in `/v1/agent/self`.
-pub(super) fn changed_settings_needing_restart(before: &Config, after: &Config) -> Vec<String> {
-    let mut fixed = after.clone();
-    // Reset all reloadable settings to their old values. Any remaining difference needs a restart.
-    fixed.services.clone_from(&before.services);
-    fixed.checks.clone_from(&before.checks);
-    fixed.dns.clone_from(&before.dns);
-    fixed.dns_access.clone_from(&before.dns_access);
-    fixed.forward.clone_from(&before.forward);
-    fixed.settings.copy_reloadable(&before.settings);
-    fixed.domain.clone_from(&before.domain);
-    fixed.tls.clone_from(&before.tls);
-    fixed.alt_domain.clone_from(&before.alt_domain);
-    fixed.log.level = before.log.level;
-    let head_bytes_max = fixed.http.header_bytes_max;
-    fixed.http = HttpConfig { header_bytes_max: head_bytes_max, ..before.http.clone() };
-    fixed.limits.http_max_conns_per_client = before.limits.http_max_conns_per_client;
-    fixed.leave_on_terminate = before.leave_on_terminate;
-    fixed.skip_leave_on_interrupt = before.skip_leave_on_interrupt;
-    changed_setting_names(before, &fixed)
-}
-
-/// Returns the changed settings, by their names in `/v1/agent/self`.
-fn changed_setting_names(before: &Config, after: &Config) -> Vec<String> {
-    // The JSON hides the encryption key, so compare it separately.
-    let key = (before.encryption != after.encryption).then(|| "EncryptKey".to_owned());
-    let (Value::Object(before), Value::Object(after)) = (before.debug_json(), after.debug_json())
-    else {
-        return Vec::new();
-    };
-    let others = after.keys().filter(|key| before.get(*key) != after.get(*key)).cloned();
-    // The JSON omits an unset locality.
-    let is_removed = before.contains_key("Locality") && !after.contains_key("Locality");
-    key.into_iter().chain(others).chain(is_removed.then(|| "Locality".to_owned())).collect()
 }

@@ -1,8 +1,7 @@
 use std::process::Command;
 
-use lictor_config::{FlagSetting, LogLevel};
+use lictor_config::FlagSetting;
 
-use super::reload::changed_settings_needing_restart;
 use super::*;
 use crate::server::sockets::InheritedSockets;
 use crate::server::{install_panic_hook, start};
@@ -64,23 +63,3 @@ fn run_agent_until_raft_panics() {
 
 /// Environment variable that is set when a test runs in its own subprocess.
 const SUBPROCESS_ENV: &str = "LICTOR_TEST_ALONE";
-
-/// Asserts which settings need a restart after `change` is applied.
-fn check(change: impl FnOnce(&mut Config), expected: &[&str]) {
-    let before = Config::new(true);
-    let mut after = before.clone();
-    change(&mut after);
-    assert_eq!(changed_settings_needing_restart(&before, &after), expected);
-}
-
-#[test]
-fn only_non_reloadable_keys_need_a_restart() {
-    check(|_| {}, &[]);
-    check(|config| config.domain = "example".to_owned(), &[]);
-    check(|config| config.dns.only_passing = true, &[]);
-    check(|config| config.log.level = LogLevel::Debug, &[]);
-    check(|config| config.http.blocked_endpoints = vec!["/v1/kv".to_owned()], &[]);
-    check(|config| config.limits.http_max_conns_per_client = 1, &[]);
-    check(|config| config.http.header_bytes_max = 8_192, &["HTTPMaxHeaderBytes"]);
-    check(|config| config.ports.http = Some(1), &["HTTPAddrs", "HTTPPort"]);
-}

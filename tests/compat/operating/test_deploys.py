@@ -63,7 +63,9 @@ class Deploys(Place):
         self.assertEqual(server.run("reload", "-dry-run"), manual("operations", "A reload would"))
         self.assertIn(manual("operations", "A reload would"), self.sh(server, "cp -r conf new; lictor validate -diff new"))
         self.assertEqual(list(server.get("agent/services")), ["web"])
-        server.run("reload")
+        self.assertEqual(server.run("reload").splitlines(), [
+            "Configuration reload triggered", *manual("operations", "A reload would").splitlines()[:-1],
+            "Applied 3 of 4; the rest needs a restart."])
         self.write("conf/a.hcl", files + 'acl { tokens { agent = "hunter2" } } node_meta { api_key = "hunter2" }')
         self.assertEqual(server.run("reload", "-dry-run").splitlines()[:-1], [
             "- service api",

@@ -27,7 +27,7 @@ use crate::request::filter::FilterSchema;
 use crate::request::guard::PermissionExt as _;
 use crate::response::{empty_ok_response, json, json_response_without_index};
 use crate::router::{Routes, get, put};
-use crate::{Api, OutlineSource};
+use crate::{Api, OutlineSource, ReloadReport};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -132,12 +132,18 @@ async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiEr
     Ok(empty_ok_response())
 }
 
+/// Reloads the configuration. With `?changes`, returns what was applied and what needs a restart.
 async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
-    api.services.backend.reload_config().await.map_err(ApiError::Refused)?;
-    Ok(empty_ok_response())
+    let report =
+        if call.bool_param("changes")? { ReloadReport::Changes } else { ReloadReport::Nothing };
+    let changes = api.services.backend.reload_config(report).await.map_err(ApiError::Refused)?;
+    match report {
+        ReloadReport::Nothing => Ok(empty_ok_response()),
+        ReloadReport::Changes => json(call.pretty, &changes),
+    }
 }
 
 /// Returns a summary of the running configuration, without secrets. With `?next`, previews a reload
