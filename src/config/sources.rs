@@ -24,6 +24,7 @@ use crate::flags::flag_to_document;
 use crate::keys::CONFIG_SCHEMA;
 use crate::outline::{ConfigOutline, is_secret_key};
 use crate::schema::{self, InputOrigin, SchemaError, SchemaErrorKind};
+use crate::service::SERVICE_SCHEMA;
 use crate::value::{ConfigValue, ValueKind};
 use crate::{hcl, json};
 
@@ -230,9 +231,19 @@ impl MergedSources {
 
     /// Validates a document and merges it over the earlier sources.
     fn add_document(&mut self, document: ConfigValue) {
+        let missing_block = missing_definition_block(&document);
         let (value, validator) =
             schema::validate_document(InputOrigin::Operator, document, &CONFIG_SCHEMA);
-        self.errors.extend(validator.errors.iter().map(to_config_error));
+        self.errors.extend(validator.errors.iter().map(|violation| {
+            let error = to_config_error(violation);
+            match (missing_block, &violation.kind, violation.path.as_slice()) {
+                (Some(block), SchemaErrorKind::UnknownKey { .. }, [_]) => error.with_hint(format!(
+                    "this looks like a request body for the HTTP API; in a configuration file, \
+                     wrap it in `{block}`: `{{\"{block}\": {{…}}}}`"
+                )),
+                _ => error,
+            }
+        }));
         self.warn_of_duplicates(&validator.duplicates);
         self.no_effect_keys.extend(validator.no_effect_keys);
         let file = Path::new(&*value.location.source);
@@ -278,6 +289,29 @@ fn is_service_or_check_key(key: &str) -> bool {
     ["service", "check"].iter().any(|name| name.eq_ignore_ascii_case(key))
 }
 
+/// Returns the block that should enclose `document`, if the document is a bare service or check
+/// definition as the HTTP API accepts it.
+fn missing_definition_block(document: &ConfigValue) -> Option<&'static str> {
+    let ValueKind::Object(fields) = &document.kind else { return None };
+    let has_key = |key: &str| fields.iter().any(|field| field.key.eq_ignore_ascii_case(key));
+    let has_agent_setting = fields.iter().any(|field| {
+        CONFIG_SCHEMA.find_key(&field.key).is_some()
+            && SERVICE_SCHEMA.find_key(&field.key).is_none()
+    });
+    let block = if has_key("ttl") || has_key("interval") { "check" } else { "service" };
+    (has_key("name") && !has_agent_setting).then_some(block)
+}
+
+/// Returns whether `key` is in a service block, and is another tool's name for a health check.
+fn is_check_synonym(block: &str, key: &str) -> bool {
+    let key = key.replace(['_', '-'], "").to_ascii_lowercase();
+    ["service", "services"].iter().any(|name| name.eq_ignore_ascii_case(block))
+        && matches!(
+            key.trim_end_matches('s'),
+            "health" | "healthcheck" | "healthprobe" | "probe" | "livenessprobe" | "readinessprobe"
+        )
+}
+
 /// Converts a schema violation to the error reported for configuration files.
 pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
     let path: String = violation.path.join(".").chars().take(KEY_PRINTED_CHARS_MAX).collect();
@@ -286,6 +320,9 @@ pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
             let error =
                 ConfigError::at(&violation.location, format!("invalid config key `{path}`"));
             match (nearest, is_object, violation.path.as_slice()) {
+                (_, _, [block, key]) if is_check_synonym(block, key) => {
+                    error.with_hint("did you mean `check`?")
+                }
                 (Some(nearest), _, _) => error.with_hint(format!("did you mean `{nearest}`?")),
                 (None, true, [block, label]) if is_service_or_check_key(block) => error.with_hint(
                     format!("a block label does not set the name; write `{block} {{ name = \"{label}\" … }}`"),
