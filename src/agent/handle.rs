@@ -25,6 +25,7 @@ use crate::events::{EventOutcome, SharedEventLog};
 use crate::local::ExistingChecks;
 use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
+use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
 use crate::{AgentError, AgentOptions, FileDefinitions, LocalView, sync};
@@ -42,6 +43,7 @@ pub struct Agent {
     progress: watch::Receiver<SyncProgress>,
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
+    refused: Arc<Mutex<RefusedRegistrations>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
     events: Arc<SharedEventLog>,
@@ -120,6 +122,7 @@ impl Agent {
             tasks.clone(),
         )?;
         let history = task.history.clone();
+        let refused = Arc::new(Mutex::new(RefusedRegistrations::default()));
         let mut syncer = CatalogSyncer {
             options,
             local: Arc::clone(&local),
@@ -132,6 +135,7 @@ impl Agent {
             baseline: None,
             log: Mutex::default(),
             dropped_fields: Mutex::default(),
+            refused: Arc::clone(&refused),
         };
         let (stop_sync, mut component) =
             (stop.clone(), TaskSupervisor::new("synchronisation", &stop));
@@ -156,11 +160,19 @@ impl Agent {
             generation,
             progress,
             leave,
+            refused,
             history,
             events,
             remote_jobs,
             tasks,
         })
+    }
+
+    /// Returns a bounded list of messages about the registrations that the servers currently
+    /// refuse.
+    #[must_use]
+    pub fn refused_registrations(&self) -> Vec<String> {
+        lock(&self.refused).messages()
     }
 
     /// Returns a snapshot of the locally registered services and checks.

@@ -22,6 +22,8 @@ pub(crate) mod old_servers;
 
 mod log;
 
+pub(crate) mod refusals;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -25,6 +25,7 @@ use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::old_servers::{self, DroppedFields};
+use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
@@ -68,6 +69,7 @@ pub(crate) struct CatalogSyncer {
     pub(crate) baseline: Option<Box<SyncBaseline>>,
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) dropped_fields: Mutex<DroppedFields>,
+    pub(crate) refused: Arc<Mutex<RefusedRegistrations>>,
 }
 
 /// Receives the request to leave the cluster, which carries a channel for the result.
@@ -125,6 +127,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => break,
             compared = syncer.sync_once(&due, extent) => compared,
         };
+        lock(&syncer.refused).finish_sync();
         let local = syncer.local.load();
         let is_failing = |id: &CheckId| {
             local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
@@ -322,6 +325,7 @@ impl CatalogSyncer {
                 Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
                     tracing::warn!(error = %reject, "the catalog rejected an update from this agent");
+                    lock(&self.refused).record(subject, reject.to_string());
                     SyncOutcome::Refused
                 }
             },
@@ -337,10 +341,12 @@ impl CatalogSyncer {
             ) => SyncOutcome::NoLeader,
             Err(ProposeError::Denied) => {
                 tracing::warn!(subject, "{}", acl_denial_hint(&principal));
+                lock(&self.refused).record(subject, acl_denial_hint(&principal).to_owned());
                 SyncOutcome::Refused
             }
             Err(error @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
                 tracing::warn!(subject, error = %error, "cannot sync this agent's state to the catalog");
+                lock(&self.refused).record(subject, error.to_string());
                 SyncOutcome::Refused
             }
         }
