@@ -147,6 +147,11 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
     /// Returns the configuration as JSON, for `DebugConfig` in `/v1/agent/self`.
     fn debug_config(&self) -> serde_json::Value;
+    /// Returns why this agent has no server or no leader, if the cause is known. Callers without a
+    /// token receive the message, so it contains no names or addresses.
+    fn unavailability_hint(&self) -> Option<String> {
+        None
+    }
     /// Returns `Stats` for `/v1/agent/self`, keyed by section and then by name.
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
     /// Returns the metrics collected in `window`.

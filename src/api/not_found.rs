@@ -3,7 +3,9 @@
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
 
+use crate::error::ApiError;
 use crate::request::unread_body;
 
 /// Responds with 404, unless the path is an API path with repeated slashes: `//v1//status/…` is
@@ -13,7 +15,8 @@ pub(crate) async fn handle_unknown_path(request: Request) -> Response {
     let path = request.uri().path();
     let collapsed = collapse_slashes(path);
     if collapsed == path || collapsed.split('/').nth(1) != Some("v1") {
-        return drain_body_and_respond(request, StatusCode::NOT_FOUND.into_response()).await;
+        let error = ApiError::NotFound(UNKNOWN_PATH_MESSAGE.to_owned());
+        return drain_body_and_respond(request, error.into_response()).await;
     }
     let is_read = request.method() == Method::GET;
     let status =

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method};
+use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, ready};
 use ipnet::IpNet;
+use lictor_base::model::http::HINT_HEADER;
 use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
 use lictor_state::acl::TokenError;
 use lictor_state::catalog::reply::Topic;
@@ -123,6 +124,7 @@ pub(crate) fn serve_request(
             unread_body::drain_unread_body(unread, &mut response).await;
         }
         translate::add_translate_addresses_header(&api, &mut response);
+        add_unavailability_hint(&api, &mut response);
         for (name, value) in &rules.response_headers {
             response.headers_mut().insert(name.clone(), value.clone());
         }
@@ -139,6 +141,18 @@ pub(crate) fn serve_request(
             client,
             if accepts_gzip { gzip::compress_response(response).await } else { response },
         )
+    }
+}
+
+/// Adds the reason why this agent has no server or no leader to a 500 response, and to a 403
+/// response, because such an agent cannot resolve tokens. A forwarded response keeps the server's
+/// reason.
+fn add_unavailability_hint(api: &Api, response: &mut Response) {
+    if matches!(response.status().as_u16(), 403 | 500)
+        && let Some(hint) = api.services.backend.unavailability_hint()
+        && let Ok(value) = HeaderValue::from_str(&hint)
+    {
+        response.headers_mut().entry(HINT_HEADER).or_insert(value);
     }
 }
 

@@ -33,6 +33,7 @@ use crate::server::clock;
 use crate::server::cluster::ClusterRole;
 use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::cluster::pool::PoolHandle;
+use crate::server::cluster::unavailability::Unavailability;
 use crate::server::diagnostics::ClusterDiagnostics;
 use crate::server::dns::responder::DnsResponder;
 use crate::server::settings::ServerIdentity;
@@ -222,6 +223,12 @@ impl AgentBackend for RunningAgentHandle {
 
     fn debug_config(&self) -> Value {
         (**self.config.load()).clone()
+    }
+
+    fn unavailability_hint(&self) -> Option<String> {
+        Unavailability::diagnose(&self.members, self.role.remote_catalog())
+            .as_ref()
+            .map(Unavailability::summary)
     }
 
     fn stats(&self) -> AgentStats {

@@ -15,6 +15,7 @@ use lictor_state::catalog::reply::Topic;
 
 use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::server::cluster::pool::PoolHandle;
+use crate::server::cluster::unavailability::Unavailability;
 
 /// Waits until the agent is in sync with the catalog, and the catalog has the node's `serfHealth`
 /// check, its coordinate and the initial management token. The first query after `ready` can then
@@ -57,7 +58,13 @@ pub(in crate::server) async fn wait_until_ready(
     let has_peers = !config.join.start_join.is_empty()
         || !config.join.retry_join.is_empty()
         || 1 < members.members().len();
-    if config.server && has_peers {
+    let remote =
+        if let CatalogBackend::Remote(remote) = &catalog.backend { Some(remote) } else { None };
+    if let Some(reason) = Unavailability::diagnose(members, remote) {
+        tracing::warn!(%reason, "this agent's services are not in the catalog yet; the agent keeps trying");
+    } else if let Some(reason) = agent.refused_registrations().first() {
+        tracing::warn!(%reason, "not all of this agent's registrations are in the catalog; the agent keeps trying");
+    } else if config.server && has_peers {
         tracing::warn!(
             "the cluster has no leader yet to accept this agent's services; the agent keeps trying"
         );
@@ -66,12 +73,14 @@ pub(in crate::server) async fn wait_until_ready(
             "the servers have not accepted this agent's services yet; the agent keeps trying. If this is the only \
              server, start it with `-bootstrap-expect 1`"
         );
-    } else if let CatalogBackend::Remote(remote) = &catalog.backend
+    } else if let Some(remote) = remote
         && members.members().iter().any(Member::is_server)
         && let Err(error) =
             remote.cache.fetch_at_least_revision(&ExcerptKey::Node(node.clone()), Revision(0)).await
     {
         tracing::warn!(error = %error, "this agent's services are not in the catalog yet; the agent keeps trying");
+    } else if has_peers {
+        tracing::warn!("no server has accepted this agent's services yet; the agent keeps trying");
     } else {
         tracing::warn!(
             "no server has accepted this agent's services yet; the agent keeps trying. Use \

@@ -111,7 +111,8 @@ async fn unknown_paths_are_not_found() {
             &[line],
             expect![[r#"
             404
-        "#]],
+            content-type: text/plain; charset=utf-8
+            Unknown path: `lictor help http-api` lists the endpoints"#]],
         )
         .await;
     }

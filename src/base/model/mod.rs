@@ -80,6 +80,8 @@ pub mod autopilot;
 
 pub mod transport;
 
+pub mod http;
+
 pub mod repeats;
 
 pub mod explanation;

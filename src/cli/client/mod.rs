@@ -5,6 +5,7 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::http::{HINT_HEADER, UNKNOWN_PATH_MESSAGE};
 use lictor_base::model::limits;
 use lictor_base::model::redact::redact;
 use reqwest::Method;
@@ -95,6 +96,8 @@ pub(super) struct HttpResponse {
     pub(super) index: u64,
     /// Whether the `X-Consul-KnownLeader` header is `true`.
     pub(super) has_leader: bool,
+    /// The agent's explanation of why it has no server or no leader.
+    cause: Option<String>,
     pub(super) body: Vec<u8>,
 }
 
@@ -104,14 +107,15 @@ impl HttpResponse {
         if self.status == 200 {
             Ok(self.body)
         } else {
-            Err(http_status_error(context, self.status, &self.body))
+            Err(http_status_error(context, self.status, &self.body, self.cause))
         }
     }
 
-    /// Returns the body, or `None` for a 404 with an empty body. Any other status except 200 is an
-    /// error.
+    /// Returns the body, or `None` for a 404 with an empty body or for an unknown path. Any other
+    /// status except 200 is an error.
     pub(super) fn into_optional_body(self, context: &str) -> Result<Option<Vec<u8>>, CliError> {
-        if self.status == 404 && self.body.is_empty() {
+        let is_unknown_path = self.body == UNKNOWN_PATH_MESSAGE.as_bytes();
+        if self.status == 404 && (self.body.is_empty() || is_unknown_path) {
             return Ok(None);
         }
         self.into_body(context).map(Some)
@@ -226,8 +230,9 @@ impl AgentClient {
         self.remember_if_acl_filtered(&response);
         let status = response.status().as_u16();
         if status != 200 {
+            let cause = hint_header(&response);
             let body = response.bytes().await.map_err(unreachable)?;
-            return Err(http_status_error(request.context, status, &body));
+            return Err(http_status_error(request.context, status, &body, cause));
         }
         while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
             on_chunk(&chunk)?;
@@ -330,7 +335,8 @@ impl AgentClient {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(HttpResponse { status: response.status().as_u16(), index, has_leader, body })
+        let cause = hint_header(&response);
+        Ok(HttpResponse { status: response.status().as_u16(), index, has_leader, cause, body })
     }
 
     fn remember_if_acl_filtered(&self, response: &reqwest::Response) {
@@ -391,9 +397,13 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
     })
 }
 
-fn http_status_error(context: &str, status: u16, body: &[u8]) -> CliError {
+fn hint_header(response: &reqwest::Response) -> Option<String> {
+    response.headers().get(HINT_HEADER)?.to_str().ok().map(str::to_owned)
+}
+
+fn http_status_error(context: &str, status: u16, body: &[u8], cause: Option<String>) -> CliError {
     let body = String::from_utf8_lossy(body).trim_end().to_owned();
-    CliError::HttpStatus { context: context.to_owned(), code: status, body }
+    CliError::HttpStatus { context: context.to_owned(), code: status, body, cause }
 }
 
 /// Returns the message of the innermost source of a reqwest error, such as "Connection refused".

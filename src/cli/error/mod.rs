@@ -6,6 +6,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
+use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
 
@@ -42,6 +43,8 @@ pub(super) enum CliError {
         code: u16,
         /// The response body, which contains the agent's error message.
         body: String,
+        /// The agent's explanation of why it has no server or no leader.
+        cause: Option<String>,
     },
     /// The response could not be decoded.
     #[error("{context}: invalid response: {reason}")]
@@ -162,6 +165,15 @@ impl CliError {
             Self::Arguments(error) => error.hint(),
             Self::WithHint { hint, .. } => Some(hint.clone()),
             Self::Unreachable { hint, .. } => Some((*hint).to_owned()),
+            Self::HttpStatus { body, cause: Some(cause), .. }
+                if body.contains("No cluster leader")
+                    || body.contains("No known Consul servers") =>
+            {
+                Some(cause.clone())
+            }
+            Self::HttpStatus { code: 403, cause: Some(cause), .. } => {
+                Some(format!("the agent cannot look up tokens at the moment: {cause}"))
+            }
             Self::HttpStatus { code, body, .. } => {
                 hint_for_http_status(*code, body).map(str::to_owned)
             }
@@ -220,7 +232,7 @@ fn hint_for_http_status(code: u16, body: &str) -> Option<&'static str> {
              `acl-bootstrap-reset` in the data dir of this server, and repeat the command",
         ),
         403 => Some("set a token with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
-        404 if body.is_empty() => {
+        404 if body.is_empty() || body == UNKNOWN_PATH_MESSAGE => {
             Some("the agent or its server may be an older version without this feature")
         }
         413 => Some(

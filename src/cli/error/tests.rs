@@ -92,6 +92,24 @@ fn an_agent_without_servers_has_a_hint() {
 }
 
 #[test]
+fn a_cause_from_the_agent_replaces_the_generic_hint() {
+    let error = CliError::HttpStatus {
+        context: "Error listing nodes".to_owned(),
+        code: 500,
+        body: "No cluster leader".to_owned(),
+        cause: Some("1 of 3 expected servers are known".to_owned()),
+    };
+    check(
+        &error,
+        1,
+        &expect![[r"
+        Error listing nodes: Unexpected response code: 500 (No cluster leader)
+        hint: 1 of 3 expected servers are known
+    "]],
+    );
+}
+
+#[test]
 fn invalid_response_has_a_hint() {
     let error = CliError::InvalidResponse {
         context: "Error querying agent".to_owned(),
@@ -115,7 +133,8 @@ fn a_failed_write_reaches_the_caller() {
 }
 
 fn status_error(code: u16, body: &str) -> CliError {
-    CliError::HttpStatus { context: "Error listing nodes".to_owned(), code, body: body.to_owned() }
+    let context = "Error listing nodes".to_owned();
+    CliError::HttpStatus { context, code, body: body.to_owned(), cause: None }
 }
 
 /// Prints an error, and checks the exit code and the output on stderr.

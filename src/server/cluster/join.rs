@@ -103,7 +103,7 @@ impl PoolJoiner {
         let (mut delays, mut warn_at) =
             (backoff_delays(*retry_interval), Instant::now() + WARN_AFTER);
         loop {
-            let reason = match self.pool.join(seeds).await {
+            let reason = match self.pool.join_and_record(seeds).await {
                 Ok(_) if !self.pool.is_lan_or_has_remote_member() => {
                     "no server of another datacenter answered".to_owned()
                 }
@@ -139,7 +139,7 @@ impl PoolJoiner {
         let JoinSettings { retry_join: seeds, retry_interval, .. } = &self.settings;
         let mut delays = backoff_delays(*retry_interval);
         while !self.pool.has_other_servers() {
-            if let Err(reason) = self.pool.join(seeds).await {
+            if let Err(reason) = self.pool.join_and_record(seeds).await {
                 tracing::debug!(reason, "no other server is at {} yet", format_seeds(seeds));
             }
             sleep(delays.next().unwrap_or_default()).await;

@@ -17,6 +17,8 @@ pub(in crate::server) mod sockets;
 
 pub(in crate::server) mod bootstrap;
 
+pub(in crate::server) mod unavailability;
+
 mod join;
 
 mod autopilot;
@@ -178,6 +180,14 @@ impl ClusterRole {
         match self {
             Self::Server(bootstrap) => bootstrap.operator_warning(),
             Self::Client(remote) => remote.notice(),
+        }
+    }
+
+    /// Returns the connection to the servers, if this is a client agent.
+    pub(in crate::server) fn remote_catalog(&self) -> Option<&RemoteCatalog> {
+        match self {
+            Self::Server(_) => None,
+            Self::Client(remote) => Some(remote),
         }
     }
 

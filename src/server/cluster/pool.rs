@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -11,6 +11,7 @@ use lictor_agent::Agent;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::lock::lock;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::gossip::{
@@ -41,6 +42,8 @@ pub(in crate::server) struct PoolHandle {
     pool: Option<GossipPool>,
     members: watch::Receiver<Arc<Vec<Member>>>,
     started: Instant,
+    /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
+    join_error: Arc<Mutex<Option<String>>>,
 }
 
 impl PoolHandle {
@@ -53,9 +56,10 @@ impl PoolHandle {
         seed: u64,
         stop: &CancellationToken,
     ) -> Result<Self, ServerError> {
+        let join_error = Arc::default();
         let Some(sockets) = sockets else {
             let members = watch::channel(Arc::new(vec![own])).1;
-            return Ok(Self { kind, pool: None, members, started: clock::monotonic() });
+            return Ok(Self { kind, pool: None, members, started: clock::monotonic(), join_error });
         };
         let (join, timing, datacenter, file) = match kind {
             PoolKind::Lan => {
@@ -83,7 +87,13 @@ impl PoolHandle {
         };
         let pool =
             GossipPool::start(&options, sockets, stop.clone()).map_err(ServerError::Gossip)?;
-        Ok(Self { kind, members: pool.members(), pool: Some(pool), started: clock::monotonic() })
+        Ok(Self {
+            kind,
+            members: pool.members(),
+            pool: Some(pool),
+            started: clock::monotonic(),
+            join_error,
+        })
     }
 
     pub(super) fn kind(&self) -> PoolKind {
@@ -163,6 +173,19 @@ impl PoolHandle {
             0 => Err(errors.join("; ")),
             answered => Ok(answered),
         }
+    }
+
+    /// Joins the `retry_join` addresses like [`Self::join`], and records the result for
+    /// [`Self::join_error`].
+    pub(super) async fn join_and_record(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
+        let result = self.join(seeds).await;
+        *lock(&self.join_error) = result.as_ref().err().cloned();
+        result
+    }
+
+    /// Returns why the latest attempt to join the `retry_join` addresses failed.
+    pub(super) fn join_error(&self) -> Option<String> {
+        lock(&self.join_error).clone()
     }
 
     /// Joins the seed addresses that do not belong to a live member of the pool. `known` collects

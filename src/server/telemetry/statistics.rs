@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use lictor_agent::LocalView;
 use lictor_api::AgentBackend as _;
 use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::terminal::escape_for_terminal;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_cluster::remote::PrefetchState;
@@ -15,6 +16,7 @@ use lictor_state::cluster::ClusterStatus;
 use crate::server::api_backend::RunningAgentHandle;
 use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::cluster::pool::PoolHandle;
+use crate::server::cluster::unavailability::Unavailability;
 use crate::server::telemetry::process;
 
 /// Statistics by section and key.
@@ -40,7 +42,6 @@ impl StatsCollector<'_> {
             ("build", build_info_section()),
             ("catalog", self.catalog_section()),
             ("consul", self.consul_section()),
-            ("notices", self.operator_warnings_section()),
             ("raft", self.raft_section()),
             ("runtime", runtime_section()),
             ("serf_lan", self.gossip_section(&members, self.handle.agent.event_lamport_time())),
@@ -51,24 +52,37 @@ impl StatsCollector<'_> {
         let section = |(name, pairs): (&str, StatsSection)| {
             (name.to_owned(), pairs.into_iter().map(text).collect())
         };
-        sections.into_iter().filter(|(_, pairs)| !pairs.is_empty()).map(section).collect()
+        let mut stats: AgentStats = sections.into_iter().map(section).collect();
+        stats.insert("notices".to_owned(), self.operator_warnings_section());
+        stats.retain(|_, pairs| !pairs.is_empty());
+        stats
     }
 
     /// Returns the current conditions that need an operator's attention. `lictor status` prints
-    /// each message.
-    fn operator_warnings_section(&self) -> StatsSection {
+    /// each message. The messages reveal no more than the log, which `agent:read` also grants.
+    fn operator_warnings_section(&self) -> BTreeMap<String, String> {
         let blocked_udp = |pool: &PoolHandle| {
             pool.members_unreachable_over_udp().map(|blocked| blocked.to_string())
         };
         let prefetch =
             self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
+        // The `cluster` notice already describes `OtherCluster`.
+        let unavailable =
+            Unavailability::diagnose(&self.handle.members, self.handle.role.remote_catalog())
+                .filter(|reason| *reason != Unavailability::OtherCluster)
+                .map(|reason| to_notice(&format!("The catalog is unavailable: {reason}")));
+        let refused = self.handle.agent.refused_registrations().into_iter().enumerate();
+        let refused = refused.map(|(at, message)| (format!("refused_{at}"), to_notice(&message)));
         let notices = [
+            ("catalog", unavailable),
             ("cluster", self.handle.role.operator_warning()),
             ("prefetch", prefetch),
             ("serf_lan_udp", blocked_udp(&self.handle.members)),
             ("serf_wan_udp", self.handle.wan_members.as_ref().and_then(blocked_udp)),
         ];
-        notices.into_iter().filter_map(|(key, message)| Some((key, message?))).collect()
+        let notices =
+            notices.into_iter().filter_map(|(key, message)| Some((key.to_owned(), message?)));
+        notices.chain(refused).collect()
     }
 
     /// Returns the `serf_lan` or `serf_wan` statistics for a gossip pool with the given members.
@@ -190,6 +204,14 @@ impl StatsCollector<'_> {
     }
 }
 
+/// Truncates a message that may quote users or other agents, and escapes its control characters.
+fn to_notice(message: &str) -> String {
+    let mut chars = message.chars();
+    let mut notice: String = chars.by_ref().take(NOTICE_CHARS_MAX).collect();
+    notice.extend(chars.next().map(|_| '…'));
+    escape_for_terminal(notice.as_bytes(), &[])
+}
+
 fn build_info_section() -> StatsSection {
     vec![
         ("prerelease", PRERELEASE.to_owned()),
@@ -217,6 +239,8 @@ fn runtime_section() -> StatsSection {
         ("os", std::env::consts::OS.to_owned()),
     ]
 }
+
+const NOTICE_CHARS_MAX: usize = 500;
 
 /// The pre-release suffix of the version. Empty for a release.
 const PRERELEASE: &str = env!("CARGO_PKG_VERSION_PRE");

@@ -36,6 +36,8 @@ struct RouteState {
     last_failure: Instant,
     /// The start of the current outage, if no known server is reachable.
     all_lost_since: Option<Instant>,
+    /// The error of the latest failed call. `None` while a server is reachable.
+    last_error: Option<String>,
     rng: fastrand::Rng,
 }
 
@@ -57,6 +59,7 @@ impl ServerRoute {
             lost: BTreeMap::new(),
             last_failure: now,
             all_lost_since: Some(now),
+            last_error: None,
             rng: fastrand::Rng::with_seed(seed),
         };
         let shared = ServerRouteInner { state: Mutex::new(state), current: watch::channel(None).0 };
@@ -108,7 +111,16 @@ impl ServerRoute {
                 self.mark_unreachable(server, ConnectionFailure::TimedOut);
             }
         }
+        if let Err(error) = &result {
+            self.update_state(|state| state.last_error = Some(error.to_string()));
+        }
         result.inspect_err(|_| self.fail_over(server))
+    }
+
+    /// Returns the error of the latest call, if no server is reachable.
+    #[must_use]
+    pub fn outage_reason(&self) -> Option<String> {
+        lock(&self.shared.state).last_error.clone()
     }
 
     fn mark_reachable(&self, server: SocketAddr) {
@@ -209,6 +221,7 @@ impl ServerRoute {
         update(&mut state);
         if state.servers.iter().any(|server| !state.lost.contains_key(server)) {
             state.all_lost_since = None;
+            state.last_error = None;
         } else {
             state.all_lost_since.get_or_insert_with(Instant::now);
         }

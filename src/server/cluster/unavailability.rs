@@ -1,0 +1,137 @@
+//! Determines why this agent has no server or no leader, for notices, hints and the log.
+
+use std::fmt;
+
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_cluster::leader::ClusterTag;
+
+use crate::server::catalog_access::RemoteCatalog;
+use crate::server::cluster::pool::PoolHandle;
+
+/// A known reason why this agent cannot use the catalog. `Display` includes the underlying error.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::server) enum Unavailability {
+    /// Fewer servers than `bootstrap_expect` have joined.
+    AwaitingServers { known: usize, expected: usize },
+    /// This client agent ignores the live servers, because it belongs to another cluster.
+    OtherCluster,
+    /// This client agent cannot join the gossip pool. Contains the error.
+    JoinFailed(String),
+    /// This client agent cannot connect to the RPC port of any server. Contains the error.
+    RpcFailed(String),
+}
+
+impl Unavailability {
+    /// Returns the current reason, if there is one. `remote` is `None` on a server.
+    pub(in crate::server) fn diagnose(
+        pool: &PoolHandle,
+        remote: Option<&RemoteCatalog>,
+    ) -> Option<Self> {
+        if remote.and_then(RemoteCatalog::notice).is_some() {
+            return Some(Self::OtherCluster);
+        }
+        if let Some(awaiting) = Self::from_awaited_servers(&pool.members()) {
+            return Some(awaiting);
+        }
+        let remote = remote?;
+        let join_error = pool.join_error().filter(|_| !pool.has_other_servers());
+        join_error
+            .map(Self::JoinFailed)
+            .or_else(|| remote.route.outage_reason().map(Self::RpcFailed))
+    }
+
+    /// Describes the reason without names or addresses, so that any caller may read it.
+    pub(in crate::server) fn summary(&self) -> String {
+        let summary = match self {
+            Self::AwaitingServers { known, expected } => {
+                return format!(
+                    "the cluster has not formed yet: {known} of {expected} expected servers have \
+                     joined (`bootstrap_expect`); start the others and join them"
+                );
+            }
+            Self::OtherCluster => "this agent belongs to another cluster than the live servers",
+            // These errors arrive as strings, some of them from the other agent.
+            Self::JoinFailed(error) if error.contains("`encrypt`") => {
+                "this agent cannot join, because its gossip key (`encrypt`) is missing or differs \
+                 from the cluster's"
+            }
+            Self::JoinFailed(error) if error.contains("same name or node id") => {
+                "this agent cannot join, because another agent has its name (`-node`) or node id"
+            }
+            Self::JoinFailed(error) if error.contains("belongs to datacenter") => {
+                "this agent cannot join, because its `datacenter` differs from the cluster's"
+            }
+            Self::JoinFailed(_) => "this agent cannot join any of its configured addresses",
+            Self::RpcFailed(error)
+                if ["encrypted", "certificate", "TLS"].iter().any(|word| error.contains(*word)) =>
+            {
+                "this agent's TLS settings do not match the servers'; `lictor tls check` tests them"
+            }
+            Self::RpcFailed(_) => "this agent cannot connect to the RPC port of any server",
+        };
+        summary.to_owned()
+    }
+
+    fn from_awaited_servers(members: &[Member]) -> Option<Self> {
+        let servers = members.iter().filter(|member| member.is_server());
+        if !servers
+            .clone()
+            .all(|server| matches!(ClusterTag::from_member(server), ClusterTag::Empty))
+        {
+            return None;
+        }
+        let alive = servers.filter(|server| server.status == MemberStatus::Alive);
+        let known = alive.clone().count();
+        let expected =
+            alive.filter_map(|server| server.tags.get("expect")?.parse::<usize>().ok()).max()?;
+        (known < expected).then_some(Self::AwaitingServers { known, expected })
+    }
+}
+
+impl fmt::Display for Unavailability {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.summary())?;
+        match self {
+            Self::JoinFailed(error) | Self::RpcFailed(error) => write!(formatter, " ({error})"),
+            Self::AwaitingServers { .. } | Self::OtherCluster => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use lictor_base::model::name::NodeName;
+    use lictor_cluster::gossip::GossipError;
+
+    use super::*;
+
+    fn server() -> Member {
+        let tags = [("role", "consul"), ("expect", "3"), ("cluster", "none")];
+        Member {
+            name: NodeName::new("s").unwrap(),
+            address: [10, 0, 0, 1].into(),
+            port: 8301,
+            tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            status: MemberStatus::Alive,
+        }
+    }
+
+    #[test]
+    fn servers_are_awaited_until_all_have_joined() {
+        let diagnose = |count| Unavailability::from_awaited_servers(&vec![server(); count]);
+        assert_eq!(diagnose(0), None);
+        assert_eq!(diagnose(2), Some(Unavailability::AwaitingServers { known: 2, expected: 3 }));
+        assert_eq!(diagnose(3), None);
+    }
+
+    #[test]
+    fn summary_names_a_conflict_without_the_other_agent() {
+        let name = NodeName::new("db7").unwrap();
+        let error = GossipError::IdentityConflict { name, address: ([10, 0, 0, 1], 8301).into() };
+        let reason = Unavailability::JoinFailed(error.to_string());
+        assert!(reason.summary().contains("`-node`") && !reason.summary().contains("db7"));
+        assert!(reason.to_string().contains("db7"));
+    }
+}
