@@ -45,7 +45,8 @@ fn render_page(command: &clap::Command) -> Result<String, CliError> {
         clap_mangen::Man::new(help::without_connection_flags(command)).title(page_name(command));
     let man = man.source(concat!("lictor ", env!("CARGO_PKG_VERSION")));
     man.render(&mut page).map_err(CliError::File)?;
-    Ok(String::from_utf8_lossy(&page).into_owned())
+    // Spell flags with one dash, as the help does. In roff, `\fB` starts bold and `\-` is a dash.
+    Ok(String::from_utf8_lossy(&page).replace(r"\fB\-\-", r"\fB\-"))
 }
 
 /// Returns the name of a command's man page, such as `lictor-kv-get`.

@@ -368,7 +368,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
 /// Returns the clap command tree after `clap::Command::build`, so that usage lines include the full
 /// command path.
 fn command_tree() -> clap::Command {
-    let tree = apply_go_flag_rules(Cli::command());
+    let tree = help::with_command_groups(apply_go_flag_rules(Cli::command()));
     let mut tree = tree.after_help(manual::table_of_contents());
     tree.build();
     tree

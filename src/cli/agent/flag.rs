@@ -37,7 +37,7 @@ pub(super) enum FlagEffect {
     MapEntry(&'static str),
 }
 
-/// All flags, in the order in which the help lists them.
+/// All flags. The `groups` module assigns their headings and their order in the help.
 pub(super) const FLAGS: &[AgentFlag] = &[
     define_flag(
         "dev",

@@ -14,6 +14,8 @@ use crate::server;
 
 mod flag;
 
+mod groups;
+
 use crate::cli::agent::flag::{FLAGS, FlagEffect, FlagValueKind};
 
 /// Flags of `lictor agent`.
@@ -39,8 +41,11 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, CliError> {
 
 impl clap::Args for Flags {
     fn augment_args(command: Command) -> Command {
-        let command = FLAGS.iter().fold(command, |command, flag| {
-            let argument = Arg::new(flag.name).long(flag.name).help(flag.help);
+        // An unlimited width keeps each flag and its description on one line.
+        let command = command.term_width(0);
+        let command = groups::flags_with_headings().fold(command, |command, (heading, flag)| {
+            let argument =
+                Arg::new(flag.name).long(flag.name).help(flag.help).help_heading(heading);
             command.arg(match flag.value {
                 // Collect every occurrence of a repeated flag, in command-line order. For a key
                 // with a single value, the configuration loader uses the last one.

@@ -287,14 +287,20 @@ fn parse_switch_value(name: &str, value: Option<&OsStr>) -> Result<bool, Argumen
 }
 
 /// Builds the error for an unknown or missing command. `depth` is the number of command names that
-/// precede it.
+/// precede it. A missing command prints the full help; an unknown one only refers to it.
 pub(super) fn unknown_command_error(
     command: &clap::Command,
     depth: usize,
     word: Option<&OsStr>,
 ) -> ArgumentError {
     let word = word.map(|word| word.to_string_lossy().into_owned());
-    let usage = help::render_command_help(command);
+    let usage = match (&word, depth) {
+        (None, _) => help::render_command_help(command),
+        (Some(_), 0) => "All commands and manual pages: `lictor help`".to_owned(),
+        (Some(_), _) => {
+            format!("All subcommands: `{} -help`", command.get_bin_name().unwrap_or("lictor"))
+        }
+    };
     let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
     let names = visible.map(clap::Command::get_name);
     if depth == 0 {
@@ -302,7 +308,7 @@ pub(super) fn unknown_command_error(
             let Some(found) = suggest_similar_name(word, names.chain(manual::topics())) else {
                 return find_nested_command(command, word);
             };
-            let is_topic = manual::find_page(&found).is_some();
+            let is_topic = command.find_subcommand(&found).is_none();
             Some(if is_topic { format!("help {found}") } else { found })
         });
         ArgumentError::UnknownCommand { word, nearest, usage }
@@ -326,7 +332,7 @@ fn find_nested_command(command: &clap::Command, word: &str) -> Option<String> {
 }
 
 fn render_usage(command: &clap::Command) -> String {
-    let usage = command.clone().render_usage().to_string();
+    let usage = help::with_single_dashes(&command.clone().render_usage().to_string());
     format!("{usage}\nAll flags: add -help")
 }
 

@@ -11,6 +11,7 @@ use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
 
 use crate::cli::arguments::ArgumentError;
+use crate::cli::help::with_single_dashes;
 use crate::cli::output::Output;
 use crate::server::ServerError;
 
@@ -127,7 +128,9 @@ impl CliError {
                 };
                 Self::Message(format!("invalid value \"{value}\" for {flag}{reason}{valid_values}"))
             }
-            _ => Self::Message(error.to_string().trim_start_matches("error: ").trim().to_owned()),
+            _ => Self::Message(with_single_dashes(
+                error.to_string().trim_start_matches("error: ").trim(),
+            )),
         }
     }
 

@@ -8,6 +8,10 @@ use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
 
+mod groups;
+
+pub(super) use crate::cli::help::groups::with_command_groups;
+
 /// Flags of `lictor help`.
 #[derive(Args)]
 pub(super) struct Flags {
@@ -54,7 +58,22 @@ pub(super) fn resolve_command<'a>(
 /// Renders the help of a command. The caller must have called `clap::Command::build` on the root
 /// command.
 pub(super) fn render_command_help(command: &clap::Command) -> String {
-    without_connection_flags(command).render_help().to_string()
+    let help = without_connection_flags(command).render_help().to_string();
+    // clap indents long flags to leave a column for short flags, which lictor does not have.
+    help.replace("\n      --", "\n  -")
+}
+
+/// Rewrites `--flag` to `-flag` in a usage line or error message from clap. A bare `--` is kept.
+pub(super) fn with_single_dashes(text: &str) -> String {
+    let mut parts = text.split("--");
+    let mut rewritten = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_flag = rewritten.ends_with([' ', '\'', '[', '<', '|'])
+            && part.starts_with(|first: char| first.is_ascii_alphabetic());
+        rewritten.push_str(if is_flag { "-" } else { "--" });
+        rewritten.push_str(part);
+    }
+    rewritten
 }
 
 /// Returns a copy of the command with the connection flags hidden. All commands share them, so the
@@ -62,7 +81,8 @@ pub(super) fn render_command_help(command: &clap::Command) -> String {
 pub(super) fn without_connection_flags(command: &clap::Command) -> clap::Command {
     let mut command = command.clone();
     // Render the usage before hiding the flags, so that it still shows `[OPTIONS]`.
-    let usage = command.render_usage().to_string().trim_start_matches("Usage: ").to_owned();
+    let usage =
+        with_single_dashes(command.render_usage().to_string().trim_start_matches("Usage: "));
     let hide = |argument: clap::Arg| {
         let is_shared = is_connection_flag(&argument);
         if is_shared { argument.hide(true) } else { argument }

@@ -1,7 +1,37 @@
-//! Tests that the examples in the help are valid command lines.
+//! Tests the help's command groups, flag spelling and examples.
 
 use crate::cli::arguments::{CommandLine, rewrite_for_clap};
 use crate::cli::command_tree;
+use crate::cli::help::groups::COMMAND_GROUPS;
+use crate::cli::help::{render_command_help, with_single_dashes};
+
+#[test]
+fn every_command_is_in_exactly_one_group() {
+    let tree = command_tree();
+    let visible = tree.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut commands: Vec<&str> = visible.map(clap::Command::get_name).collect();
+    let mut grouped: Vec<&str> =
+        COMMAND_GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+    commands.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, commands);
+}
+
+#[test]
+fn help_lists_flags_with_one_dash() {
+    let tree = command_tree();
+    let mut commands = vec![&tree];
+    while let Some(command) = commands.pop() {
+        commands.extend(command.get_subcommands());
+        let help = render_command_help(command);
+        assert!(!help.lines().any(|line| line.trim_start().starts_with("--")), "{help}");
+    }
+}
+
+#[test]
+fn only_flags_lose_a_dash() {
+    assert_eq!(with_single_dashes("x --from <A> '--to' a--b -- c"), "x -from <A> '-to' a--b -- c");
+}
 
 #[test]
 fn every_command_has_two_valid_examples() {
