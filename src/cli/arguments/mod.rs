@@ -239,6 +239,7 @@ fn rewrite_dig_syntax(argument: OsString) -> OsString {
     match flag {
         b"vc" => OsString::from("-tcp"),
         b"novc" | b"notcp" => OsString::from("-tcp=false"),
+        b"noshort" => OsString::from("-short=false"),
         b"do" => OsString::from("-dnssec"),
         b"nodnssec" | b"nodo" => OsString::from("-dnssec=false"),
         b"edns" => OsString::from("-noedns=false"),

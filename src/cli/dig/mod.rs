@@ -32,6 +32,9 @@ pub(super) struct Flags {
     /// Queries over TCP, also written `+tcp`
     #[arg(long)]
     tcp: bool,
+    /// Prints only the data of the answer records, also written `+short`
+    #[arg(long)]
+    short: bool,
     /// Queries without EDNS, also written `+noedns`
     #[arg(long)]
     noedns: bool,
@@ -73,6 +76,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             )));
         }
     };
+    if flags.explain && flags.short {
+        return Err(CliError::Message("+short cannot be used with -explain".to_owned()));
+    }
     if flags.explain {
         return explain::run(flags, name, rtype, output);
     }
@@ -109,11 +115,25 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         answer =
             query_tcp(server, &query).map_err(|error| unreachable_error(server, "TCP", &error))?;
     }
-    output.print_text(text::format_message(&answer).trim_end())?;
+    if flags.short {
+        print_short(&answer, output)?;
+    } else {
+        output.print_text(text::format_message(&answer).trim_end())?;
+    }
     if is_refused(&answer) && !name.contains('.') {
         output.print_diagnostic(&format!("hint: `{name}.service.consul` is the name of a service"));
     }
     Ok(())
+}
+
+/// Prints one line per answer record. Like BIND's dig, prints nothing if there are none, whatever
+/// the RCODE.
+fn print_short(answer: &[u8], output: &mut Output) -> Result<(), CliError> {
+    let lines = text::format_answer_rdata(answer).ok_or_else(|| CliError::WithHint {
+        message: "the response is not a valid DNS message".to_owned(),
+        hint: "omit `+short` to see its bytes".to_owned(),
+    })?;
+    lines.iter().try_for_each(|line| output.print_line(line))
 }
 
 /// Sends a query over UDP, retrying on timeout. Ignores responses to other queries.

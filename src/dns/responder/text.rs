@@ -40,6 +40,14 @@ pub fn format_message(message: &[u8]) -> String {
     }
 }
 
+/// Formats the RDATA of each answer record, like `dig +short`. Returns `None` if the message is
+/// unparsable.
+#[must_use]
+pub fn format_answer_rdata(message: &[u8]) -> Option<Vec<String>> {
+    let parsed = zone::decode_message(message).or_else(|| Message::from_vec(message).ok())?;
+    Some(parsed.answers.iter().map(|record| format_rdata(&record.data)).collect())
+}
+
 /// Makes a formatted message deterministic, for comparisons.
 ///
 /// Each section is sorted, except that CNAME and DNAME records come first, in their original order.
