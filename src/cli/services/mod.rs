@@ -14,6 +14,8 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
+mod check;
+
 mod json;
 
 /// Subcommands of `lictor services`.
@@ -21,7 +23,7 @@ mod json;
 pub(super) enum ServicesCommand {
     /// Registers services with the agent
     #[command(
-        after_help = "lictor services register -name web -port 8080 -tag v1\nlictor services register web.json"
+        after_help = "lictor services register -name web -port 8080 -tag v1 -check-http http://localhost:8080/health\nlictor services register web.json\nA check is critical, and the service is excluded from DNS, until the check first passes."
     )]
     Register(RegisterFlags),
     /// Deregisters services from the agent
@@ -58,6 +60,9 @@ pub(super) struct RegisterFlags {
     /// An address for one network; may be repeated
     #[arg(long, value_name = "NETWORK=HOST:PORT", value_parser = validate_key_value_arg)]
     tagged_address: Vec<String>,
+    /// Health check flags.
+    #[command(flatten)]
+    check: check::CheckFlags,
     /// Files and directories of service definitions
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -99,6 +104,13 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
             return Err(CliError::WithHint {
                 message: "Service registration requires at least one argument or flags.".to_owned(),
                 hint: "pass definition files, or define a service with -name".to_owned(),
+            });
+        }
+        (None, _) if !flags.check.is_empty() => {
+            return Err(CliError::WithHint {
+                message: "the -check-* flags cannot be used with definition files".to_owned(),
+                hint: "add a `check` block to the file, or define the service with -name"
+                    .to_owned(),
             });
         }
         (None, files) => load_definitions(files)?
@@ -158,7 +170,7 @@ fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliErro
     Ok(services)
 }
 
-/// Builds the registration body from the flags. Validation is left to the agent.
+/// Builds the registration body from the flags. The agent validates the service.
 fn registration_body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError> {
     let mut body = Map::new();
     body.insert("Name".to_owned(), json!(name));
@@ -170,6 +182,7 @@ fn registration_body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Val
         ("Tags", (!flags.tag.is_empty()).then(|| json!(flags.tag))),
         ("Meta", (!flags.meta.is_empty()).then(|| json!(split_key_value_pairs(&flags.meta)))),
         ("TaggedAddresses", parse_tagged_addresses(&flags.tagged_address)?),
+        ("Check", flags.check.to_json()?),
     ];
     for (key, value) in optional_fields {
         if let Some(value) = value {
