@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use lictor_base::model::dns_config::FailOpenReport;
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 
 use crate::cli::api::agent::{AgentHistory, AgentSelf};
 use crate::cli::api::operator::{OperatorHealth, OperatorServerHealth};
@@ -109,6 +110,10 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
     let service = flags.operands.first().map(|name| find_service(&report, name)).transpose()?;
     let result = match service {
         Some(it) => CheckResult::from_service_state(it.state, render_headline(it, Palette::Plain)),
+        // A cluster with a leader has a node, so ACLs hide the catalog and any outage in it.
+        None if report.nodes.is_empty() && report.problems.is_empty() => {
+            CheckResult::critical("no node is visible; the token needs node:read".to_owned())
+        }
         None => CheckResult::from_problems(&report.problems),
     };
     if flags.check && is_pretty {
@@ -152,11 +157,11 @@ async fn fetch_status_data(
 }
 
 /// Describes the checks that flapped within the last hour, or returns `None` if the agent does not
-/// provide its history.
+/// provide its history in time.
 async fn fetch_flapping_checks(client: &AgentClient) -> Option<Vec<String>> {
     let request = ApiRequest::get(ERROR_CONTEXT, "/v1/agent/history")
         .with_param("since", Some("1h".to_owned()));
-    let response = client.send(&request).await.ok()?;
+    let response = timeout(HISTORY_TIMEOUT, client.send(&request)).await.ok()?.ok()?;
     let history: AgentHistory = decode_json(ERROR_CONTEXT, &response.body).ok()?;
     Some(history.summary.into_iter().filter(|line| line.flaps).map(|line| line.text).collect())
 }
@@ -204,6 +209,10 @@ async fn fetch_json_or_default<T: DeserializeOwned + Default>(
     let body = client.send(request).await?.into_body(ERROR_CONTEXT)?;
     Ok(decode_json::<Option<T>>(ERROR_CONTEXT, &body)?.unwrap_or_default())
 }
+
+/// Time limit for the history. The agent collects it from all servers, and waits two seconds for
+/// one that does not respond.
+const HISTORY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Prefix of error messages.
 const ERROR_CONTEXT: &str = "Error querying agent";

@@ -6,16 +6,26 @@ use crate::cli::color::Palette;
 use crate::cli::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};
 use crate::cli::table::render_with_state_column;
 
-/// Renders problems as a table without a header, until it has `rows_max` rows.
+/// Renders problems as a table without a header, until it has `rows_max` rows. Up to half of the
+/// rows are reserved for failed nodes, which often explain the outages above them.
 pub(super) fn render_problems(
     problems: &[Problem],
     rows_max: usize,
     width: usize,
     palette: Palette,
 ) -> String {
-    let mut rows = Vec::new();
+    let failed_nodes = problems.iter().filter(|it| it.kind == ProblemKind::FailedNode);
+    let node_rows: usize =
+        failed_nodes.map(|it| 1 + usize::from(0 < it.affected_count.unwrap_or(0))).sum();
+    let reserved = node_rows.min(rows_max / 2);
+    let mut rows: Vec<Vec<String>> = Vec::new();
     let mut shown = 0;
+    let mut omitted_down = 0_usize;
     for problem in problems {
+        if problem.kind == ProblemKind::Down && rows_max - reserved <= rows.len() {
+            omitted_down += 1;
+            continue;
+        }
         if rows_max <= rows.len() {
             break;
         }
@@ -40,7 +50,8 @@ pub(super) fn render_problems(
     let table = render_with_state_column(&rows, 2, palette);
     match problems.len() - shown {
         0 => table,
-        omitted => format!("{table}\n{omitted} more; `-all` shows them"),
+        omitted if omitted_down == 0 => format!("{table}\n{omitted} more; `-all` shows them"),
+        omitted => format!("{table}\n{omitted} more ({omitted_down} down); `-all` shows them"),
     }
 }
 

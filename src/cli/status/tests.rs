@@ -141,6 +141,19 @@ fn agent_notices_are_printed() {
 }
 
 #[test]
+fn failed_node_stays_visible_when_many_services_are_down() {
+    let checks = json!([check_json("n2", "serfHealth", "", "critical", "gone")]);
+    let names: Vec<String> = (0..20).map(|number| format!("s{number}")).collect();
+    let services: Vec<(&str, Value)> =
+        names.iter().map(|name| (name.as_str(), json!([instance_json("n2", name)]))).collect();
+    let text = render_status(checks, &services, Some(80), false);
+    let lines: Vec<&str> = text.lines().collect();
+    assert!(lines[11].starts_with("node n2"), "{text}");
+    assert!(lines[12].contains("affects 20 services"), "{text}");
+    assert_eq!(lines[13], "9 more (9 down); `-all` shows them");
+}
+
+#[test]
 fn leader_is_identified_among_nodes_sharing_an_address() {
     let node = |name, port| {
         let services = json!([{ "ID": "consul", "Service": "consul", "Port": port }]);

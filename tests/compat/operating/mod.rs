@@ -19,6 +19,11 @@ fn agents_report_history_and_missing_acl_rules() {
 }
 
 #[test]
+fn status_and_service_gauges_report_problems() {
+    run_python_tests("test_status");
+}
+
+#[test]
 fn watches_syslog_statsd_and_bundles_survive_failures() {
     run_python_tests("test_outlets");
 }
