@@ -43,6 +43,8 @@ pub(in crate::cli) struct DebugConfig {
     pub(in crate::cli) dns_domain: Option<String>,
     #[serde(rename = "DNSARecordLimit")]
     pub(in crate::cli) a_record_limit: Option<Number>,
+    #[serde(rename = "DNSOnlyPassing")]
+    pub(in crate::cli) only_passing: Option<bool>,
 }
 
 #[derive(Deserialize, Serialize)]

@@ -93,8 +93,10 @@ fn open_client(flags: &Flags, output: &mut Output) -> Result<AgentClient, CliErr
 fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliError> {
     let client = open_client(flags, output)?;
     let is_pretty = flags.format == OutputFormat::Pretty;
-    let notices = client.block_on(fetch_messages_for_operator(&client))?;
-    let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
+    let agent = client.block_on(fetch_agent_self(&client))?;
+    let only_passing = agent.debug_config.only_passing;
+    let notices = agent.into_messages_for_operator();
+    let report = match client.block_on(fetch_status_data(&client, notices.clone(), only_passing)) {
         Ok(data) if is_pretty => StatusReport::from_data(data).with_summarized_checks(),
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
@@ -143,6 +145,7 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
 async fn fetch_status_data(
     client: &AgentClient,
     notices: Vec<String>,
+    only_passing: Option<bool>,
 ) -> Result<StatusData, CliError> {
     let leader = ApiRequest::get(ERROR_CONTEXT, "/v1/status/leader");
     let leader = fetch_json_or_default(client, &leader).await?;
@@ -153,7 +156,7 @@ async fn fetch_status_data(
     let servers = fetch_server_health(client).await?;
     let failing_open = fetch_services_failing_open(client).await?;
     let flapping = fetch_flapping_checks(client).await.unwrap_or_default();
-    Ok(StatusData { leader, servers, nodes, notices, failing_open, flapping })
+    Ok(StatusData { leader, servers, nodes, notices, failing_open, flapping, only_passing })
 }
 
 /// Describes the checks that flapped within the last hour, or returns `None` if the agent does not
@@ -177,16 +180,12 @@ async fn fetch_services_failing_open(
     }
 }
 
-/// Fetches the agent's messages for the operator (`Stats.notices` in `/v1/agent/self`). The list is
-/// empty if the token lacks `agent:read`.
-async fn fetch_messages_for_operator(client: &AgentClient) -> Result<Vec<String>, CliError> {
+/// Fetches the agent's settings and notices. They are empty if the token lacks `agent:read`.
+async fn fetch_agent_self(client: &AgentClient) -> Result<AgentSelf, CliError> {
     let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
     match response.status {
-        200 => {
-            Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?
-                .into_messages_for_operator())
-        }
-        _ => Ok(Vec::new()),
+        200 => decode_json(ERROR_CONTEXT, &response.body),
+        _ => Ok(AgentSelf::default()),
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) struct StatusData {
     pub(super) failing_open: Vec<FailOpenReport>,
     /// A description of each flapping check.
     pub(super) flapping: Vec<String>,
+    /// The queried agent's `dns_config.only_passing`, if the token may read it.
+    pub(super) only_passing: Option<bool>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -122,9 +124,17 @@ impl StatusReport {
                 let instance_checks = failing.remove(&id).unwrap_or_default();
                 let (checks, status) =
                     sort_by_severity([instance_checks, node_checks.clone()].concat());
-                let in_dns = match &not_in_dns {
-                    Some(excluded) => !excluded.contains(&id),
-                    None => is_in_dns_by_health(&checks, fails_open(&data.failing_open, &service)),
+                let is_failing_open = fails_open(&data.failing_open, &service);
+                let has_only_warnings = status == HealthSeverity::Warning
+                    && checks.iter().all(|check| check.status == HealthSeverity::Warning);
+                let in_dns = match (data.only_passing, &not_in_dns) {
+                    // A client agent's DNS applies its own `only_passing`, but `not_in_dns`
+                    // reflects the server's.
+                    (Some(only_passing), _) if has_only_warnings && !is_failing_open => {
+                        !only_passing
+                    }
+                    (_, Some(excluded)) => !excluded.contains(&id),
+                    (_, None) => is_in_dns_by_health(&checks, is_failing_open),
                 };
                 let address = if address.is_empty() { node_address.clone() } else { address };
                 let (_, lines) =

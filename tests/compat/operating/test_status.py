@@ -83,13 +83,23 @@ class Status(Place):
 
     def test_a_client_reports_a_wrong_gossip_key_until_it_joins(self):
         server = self.server(LICTOR, 1, gossip_key(b"a"))
-        client = self.agent(LICTOR, 2, gossip_key(b"b"), f'retry_join = ["{address(1)}"]').start()
+        join = f'retry_join = ["{address(1)}"]'
+        client = self.agent(LICTOR, 2, gossip_key(b"b"), join, 'performance { rpc_hold_timeout = "100ms" }').start()
         until(lambda: b"gossip key" in client.ask("GET", "agent/self")[1], "the notice")
         self.assertRegex(client.run("status", code=1), r"Notice .*gossip key")
         server.kill()
         self.server(LICTOR, 3, gossip_key(b"b"), f'retry_join = ["{client.ip}"]')
         client.ready()
         until(lambda: "Notice" not in client.run("status"), "the end of the notice")
+
+    def test_a_client_applies_its_own_only_passing(self):
+        server = self.server(LICTOR, 1)
+        settings = f'retry_join = ["{server.ip}"] dns_config {{ only_passing = true }}'
+        client = self.agent(LICTOR, 2, settings).start().ready()
+        register(server, "web", "a", "warning")
+        self.assertEqual(client.dig("web.service.consul"), [])
+        self.assertIn("web down: 0 of 1", client.run("status", "web"))
+        self.assertIn("web warning: 1 of 1", server.run("status", "web"))
 
     def test_check_is_critical_if_the_token_reads_no_node(self):
         server = self.server(LICTOR, 1, ACL)
