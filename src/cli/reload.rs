@@ -34,10 +34,20 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let body = client.fetch(&request.with_param("changes", None))?;
     output.print_text("Configuration reload triggered")?;
     // Consul and older agents ignore the parameter and return an empty body.
-    match serde_json::from_slice::<Vec<ConfigChange>>(&body) {
-        Ok(changes) => print_changes(&changes, "No changes found.", "Applied", output),
-        Err(_) => Ok(()),
+    let Ok(changes) = serde_json::from_slice::<Vec<ConfigChange>>(&body) else { return Ok(()) };
+    if !changes.iter().any(ConfigChange::is_rejection) {
+        return print_changes(&changes, "No changes found.", "Applied", output);
     }
+    for change in &changes {
+        output.print_line(&change.to_string())?;
+    }
+    let applied_count = changes.iter().filter(|it| !it.is_rejection() && !it.needs_restart).count();
+    output.print_text(&format!("Applied {applied_count} of {}.", changes.len()))?;
+    output.print_diagnostic(
+        "warning: a rejected zone keeps its previous contents, if any; `lictor reload -dry-run` \
+         shows all errors",
+    );
+    Ok(())
 }
 
 /// Builds the request for a summary of the agent's running configuration, without secrets

@@ -28,7 +28,7 @@ pub struct ConfigOutline {
     fixed: BTreeSet<String>,
 }
 
-/// An added, changed or removed item in a configuration diff.
+/// An added, changed or removed item in a configuration diff, or a zone that a reload rejected.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConfigChange {
@@ -136,6 +136,19 @@ impl ConfigOutline {
 }
 
 impl ConfigChange {
+    /// Builds the entry for a zone that a reload rejected. Only the first line of `error` is kept.
+    #[must_use]
+    pub fn rejected_zone(error: &str) -> Self {
+        let details = error.lines().take(1).map(str::to_owned).collect();
+        Self { sign: '!', item: "rejected zone".to_owned(), details, needs_restart: false }
+    }
+
+    /// Returns whether this entry reports an error instead of a change.
+    #[must_use]
+    pub fn is_rejection(&self) -> bool {
+        self.sign == '!'
+    }
+
     /// Returns the configuration key, or `None` for a service, check, watch or zone.
     #[must_use]
     pub fn setting_key(&self) -> Option<&str> {

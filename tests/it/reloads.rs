@@ -78,6 +78,27 @@ fn reload_reports_a_pending_restart_every_time() {
     assert_eq!(agent.http_ok("PUT", "/v1/agent/reload", ""), "");
 }
 
+#[test]
+fn reload_reports_a_rejected_zone_until_it_is_fixed() {
+    let (dir, zones) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let file = zones.path().join("example.test.zone");
+    let valid = "$TTL 60\n@ SOA ns host 1 60 60 60 60\n@ NS ns\nns A 10.0.0.1\n";
+    fs::write(&file, valid).unwrap();
+    let config = format!("zones_dir = \"{}\"", zones.path().display());
+    fs::write(dir.path().join("a.hcl"), config).unwrap();
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    let reload = || -> Value {
+        serde_json::from_str(&agent.http_ok("PUT", "/v1/agent/reload?changes", "")).unwrap()
+    };
+    fs::write(&file, format!("{valid}bad line here\n")).unwrap();
+    let error = format!("{}:5:5: unknown type `line`", file.display());
+    let rejected =
+        json!({"Sign": "!", "Item": "rejected zone", "Details": [error], "NeedsRestart": false});
+    assert_eq!(reload(), json!([rejected]));
+    fs::write(&file, valid).unwrap();
+    assert_eq!(reload(), json!([]));
+}
+
 /// Parses a row of the manual's settings table into the key and its type, default and reload
 /// columns.
 fn parse_settings_row(line: &str) -> Option<(&str, [&str; 3])> {

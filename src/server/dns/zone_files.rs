@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
-use lictor_config::{Config, ConfigOutline, LoadedZones, SignedZones, SigningConfig};
+use lictor_config::{Config, ConfigChange, ConfigOutline, LoadedZones, SignedZones, SigningConfig};
 use lictor_dns::signer::{SIGNATURE_VALIDITY, SignedZone};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 
@@ -21,6 +21,8 @@ pub(in crate::server) struct ZoneFiles {
     signing_count: Option<usize>,
     /// The files that were loaded at startup, if they have yet to be signed.
     unsigned: Option<Arc<(SigningConfig, LoadedZones)>>,
+    /// The first error of each file that the last load rejected, and the errors of `dns_signing`.
+    errors: Vec<String>,
 }
 
 impl ZoneFiles {
@@ -55,7 +57,7 @@ impl ZoneFiles {
             let zones = others.map(|(path, zone)| (path.clone(), Arc::new(zone.clone()))).collect();
             tracing::info!("signing zones in the background");
             let unsigned = Some(Arc::new((signing, loaded)));
-            Self { zones, signed: SignedZones::new(), signing_count, unsigned }
+            Self { zones, signed: SignedZones::new(), signing_count, unsigned, errors: Vec::new() }
         })
         .await
     }
@@ -70,8 +72,12 @@ impl ZoneFiles {
     ) -> Self {
         let signed = signing.sign_zones(&mut loaded, &self.signed, now);
         log_load_results(dir, &loaded);
+        let first_errors = loaded.rejected.iter().filter_map(|file| file.errors.first());
+        let errors: Vec<String> =
+            first_errors.chain(&loaded.signing_errors).map(ToString::to_string).collect();
         let zones = loaded.merge_keeping_last_valid_zones(&self.zones);
-        let mut files = Self { zones, signed, signing_count: self.signing_count, unsigned: None };
+        let mut files =
+            Self { zones, signed, signing_count: self.signing_count, unsigned: None, errors };
         files.carry_over_unsigned_zones(self);
         files
     }
@@ -119,6 +125,11 @@ impl ZoneFiles {
     /// Adds the zones as their files define them, and their keys.
     pub(in crate::server) fn add_to_outline(&self, outline: &mut ConfigOutline) {
         outline.add_zones(self.zones.iter().map(|(_, zone)| &**zone), &self.signed);
+    }
+
+    /// Returns an entry for each zone that the last load rejected.
+    pub(in crate::server) fn rejections(&self) -> Vec<ConfigChange> {
+        self.errors.iter().map(String::as_str).map(ConfigChange::rejected_zone).collect()
     }
 
     /// Handles the zones that were signed in `previous` and have left `dns_signing`. One whose file

@@ -27,7 +27,7 @@ impl RunningAgent {
     }
 
     /// Reloads the configuration and returns the changes, if requested. They are computed as in a
-    /// dry run, but from the zones that are actually in use afterwards.
+    /// dry run, but from the zones that are actually in use afterwards. Rejected zones come last.
     async fn reload_and_report(
         &mut self,
         report: ReloadReport,
@@ -41,7 +41,9 @@ impl RunningAgent {
         let diff = move || {
             old_zones.add_to_outline(&mut before);
             new_zones.add_to_outline(&mut after);
-            before.diff(&after)
+            let mut changes = before.diff(&after);
+            changes.extend(new_zones.rejections());
+            changes
         };
         tokio::task::spawn_blocking(diff).await.map_err(|error| error.to_string())
     }
