@@ -1,55 +1,52 @@
-// Tokens, policies and roles, to read; and the login.
+// Shows tokens, policies and roles (read-only), and the login form.
 
 import { agent, encode, href } from './address.js';
-import { ask, tryToAsk, watch } from './api.js';
+import { fetchJson, tryFetchJson, watch } from './api.js';
 import { h, show } from './dom.js';
 import { list } from './list.js';
-import { button, command, facts, form, main, p, table, time, title } from './parts.js';
+import { button, card, chips, command, emptyState, facts, form, heading, main, p, time, title } from './parts.js';
 import { setToken, token } from './token.js';
 
 export function access(kinds, id) {
   if (!KINDS.has(kinds)) [kinds, id] = ['tokens'];
   const kind = KINDS.get(kinds);
   title('Access');
-  main.append(h('h1', {}, `Access: ${id ? kind : kinds}`));
-  if (!agent.acl) return sayOff();
-  main.append(
-    h(
-      'nav',
-      {},
-      [...KINDS.keys()].map(name => h('a', { href: href('acls', name), 'aria-current': name === kinds }, name)),
-    ),
-  );
+  main.append(heading('Access'));
+  if (!agent.acl) return showAclsDisabled();
+  const tab = name => h('a', { href: href('acls', name), 'aria-current': name === kinds && 'page' }, capitalize(name));
+  main.append(h('nav', { class: 'tabs', 'aria-label': 'Access' }, [...KINDS.keys()].map(tab)));
   if (id) {
     command(`acl ${kind} read`, `-id=${id}`);
     const view = main.appendChild(h('div', {}));
     return watch(`acl/${kind}/${encode(id)}`, {}, item =>
-      show(view, item ? details(item) : p(`This ${kind} does not exist.`)),
+      show(view, item ? card(nameOf(item), details(item)) : card(null, emptyState(`This ${kind} does not exist`))),
     );
   }
   command(`acl ${kind} list`);
-  const columns = { Name: item => linkTo(kinds, item), Description: item => item.Description };
   watch(
     `acl/${kinds}`,
     {},
     list({
       nouns: [kind, kinds],
-      wordsOf: item => [
+      searchText: item => [
         idOf(item),
         item.Description,
         ...[item].concat(item.Policies, item.Roles).map(named => named?.Name),
+        ...identitiesOf(item),
       ],
-      draw: items => table(columns, items, idOf),
+      columns: COLUMNS[kinds],
+      keyOf: idOf,
+      emptyHint: ['Create one with ', h('code', {}, `lictor acl ${kind} create`), '.'],
     }),
   );
 }
 
 export function settings() {
   title('Login');
-  main.append(h('h1', {}, 'Login'));
-  if (!agent.acl) return sayOff();
+  main.append(heading('Login'));
+  if (!agent.acl) return showAclsDisabled();
   command('acl token read', '-self');
-  const view = main.appendChild(h('div', {}));
+  const view = h('div', {});
   const field = h('input', {
     type: 'password',
     required: true,
@@ -58,42 +55,37 @@ export function settings() {
   });
   const message = h('div', {});
   const logIn = async () => {
-    // Without the blanks and invisible marks that a copy brings along.
+    // Strips the whitespace and invisible characters that pasted text can contain.
     const secret = field.value.replace(/\p{Cf}/gu, '').trim();
-    await ask('acl/token/self', {}, { headers: { 'X-Consul-Token': secret } }).then(
+    await fetchJson('acl/token/self', {}, { headers: { 'X-Consul-Token': secret } }).then(
       () => setToken(secret),
-      fault => show(message, h('p', { role: 'alert' }, `This token was not accepted: ${fault.message}`)),
+      error => show(message, h('p', { role: 'alert' }, `This token was not accepted: ${error.message}`)),
     );
   };
-  main.append(
-    form(logIn, field, h('button', {}, 'Log in'), token() && button('Log out', () => setToken('')), message),
-    h('p', { class: 'quiet' }, 'The login applies to all tabs of this web UI until you close the last one.'),
-  );
+  const buttons = [h('button', { class: 'primary' }, 'Log in'), token() && button('Log out', () => setToken(''))];
+  const hint = h('p', { class: 'quiet' }, 'The login applies to all tabs of this web UI until you close the last one.');
+  main.append(view, card('Log in with a token', form(logIn, field, buttons, message), hint));
   watch('status/leader', {}, async () => {
-    const { value, why } = token() ? await tryToAsk('acl/token/self') : {};
-    show(view, value ? [p('You are logged in.'), details(value)] : p(why ?? 'You are not logged in.'));
+    const { value, reason } = token() ? await tryFetchJson('acl/token/self') : {};
+    show(view, value ? card('You are logged in', details(value)) : p(reason ?? 'You are not logged in.'));
   });
 }
 
-function sayOff() {
-  main.append(p('ACLs are disabled, so no token is required.'));
+function showAclsDisabled() {
+  main.append(card(null, emptyState('ACLs are disabled', 'No token is required.')));
   watch('status/leader', {}, () => {});
 }
 
 function details(item) {
-  const links = (kinds, items) => items?.map(linked => h('div', {}, linkTo(kinds, linked)));
   return [
     facts({
       Name: item.Name,
-      ID: idOf(item),
+      ID: h('code', {}, idOf(item)),
       Description: item.Description,
       Policies: links('policies', item.Policies),
       Roles: links('roles', item.Roles),
-      Templates: item.TemplatedPolicies?.map(
-        policy => `${policy.TemplateName} ${policy.TemplateVariables?.Name ?? ''}`,
-      ).join(', '),
-      Services: item.ServiceIdentities?.map(identity => identity.ServiceName).join(', '),
-      Nodes: item.NodeIdentities?.map(identity => identity.NodeName).join(', '),
+      Identities: chips(identitiesOf(item)),
+      'Auth method': item.AuthMethod,
       Datacenters: item.Local ? 'local only' : item.Datacenters?.join(', '),
       Created: time(item.CreateTime),
       Expires: item.AccessorID && (time(item.ExpirationTime) ?? 'never'),
@@ -104,7 +96,36 @@ function details(item) {
 }
 
 const idOf = item => item.AccessorID ?? item.ID;
-const linkTo = (kinds, item) => h('a', { href: href('acls', kinds, idOf(item)) }, item.Name ?? idOf(item));
+const nameOf = item => item.Name || item.Description || 'Token without a description';
+const capitalize = text => text[0].toUpperCase() + text.slice(1);
+const linkTo = (kinds, item) => h('a', { href: href('acls', kinds, idOf(item)) }, nameOf(item));
+const links = (kinds, items) => chips(items?.map(item => linkTo(kinds, item)));
+const identitiesOf = item => [
+  ...(item.ServiceIdentities ?? []).map(identity => `service: ${identity.ServiceName}`),
+  ...(item.NodeIdentities ?? []).map(identity => `node: ${identity.NodeName}`),
+  ...(item.TemplatedPolicies ?? []).map(it => [it.TemplateName, it.TemplateVariables?.Name].filter(Boolean).join(': ')),
+];
+
+const COLUMNS = {
+  tokens: {
+    Token: item => [linkTo('tokens', item), h('small', {}, h('code', {}, item.AccessorID))],
+    Policies: item => links('policies', item.Policies),
+    Roles: item => links('roles', item.Roles),
+    Identities: item => chips(identitiesOf(item)),
+    Expires: item => time(item.ExpirationTime) ?? 'never',
+  },
+  policies: {
+    Name: item => linkTo('policies', item),
+    Description: item => item.Description,
+    Datacenters: item => chips(item.Datacenters) || 'all',
+  },
+  roles: {
+    Name: item => linkTo('roles', item),
+    Description: item => item.Description,
+    Policies: item => links('policies', item.Policies),
+    Identities: item => chips(identitiesOf(item)),
+  },
+};
 const KINDS = new Map([
   ['tokens', 'token'],
   ['policies', 'policy'],

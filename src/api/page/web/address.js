@@ -1,38 +1,45 @@
-// The address of this document, and links to others. All are relative to <base>, so any prefix of a proxy works.
+// Parses this document's URL and builds links. All links are relative to <base>, so any proxy prefix works.
 
-/** What the agent wrote into the document: `datacenter`, `domain`, `acl` and `dashboard`. */
+/** The settings that the agent wrote into the document: `datacenter`, `domain`, `acl` and `dashboard`. */
 export const agent = JSON.parse(decodeURIComponent(document.body.dataset.agent));
 export const base = new URL(document.baseURI);
 export const encode = encodeURIComponent;
 export const query = new URLSearchParams(location.search);
 
-const pieces = location.pathname.slice(base.pathname.length).split('/').map(decode);
-if (/^settings?$/.test(pieces[0])) pieces.splice(0, 1, '', 'settings');
+/** Browsers resolve the path segments `.` and `..` even if they are percent-encoded. */
+export const isDotSegment = name => name === '.' || name === '..';
 
-export const datacenter = pieces[0] || agent.datacenter;
-export const isAbroad = datacenter !== agent.datacenter;
-export const section = pieces[1] || 'overview';
-export const rest = pieces.slice(2);
+// Dot segments get the prefix `~`. So do `~.`, `~~.` and so on, which keeps the encoding reversible.
+const encodeSegment = name => encode(name).replace(/^~*\.\.?$/, '~$&');
 
-export const href = (...path) => [datacenter, ...path].map(encode).join('/');
+const segments = location.pathname.slice(base.pathname.length).split('/').map(decodeSegment);
+if (/^settings?$/.test(segments[0])) segments.splice(0, 1, '', 'settings');
 
-/** Browsers resolve `.` and `..`, and proxies merge slashes, so a key that has such parts is one piece. */
+export const datacenter = segments[0] || agent.datacenter;
+/** Whether the page shows another datacenter than the agent's. */
+export const isRemote = datacenter !== agent.datacenter;
+export const section = segments[1] || 'overview';
+export const rest = segments.slice(2);
+
+export const href = (...path) => [datacenter, ...path].map(encodeSegment).join('/');
+
+/** Proxies merge slashes and resolve dots, so a key with empty or dot segments is encoded as a single segment. */
 export function keyHref(key, ...end) {
   const isFragile = /(^|\/)\.{0,2}\//.test([key, ...end].join('/'));
   return href('kv', ...(isFragile ? [key] : key.split('/')), ...end);
 }
 
-/** Puts a search into the address, where a reload and a colleague find it. */
-export function remember(name, value) {
+/** Stores a filter in the URL, so that it survives a reload and can be shared. */
+export function setQueryParam(name, value) {
   if (value) query.set(name, value);
   else query.delete(name);
   history.replaceState(null, '', location.pathname + (query.size ? `?${query}` : ''));
 }
 
-function decode(piece) {
+function decodeSegment(segment) {
   try {
-    return decodeURIComponent(piece);
+    return decodeURIComponent(segment).replace(/^~(~*\.\.?)$/, '$1');
   } catch {
-    return piece;
+    return segment;
   }
 }

@@ -1,18 +1,18 @@
-// Requests to the HTTP API, and the notices that say how far their answers can be trusted.
+// Calls the HTTP API, and shows a notice when its responses are stale or filtered by ACLs.
 
-import { agent, datacenter, isAbroad } from './address.js';
+import { agent, datacenter, isRemote } from './address.js';
 import { h } from './dom.js';
 import { notice, prose, time } from './parts.js';
 import { token } from './token.js';
 
-/** An answer that is no success, with the agent's words for it. */
-class Refusal extends Error {}
+/** An error response, with the agent's message. */
+class ApiError extends Error {}
 
 /** Sends a request; `options` are those of `fetch`. Reads are stale, so they work without a leader. */
 export async function send(path, params = {}, options = {}) {
   const query = new URLSearchParams({
     ...(!options.method && { stale: '' }),
-    ...(isAbroad && { dc: datacenter }),
+    ...(isRemote && { dc: datacenter }),
     ...params,
   });
   const headers = token() ? { 'X-Consul-Token': token() } : {};
@@ -23,30 +23,37 @@ export async function send(path, params = {}, options = {}) {
     ...options,
   });
   if (response.ok || (response.status === 404 && !options.method)) return response;
-  throw new Refusal((await response.text()) || `Status ${response.status}`);
+  throw new ApiError((await response.text()) || `Status ${response.status}`);
 }
 
-/** The JSON of an answer; null where nothing is there. */
-export const ask = async (...request) => read(await send(...request));
+/** Returns the parsed response, or null for a 404. */
+export const fetchJson = async (...request) => read(await send(...request));
 
-/** For a part that a page can do without: `{ value }`, or `{ why }` with the reason to show. */
-export const tryToAsk = (...request) =>
-  ask(...request).then(
+/**
+ * Fetches optional data. Returns `{ value }`, or `{ reason }` with an error message to show.
+ * @type {(path: string, params?: object) => Promise<{ value?: any, reason?: any }>}
+ */
+export const tryFetchJson = (...request) =>
+  fetchJson(...request).then(
     value => ({ value }),
-    async fault => ({ why: await describe(fault) }),
+    async error => ({ reason: await describeError(error) }),
   );
 
 async function read(response) {
-  // Flags have 64 bits, which no number of JavaScript holds.
-  return response.ok ? JSON.parse((await response.text()).replace(/"Flags":\s*(\d+)/, '"Flags":"$1"')) : null;
+  // Flags have 64 bits, which a JavaScript number cannot hold.
+  const text = response.ok && (await response.text());
+  return text ? JSON.parse(text.replace(/"Flags":\s*(\d+)/, '"Flags":"$1"')) : null;
 }
 
 /**
- * Calls `render(value, { isFiltered, hasLeader })` now and after each change. It rests while the tab is hidden: a browser
- * has six connections to an agent for all of its tabs.
+ * Calls `render` now, after each change, and whenever the blocking query times out. Pauses while the tab is hidden,
+ * because all tabs share a browser's six connections to an agent.
+ * @param {string} path
+ * @param {object} params
+ * @param {(value: any, meta: { isFiltered: boolean, hasLeader: boolean, isChanged: boolean }) => unknown} render
  */
 export async function watch(path, params, render) {
-  let index, answered;
+  let index, updatedAt;
   for (;;) {
     const hidden = new AbortController();
     document.onvisibilitychange = () => document.hidden && hidden.abort();
@@ -57,16 +64,16 @@ export async function watch(path, params, render) {
         { ...params, ...waiting },
         { signal: AbortSignal.any([hidden.signal, deadline()]) },
       );
-      const trust = await judge(response.headers);
-      await render(await read(response), trust);
+      const meta = await inspectHeaders(response.headers);
+      await render(await read(response), { ...meta, isChanged: index !== response.headers.get('X-Consul-Index') });
       // The return of a leader need not change the data.
-      index = trust.hasLeader && response.headers.get('X-Consul-Index');
-      answered = Date.now();
-      notice('fault');
-    } catch (fault) {
+      index = meta.hasLeader && response.headers.get('X-Consul-Index');
+      updatedAt = Date.now();
+      notice('error');
+    } catch (error) {
       index = null;
       if (!hidden.signal.aborted)
-        notice('fault', [await describe(fault), answered && [' The data shown is from ', time(answered), '.']]);
+        notice('error', [await describeError(error), updatedAt && [' The data shown is from ', time(updatedAt), '.']]);
     }
     await pause(index ? 1000 : 2000);
     while (document.hidden) {
@@ -76,14 +83,12 @@ export async function watch(path, params, render) {
   }
 }
 
-async function judge(headers) {
+async function inspectHeaders(headers) {
   // The header is sent only to callers with a token.
   const isFiltered = token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl;
-  notice(
-    'filtered',
-    isFiltered && [token() ? 'Some results are hidden by ACLs. ' : 'Without a token, some results may be hidden. ', login()],
-  );
-  // Not every endpoint tells of the leader. This one does, for any token and with an empty list.
+  const hint = token() ? 'Some results are hidden by ACLs. ' : 'Without a token, some results may be hidden. ';
+  notice('filtered', isFiltered && [hint, login()]);
+  // Not every endpoint reports the leader. This one does for any token, and its body is an empty list.
   if (!headers.has('X-Consul-KnownLeader')) ({ headers } = await send('health/node/-'));
   if (!headers.has('X-Consul-KnownLeader')) throw new Error('a proxy responded instead');
   const hasLeader = headers.get('X-Consul-KnownLeader') !== 'false';
@@ -96,22 +101,25 @@ async function judge(headers) {
   return { isFiltered, hasLeader };
 }
 
-/** Why a request failed; for a missing permission, also which rule decided. */
-export async function describe(fault) {
-  if (!(fault instanceof Refusal)) return `The agent is not responding (${fault.message}).`;
-  const [, resource, access, segment = ''] = fault.message.match(/lacks permission '(\w+):(\w+)'(?: on "(.*)")?/) ?? [];
-  const rule = resource && (await ask('acl/explain', { resource, access, segment }).catch(() => null));
+/** Explains a failed request. For a missing permission, also names the deciding rule. */
+export async function describeError(error) {
+  if (!(error instanceof ApiError)) return `The agent is not responding (${error.message}).`;
+  const [, resource, access, segment = ''] = error.message.match(/lacks permission '(\w+):(\w+)'(?: on "(.*)")?/) ?? [];
+  const rule = resource && (await fetchJson('acl/explain', { resource, access, segment }).catch(() => null));
   return [
-    fault.message,
+    error.message,
     rule && [': ', prose(rule.Reason)],
     '. ',
-    /Permission denied|ACL not found/.test(fault.message) && login(),
+    /Permission denied|ACL not found/.test(error.message) && login(),
   ];
 }
+
+/** Returns the agent's own configuration and statistics, or undefined without `agent:read` or in another datacenter. */
+export const fetchSelf = async () => (isRemote ? undefined : (await tryFetchJson('agent/self')).value);
 
 export const pause = ms => new Promise(wake => setTimeout(wake, ms));
 const login = () => h('a', { href: 'settings' }, 'Log in');
 const deadline = () => AbortSignal.timeout(2 * WAIT_SECONDS * 1000);
 
-/** The loss of the leader wakes no query, so it shows after this time at the latest. */
+/** Losing the leader wakes no blocking query, so this is the longest delay before the page shows it. */
 const WAIT_SECONDS = 10;

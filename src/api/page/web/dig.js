@@ -1,10 +1,11 @@
-// A name → the answer of DNS and the way to it. Without a name: the questions that find nothing, as they come.
+// Shows and explains the DNS answer for a name. Without a name, streams the queries that have no results.
 
-import { agent, encode, href, isAbroad, query } from './address.js';
-import { describe, send, tryToAsk, watch } from './api.js';
+import { agent, encode, href, isRemote, query } from './address.js';
+import { describeError, send, tryFetchJson, watch } from './api.js';
 import { h, show } from './dom.js';
-import { badge } from './health.js';
-import { button, command, facts, hostAndPort, link, main, p, prose, table, title } from './parts.js';
+import { badge, isMaintenance } from './health.js';
+import { button, card, command, emptyState, facts, heading, hostAndPort, link, main, p, prose } from './parts.js';
+import { table, title } from './parts.js';
 
 export function dig() {
   const name = query.get('name')?.trim();
@@ -15,7 +16,7 @@ export function dig() {
   const types = [...new Set(['A', 'AAAA', 'SRV', 'TXT', 'PTR', 'CNAME', 'NS', 'SOA', 'MX', 'ANY', type])];
   const result = h('div', {});
   main.append(
-    h('h1', {}, 'DNS'),
+    heading('DNS', { summary: 'Look up a name, and see why each instance is in the answer or not.' }),
     h(
       'form',
       { action: href('dig') },
@@ -32,22 +33,27 @@ export function dig() {
         { name: 'type', 'aria-label': 'Type' },
         types.map(word => h('option', { selected: word === type }, word)),
       ),
-      h('button', {}, 'Query'),
+      h('button', { class: 'primary' }, 'Query'),
     ),
     result,
   );
   if (name)
-    tryToAsk('dns/explain', { name, type }).then(({ value, why }) => show(result, why ? p(why) : explanation(value)));
-  else if (!isAbroad) offerMisses(result);
-  // For the notices alone: an answer is drawn by chance, and should stand still while somebody reads it.
+    tryFetchJson('dns/explain', { name, type }).then(({ value, reason }) =>
+      show(result, reason ? card(null, emptyState('The lookup failed', reason)) : explanation(value)),
+    );
+  else if (!isRemote) offerMisses(result);
+  // Only updates the notices. Answers are shuffled, so refreshing one would disturb the user.
   watch('status/leader', {}, () => {});
 }
 
 export function verdict(report) {
-  if (report.verdict === 'told') return badge('told', 'in DNS');
-  // A healthy instance that another one outranks is not a failure.
-  return badge(['standby', 'distant'].includes(report.verdict) ? 'quiet' : 'critical', 'excluded');
+  if (report.verdict === 'told') return badge('passing', 'in DNS');
+  return badge(isFailure(report) ? 'critical' : 'neutral', 'excluded');
 }
+
+/** Neither maintenance, nor a healthy instance that is outranked or has another tag or port, is a failure. */
+const isFailure = ({ verdict, check }) =>
+  !['standby', 'distant', 'other_tag', 'other_port'].includes(verdict) && !isMaintenance(check ?? '');
 
 function explanation({ question, names, asks, answer, message }) {
   const records = lines => lines.length > 0 && h('pre', {}, lines.join('\n'));
@@ -59,40 +65,44 @@ function explanation({ question, names, asks, answer, message }) {
   };
   return [
     answer
-      ? [h('h2', {}, answer.rcode), answer.errors.map(error => p(error.text)), records(answer.answers)]
-      : p(`The agent would query its recursors for ${asks.join(', ')}.`),
-    h('h2', {}, 'Question'),
-    p(`${question.name} ${question.type} over ${question.transport.toUpperCase()} from ${question.client}`),
-    names.map(({ name, meaning, outcome, instances }) => [
-      h('h2', {}, name),
-      p(prose(meaning), ': ', prose(outcome)),
-      instances.length > 0 && table(columns, instances),
-    ]),
-    message && [
-      h('h2', {}, 'Message'),
-      facts({
-        Size: `${message.bytes} of ${message.bytes_max} bytes${message.is_truncated ? ', truncated' : ''}`,
-        Omitted: message.left_out.join('; '),
-        Cache: prose(answer.cache),
-      }),
-      records([...answer.authorities, ...answer.additionals]),
-    ],
+      ? card(
+          ['Answer ', badge(answer.rcode === 'NOERROR' ? 'passing' : 'critical', answer.rcode)],
+          answer.errors.map(error => p(error.text)),
+          records(answer.answers) || p('The answer has no records.'),
+        )
+      : card('Answer', p(`The agent would query its recursors for ${asks.join(', ')}.`)),
+    names.map(({ name, meaning, outcome, instances }) =>
+      card(name, p(prose(meaning), ': ', prose(outcome)), instances.length > 0 && table(columns, instances)),
+    ),
+    card(
+      'Message',
+      facts(
+        { Question: `${question.name} ${question.type} over ${question.transport.toUpperCase()} from ${question.client}` },
+        message && {
+          Size: `${message.bytes} of ${message.bytes_max} bytes${message.is_truncated ? ', truncated' : ''}`,
+          Omitted: message.left_out.join('; '),
+          Cache: prose(answer.cache),
+        },
+      ),
+      message && records([...answer.authorities, ...answer.additionals]),
+    ),
   ];
 }
 
 function offerMisses(parent) {
   const rows = h('div', {});
   const start = button('Watch for queries with no results', async () => {
-    // An agent lets few read its log at a time.
+    // An agent limits the number of concurrent log readers.
     const hidden = new AbortController();
     document.addEventListener('visibilitychange', () => hidden.abort(), { once: true });
-    start.hidden = true;
+    intro.hidden = true;
     await followMisses(rows, hidden.signal).catch(
-      async fault => hidden.signal.aborted || show(rows, p(await describe(fault))),
+      async error => hidden.signal.aborted || show(rows, p(await describeError(error))),
     );
-    start.hidden = false;
+    intro.hidden = false;
   });
-  parent.append(start, rows);
+  const intro = emptyState('Find misspelled and missing names', 'See which clients ask for them.', start);
+  parent.append(card('Queries with no results', intro, rows));
 }
 
 async function followMisses(parent, signal) {

@@ -1,8 +1,11 @@
-// Data → elements. Text stays text: nothing here parses HTML.
+// Creates and updates DOM elements. Strings always become text nodes: nothing here parses HTML.
 
-/** Makes an element. Attributes and children that are false, null or undefined are left out. */
+/**
+ * Creates an element. Attributes and children that are false, null or undefined are omitted.
+ * @type {(tag: string, attributes: object, ...children: unknown[]) => any}
+ */
 export function h(tag, attributes, ...children) {
-  const element = document.createElement(tag);
+  const element = SVG_TAGS.has(tag) ? document.createElementNS(SVG_NAMESPACE, tag) : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
     if (typeof value === 'function') {
       element[name] = value;
@@ -14,12 +17,15 @@ export function h(tag, attributes, ...children) {
   return element;
 }
 
+const SVG_NAMESPACE = 'http://www.w3.org/2000/svg';
+const SVG_TAGS = new Set(['svg', 'path']);
 const isShown = value => value !== false && value != null;
 const handlersOf = element => element.dataset.handlers?.split(' ') ?? [];
 
 /**
- * Makes the content of `parent` equal to `children` with few changes, so that focus, selection and opened outputs stay.
- * Elements are matched by `data-key`, or else by tag and order. Apart from that state, the result equals a first rendering.
+ * Makes the content of `parent` equal to `children` with few changes, preserving focus, selection and expanded rows.
+ * Elements are matched by `data-key`, or else by tag and order. Apart from that state, the result equals a first
+ * rendering.
  */
 export function show(parent, ...children) {
   updateChildren(parent, h('div', {}, children));
@@ -55,7 +61,7 @@ function update(node, model) {
   }
   for (const name of [...handlersOf(node), ...handlersOf(model)]) node[name] = model[name];
   if (node.isEqualNode(model) && !model.querySelector('[data-handlers]')) return;
-  // The reader decides what is open, except when a check begins to fail.
+  // The user decides what is expanded, except when a check starts to fail.
   if (node instanceof HTMLDetailsElement)
     model.open = node.open || (model.open && node.dataset.status !== model.dataset.status);
   for (const name of node.getAttributeNames()) if (!model.hasAttribute(name)) node.removeAttribute(name);

@@ -1,30 +1,72 @@
-// Checks → a word for their state. A colour never stands alone.
+// Derives states from checks, and renders them. A state is always an icon, a word and a colour.
 
 import { h } from './dom.js';
-import { p } from './parts.js';
+import { number, p } from './parts.js';
 
-/** The most urgent first, as in `lictor status`. */
-const STATES = ['critical', 'warning', 'maintenance', 'passing'];
+/** Maps each state to its tone, the CSS class with its icon and colour. The most urgent state comes first. */
+const TONES = {
+  down: 'critical',
+  failed: 'critical',
+  critical: 'critical',
+  degraded: 'degraded',
+  flapping: 'flapping',
+  warning: 'warning',
+  maintenance: 'maintenance',
+  healthy: 'passing',
+  passing: 'passing',
+  alive: 'passing',
+  external: 'neutral',
+};
+export const STATES = Object.keys(TONES);
 
-export const badge = (state, text = state) => h('b', { class: state }, text);
-export const urgentFirst = (items, stateOf) => STATES.flatMap(state => items.filter(item => stateOf(item) === state));
-export const worstOf = checks => STATES.find(state => checks.some(check => stateOfCheck(check) === state)) ?? 'passing';
+export const toneOf = state => TONES[state] ?? 'neutral';
+export const badge = (state, text = state) => h('b', { class: `badge icon ${toneOf(state)}` }, text);
+export const isMaintenance = checkId => /^_(node_maintenance$|service_maintenance:)/.test(checkId);
+export const stateOfCheck = check => (isMaintenance(check.CheckID) ? 'maintenance' : check.Status);
 
-/** The state of a row of a list, which has only the numbers of its checks. */
-export const stateOfRow = row => (row.ChecksCritical ? 'critical' : row.ChecksWarning ? 'warning' : 'passing');
+/** Maintenance comes first, because checks are expected to fail during it. */
+const CHECK_STATES = ['maintenance', 'critical', 'warning', 'passing'];
+const sortChecks = checks => CHECK_STATES.flatMap(state => checks.filter(check => stateOfCheck(check) === state));
 
-const stateOfCheck = check =>
-  /^_(node_maintenance$|service_maintenance:)/.test(check.CheckID) ? 'maintenance' : check.Status;
+export const worstOf = checks => (checks.length > 0 ? stateOfCheck(sortChecks(checks)[0]) : 'passing');
 
-/** Each check with its output, which is open where it fails. */
+/** The fallback for list rows from older servers, which only have check counts. */
+export const stateOfCounts = row => (row.ChecksCritical ? 'critical' : row.ChecksWarning ? 'warning' : 'passing');
+
+/** Returns the first line of the output of the worst check, unless that check passes. */
+export function failureOf(checks) {
+  const [check] = sortChecks(checks);
+  if (!check || check.Status === 'passing') return null;
+  return (isMaintenance(check.CheckID) ? check.Notes : check.Output).trim().split('\n')[0] || check.Name;
+}
+
+/** Renders counts by state as a bar, with one segment per item, or per share if there are many. It repeats a text. */
+export function bar(counts) {
+  const present = Object.entries(counts).filter(([, value]) => value > 0);
+  const total = present.reduce((sum, [, value]) => sum + value, 0);
+  const scale = Math.min(1, SEGMENTS_MAX / total);
+  // Rounding up keeps a single failure among thousands visible.
+  const segments = present.map(([state, value]) =>
+    Array.from({ length: Math.ceil(value * scale) }, () => h('i', { class: toneOf(state) })),
+  );
+  const title = present.map(([state, value]) => `${number(value)} ${state}`).join(', ');
+  return h('span', { class: scale < 1 ? 'bar shares' : 'bar', role: 'img', 'aria-label': title, title }, segments);
+}
+
+export const inDnsText = (inDns, total) => `${number(inDns)} of ${number(total)} in DNS`;
+
+/** Renders each check with its output, which is expanded if the check fails. */
 export function checkList(checks) {
-  return urgentFirst(checks, stateOfCheck).map(check =>
+  if (checks.length === 0) return h('p', { class: 'quiet' }, 'No checks are defined.');
+  return sortChecks(checks).map(check =>
     h(
       'details',
-      { 'data-key': check.CheckID, 'data-status': check.Status, open: check.Status !== 'passing' },
+      { class: 'check', 'data-key': check.CheckID, 'data-status': check.Status, open: check.Status !== 'passing' },
       h('summary', {}, badge(stateOfCheck(check)), ' ', check.Name || check.CheckID),
       check.Notes && p(check.Notes),
-      check.Output ? h('pre', {}, check.Output) : h('p', { class: 'quiet' }, 'No output.'),
+      check.Output ? h('pre', {}, check.Output) : !check.Notes && h('p', { class: 'quiet' }, 'No output.'),
     ),
   );
 }
+
+const SEGMENTS_MAX = 16;

@@ -1,28 +1,32 @@
-// Address → page. Each page is a document of its own, and links are plain links.
+// Routes the URL to a page. Each page is a separate document, and links are plain links.
 
 import { access, settings } from './access.js';
 import { agent, base, datacenter, encode, href, rest, section } from './address.js';
-import { tryToAsk } from './api.js';
+import { tryFetchJson } from './api.js';
 import { cluster } from './cluster.js';
 import { dig } from './dig.js';
 import { h } from './dom.js';
 import { keys } from './keys.js';
 import { node, nodes } from './nodes.js';
 import { overview } from './overview.js';
-import { main } from './parts.js';
-import { service, services } from './services.js';
+import { card, emptyState, heading, main, title } from './parts.js';
+import { service } from './service.js';
+import { services } from './services.js';
+import { sessions } from './sessions.js';
 import { token } from './token.js';
 
-function open() {
+function route() {
   switch (section) {
     case 'overview':
       return rest[0] === 'server-status' ? cluster() : overview();
     case 'services':
-      return rest[0] ? service(...rest) : services();
+      return rest[0] ? service(rest[0], rest[1] === 'instances' ? rest.slice(2, 4) : []) : services();
     case 'nodes':
       return rest[0] ? node(rest[0]) : nodes();
     case 'kv':
       return keys(...rest);
+    case 'sessions':
+      return sessions();
     case 'dig':
       return dig();
     case 'cluster':
@@ -34,36 +38,43 @@ function open() {
     case 'intentions':
     case 'peers':
     case 'routing-config':
-      return main.append(h('h1', {}, 'Service mesh is not supported'));
+      return missingPage('Service mesh is not supported');
     default:
-      return main.append(h('h1', {}, 'Page not found'));
+      return missingPage('Page not found');
   }
 }
 
-function menu() {
+function missingPage(text) {
+  title(text);
+  const home = h('a', { href: href('overview') }, 'Go to the overview');
+  main.append(heading(text), card(null, emptyState('There is no page at this address', home)));
+}
+
+function sidebar() {
   const pages = {
     overview: 'Overview',
     services: 'Services',
     nodes: 'Nodes',
     kv: 'Keys',
+    sessions: 'Sessions',
     dig: 'DNS',
     cluster: 'Cluster',
   };
   if (agent.acl) Object.assign(pages, { acls: 'Access', settings: token() ? 'Logged in' : 'Log in' });
-  const others = h('div', {});
+  const datacenters = h('div', {});
   const ontoggle = async () => {
-    const { value: names = [agent.datacenter] } = await tryToAsk('catalog/datacenters');
-    others.replaceChildren(...names.map(name => h('a', { href: `${encode(name)}/overview` }, name)));
+    const { value: names = [agent.datacenter] } = await tryFetchJson('catalog/datacenters');
+    datacenters.replaceChildren(...names.map(name => h('a', { href: `${encode(name)}/overview` }, name)));
   };
-  return h(
-    'nav',
-    {},
-    h('b', {}, 'lictor'),
-    Object.entries(pages).map(([name, text]) =>
-      h('a', { href: href(name), 'aria-current': name === section && 'page' }, text),
-    ),
-    h('details', { ontoggle }, h('summary', { title: 'Datacenter' }, datacenter), others),
+  const links = Object.entries(pages).map(([name, text]) =>
+    h('a', { href: href(name), class: `icon to-${name}`, 'aria-current': name === section && 'page' }, text),
   );
+  return [
+    h('button', { class: 'skip', onclick: () => main.focus() }, 'Skip to content'),
+    h('a', { class: 'brand', href: href('overview') }, 'lictor'),
+    h('details', { ontoggle }, h('summary', {}, h('small', {}, 'Datacenter '), datacenter), datacenters),
+    h('nav', { 'aria-label': 'Main' }, links),
+  ];
 }
 
 document.onkeydown = event => {
@@ -73,10 +84,10 @@ document.onkeydown = event => {
   search.focus();
 };
 
-// Before Consul 1.2, the path stood behind `#/`.
+// Before Consul 1.2, the path followed `#/`.
 window.onhashchange = () => location.hash.startsWith('#/') && location.replace(base.href + location.hash.slice(2));
 window.onhashchange();
 
-document.querySelector('header').append(menu());
+document.querySelector('header').append(...sidebar());
 main.replaceChildren();
-open();
+route();

@@ -1,87 +1,128 @@
-// Is everything all right, what broke, and since when?
+// The overview: totals, the ranked problems, and recent changes.
 
-import { href, isAbroad } from './address.js';
-import { pause, tryToAsk, watch } from './api.js';
-import { tolerance } from './cluster.js';
+import { href, isRemote } from './address.js';
+import { fetchSelf, tryFetchJson, watch } from './api.js';
+import { serverCounts, toleranceTile } from './cluster.js';
 import { h, show } from './dom.js';
-import { badge } from './health.js';
-import { command, count, facts, link, main, p, prose, table, time, title } from './parts.js';
+import { badge, bar, toneOf } from './health.js';
+import { card, command, count, emptyState, heading, main, number, p, prose, title } from './parts.js';
+import { flappingChecks, fromUrgent, problemList } from './problems.js';
+import { historyLoader, timeline } from './timeline.js';
+import { trafficTile } from './traffic.js';
 
 export function overview() {
   command('status');
-  const [view, past] = [h('div', {}), h('div', {})];
-  main.append(view, past);
-  let loadingHistory;
-  const loadHistory = async () => {
-    const { value } = await tryToAsk('agent/history');
-    show(past, history(value?.Summary ?? []));
-    await pause(HISTORY_INTERVAL_MS);
-    loadingHistory = null;
-  };
-  watch('internal/ui/overview', {}, async (found, trust) => {
-    // Not awaited: the history comes from all servers, and some of them may be unreachable.
-    if (!isAbroad) loadingHistory ??= loadHistory();
-    if (!found) return show(view, p('The servers run an older version that does not support the overview.'));
-    const self = isAbroad ? {} : tryToAsk('agent/self');
-    const { value: cluster, why } = await tryToAsk('operator/autopilot/state');
-    const warnings = (await self).value?.DebugConfig.Warnings ?? [];
-    const failing = found.Services.Failing + found.Nodes.Failing;
-    title(trust.hasLeader ? 'Overview' : 'No leader', failing);
+  const [top, totals, body] = [h('div', {}, heading('Overview')), h('div', { class: 'contents' }), h('div', {})];
+  const history = h('div', { 'data-polled': '' });
+  const tiles = h('div', { class: 'tiles', hidden: true }, totals, !isRemote && trafficTile());
+  main.append(top, tiles, body, history);
+  let current;
+  let flapping = [];
+
+  function render() {
+    const { found, meta, cluster, self } = current;
+    const ranked = found.Problems ?? fromUrgent(found.Urgent);
+    const omitted = (found.ProblemCount ?? found.Services.Failing + found.Nodes.Failing) - ranked.length;
+    const problems = [...ranked, ...flapping];
+    if (!meta.hasLeader && !ranked.some(({ Kind }) => Kind === 'no_leader')) problems.push({ Kind: 'no_leader' });
+    const failures = problems.filter(({ Kind }) => Kind !== 'maintenance');
+    title(meta.hasLeader ? 'Overview' : 'No leader', failures.length + omitted);
+    const [state, text] = headline(found, failures, meta, cluster.value);
+    show(top, heading(h('span', { class: `icon ${toneOf(state)}` }, text), { summary: summary(found, self) }));
+    show(totals, servicesTile(found, ranked), nodesTile(found), toleranceTile(cluster.value));
+    tiles.hidden = false;
+    const hint = meta.isFiltered ? 'Your token may not see every service and node.' : 'Every check passes.';
     show(
-      view,
-      h('h1', {}, sentence(found, trust, cluster)),
-      failing > 0 && table(COLUMNS, found.Urgent, row => (row.Service ? `service ${row.Service}` : `node ${row.Node}`)),
-      failing > found.Urgent.length && p(`Showing the ${found.Urgent.length} most urgent of ${failing}.`),
-      h('h2', {}, 'Cluster'),
-      facts({
-        Services: passing(found.Services),
-        Instances: passing(found.Instances),
-        Nodes: passing(found.Nodes),
-        Leader: cluster && (cluster.Servers[cluster.Leader]?.Name ?? 'none'),
-        Servers: cluster ? h('a', { href: href('cluster') }, tolerance(cluster)) : ['Unknown. ', why],
-        Warnings: warnings.map(warning => h('div', {}, prose(warning))),
-      }),
+      body,
+      card(
+        'Problems',
+        problems.length > 0 ? problemList(problems) : emptyState('No problems found', hint),
+        omitted > 0 && h('p', { class: 'total' }, `${count(omitted, 'less urgent problem is', 'less urgent problems are')} not shown.`),
+      ),
+      agentNotices(self),
+      cluster.reason && h('p', { class: 'quiet' }, 'The server status is unknown. ', cluster.reason),
     );
+  }
+
+  const refreshHistory = historyLoader(value => {
+    flapping = flappingChecks(value);
+    show(history, card('Recent changes', timeline(value.Changes)));
+    if (current) render();
+  });
+  watch('internal/ui/overview', {}, async (found, meta) => {
+    refreshHistory(meta);
+    if (!found) return show(body, p('The servers run an older version that does not support the overview.'));
+    const [cluster, self] = await Promise.all([tryFetchJson('operator/autopilot/state'), fetchSelf()]);
+    current = { found, meta, cluster, self };
+    render();
   });
 }
 
-/** The checks that flap; the command has all else. */
-function history(lines) {
-  const flapping = lines.filter(line => line.Flaps).map(line => h('p', {}, time(line.Last), ': ', prose(line.Text)));
-  return flapping.length > 0 && [h('h2', {}, 'Flapping in the last 24 hours'), flapping];
+/** Returns the overall state and a sentence about it. It only calls healthy what the token can see. */
+function headline(found, failures, { hasLeader, isFiltered }, cluster) {
+  if (!hasLeader) return ['critical', 'The cluster has no leader'];
+  const total = kind => failures.filter(({ Kind }) => Kind === kind).length;
+  const down = found.ServiceStates?.Down ?? total('down');
+  const failed = Math.max(found.NodeStates?.Failed ?? 0, total('failed_node'));
+  const degraded = found.ServiceStates?.Degraded ?? total('degraded');
+  const outages = [
+    down > 0 && `${count(down, 'service is', 'services are')} down`,
+    failed > 0 && `${count(failed, 'node has', 'nodes have')} failed`,
+  ].filter(Boolean);
+  if (outages.length > 0) return ['critical', outages.join(' and ')];
+  if (degraded > 0) return ['degraded', `${count(degraded, 'service is', 'services are')} degraded`];
+  if (total('no_tolerance') > 0 || (cluster && serverCounts(cluster).failed > 0))
+    return ['degraded', 'The servers need attention'];
+  if (failures.length > 0) return ['warning', `${count(failures.length, 'warning needs', 'warnings need')} attention`];
+  if (isFiltered && found.Nodes.Total === 0) return ['unknown', 'Log in to see the cluster status'];
+  if (isFiltered) return ['healthy', 'Everything visible to you is healthy'];
+  return ['healthy', cluster ? 'Everything is healthy' : 'Services and nodes are healthy'];
 }
 
-/** "All is well" is said only of what is known. */
-function sentence({ Services, Nodes, LastFailure }, { hasLeader, isFiltered }, cluster) {
-  if (!hasLeader) return 'The cluster has no leader';
-  const failing = [
-    [Services.Failing, 'service'],
-    [Nodes.Failing, 'node'],
-  ].filter(([number]) => number > 0);
-  if (failing.length > 0) {
-    const end =
-      Services.Failing + Nodes.Failing === 1
-        ? [' needs attention', ', since ']
-        : [' need attention', ', the latest since '];
-    return [failing.map(part => count(...part)).join(' and '), end[0], LastFailure && [end[1], time(LastFailure)]];
-  }
-  if (Object.values(cluster?.Servers ?? {}).some(server => !server.Healthy || server.DiskFull))
-    return 'The servers need attention';
-  if (isFiltered) return Nodes.Total > 0 ? 'Everything visible to you is healthy' : 'Log in to see the cluster status';
-  return badge('passing', cluster ? 'Everything is healthy' : 'Services and nodes are healthy');
+function summary({ Services, Instances, Nodes }, self) {
+  const totals = `${count(Services.Total, 'service')} with ${count(Instances.Total, 'instance')}`;
+  return Nodes.Total > 0 && `${totals} on ${count(Nodes.Total, 'node')}${self ? `, seen from ${self.Config.NodeName}` : ''}`;
 }
 
-const passing = ({ Total, Failing }) => Total > 0 && `${Total - Failing} of ${Total} passing`;
+/** A large number that links to the list of the items in this state. */
+function figure(section, state, value, status = state) {
+  const attributes = { class: `figure ${value > 0 ? toneOf(state) : 'zero'}`, href: `${href(section)}?status=${status}` };
+  return h('a', attributes, h('strong', {}, number(value)), h('span', { class: `icon ${toneOf(state)}` }, ` ${state}`));
+}
 
-const HISTORY_INTERVAL_MS = 5000;
+function tile(section, caption, figures, counts, note) {
+  return h(
+    'section',
+    { class: 'tile' },
+    h('h2', {}, h('a', { href: href(section) }, caption)),
+    h('div', { class: 'figures' }, figures),
+    bar(counts),
+    h('small', {}, note),
+  );
+}
 
-const COLUMNS = {
-  Name: row => (row.Service ? link('services', row.Service) : ['node ', link('nodes', row.Node)]),
-  Health: row => badge(row.Status),
-  Instances: row => row.Service && `${row.Passing} of ${row.Instances} passing`,
-  Reason: row => [
-    row.Service && `${row.ServiceID} on ${row.Node}: `,
-    row.Output || ['check ', h('code', {}, row.Check)],
-  ],
-  Since: row => time(row.Since),
-};
+function servicesTile({ ServiceStates: states, Services }, problems) {
+  const total = kind => problems.filter(({ Kind, Service }) => Service && Kind === kind).length;
+  const { Down: down = total('down'), Degraded: degraded = total('degraded') } = states ?? {};
+  const { Warning: warning = total('warning'), Maintenance: maintenance = total('maintenance') } = states ?? {};
+  const healthy = states?.Healthy ?? Services.Total - Services.Failing;
+  // Rows from older servers only have check statuses to filter by.
+  const figures = Object.entries({ down, degraded, healthy }).map(([state, value]) =>
+    figure('services', state, value, states ? state : state === 'healthy' ? 'passing' : 'critical'),
+  );
+  const note = `${number(warning)} with warnings · ${number(maintenance)} in maintenance`;
+  return tile('services', 'Services', figures, { down, degraded, warning, maintenance, healthy }, note);
+}
+
+function nodesTile({ NodeStates: states, Nodes }) {
+  const { Failed: failed = Nodes.Failing, Maintenance: maintenance = 0 } = states ?? {};
+  const alive = Nodes.Total - failed - maintenance;
+  const figures = [figure('nodes', 'failed', failed, 'critical'), figure('nodes', 'alive', alive, 'passing')];
+  return tile('nodes', 'Nodes', figures, { failed, maintenance, alive }, `${number(maintenance)} in maintenance`);
+}
+
+function agentNotices(self) {
+  const messages = [...Object.values(self?.Stats?.notices ?? {}), ...(self?.DebugConfig.Warnings ?? [])];
+  const item = text => h('li', { class: 'warning' }, h('div', {}, badge('warning', 'notice')), p(prose(text)));
+  return messages.length > 0 && card(`Agent ${self.Config.NodeName}`, h('ul', { class: 'problems' }, messages.map(item)));
+}

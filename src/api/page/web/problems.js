@@ -1,0 +1,127 @@
+// Renders the overview's ranked list of problems.
+
+import { href } from './address.js';
+import { h } from './dom.js';
+import { badge, inDnsText, toneOf } from './health.js';
+import { count, elapsed, link, p, prose } from './parts.js';
+
+/**
+ * @import { History } from './timeline.js'
+ * @typedef {{ Service: string, InDNS: number, Instances: number }} Affected
+ * @typedef {object} Problem An entry of `Problems` in `internal/ui/overview`.
+ * @property {string} Kind
+ * @property {string} [Service]
+ * @property {number} [InDNS]
+ * @property {number} [Passing] Only from older servers, instead of `InDNS`.
+ * @property {number} [Instances]
+ * @property {boolean} [FailingOpen]
+ * @property {string} [Node]
+ * @property {string} [ServiceID]
+ * @property {string} [Check]
+ * @property {string} [Output]
+ * @property {string} [Since]
+ * @property {number} [Servers]
+ * @property {number} [HealthyServers]
+ * @property {number} [AffectedCount]
+ * @property {Affected[]} [Affected]
+ */
+
+/**
+ * Classifies the `Urgent` list of an older server, which has no `Problems`.
+ * @param {(Omit<Problem, 'Kind'> & { Status: string })[]} urgent
+ * @returns {Problem[]}
+ */
+export function fromUrgent(urgent) {
+  return urgent.map(row => {
+    const critical = !row.Service ? 'failed_node' : row.Passing ? 'degraded' : 'down';
+    return { ...row, Kind: row.Status === 'critical' ? critical : row.Status };
+  });
+}
+
+/**
+ * Returns the checks that flap, and that changed within the last hour.
+ * @param {History} history
+ * @returns {Problem[]}
+ */
+export function flappingChecks({ Summary, Changes }) {
+  return Summary.filter(line => line.Flaps && Date.now() - Date.parse(line.Last) < FLAP_WINDOW_MS).flatMap(line => {
+    const change = Changes.find(({ ID, Node }) => line.Text.startsWith(`check \`${ID}\` on ${Node} `));
+    if (!change) return [];
+    return { Kind: 'flapping', Service: change.Service ?? '', Node: change.Node, Check: change.ID, Output: line.Text };
+  });
+}
+
+/**
+ * Sorts by kind, and keeps the server's order within each kind.
+ * @param {Problem[]} problems
+ */
+export function problemList(problems) {
+  const kinds = [...KINDS.keys()];
+  const sorted = problems.toSorted((one, other) => kinds.indexOf(one.Kind) - kinds.indexOf(other.Kind));
+  return h('ol', { class: 'problems' }, sorted.map(problemItem));
+}
+
+/** @param {Problem} problem */
+function problemItem(problem) {
+  const { Kind, Service, Node, Check, Since } = problem;
+  const [state, label] = KINDS.get(Kind) ?? [Kind];
+  const [subject, detail] = describeProblem(problem);
+  return h(
+    'li',
+    { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Kind === 'flapping' && Check]) },
+    h('div', {}, badge(state, label)),
+    h('div', {}, h('p', { class: 'subject' }, subject), h('p', { class: 'quiet' }, detail), affectedList(problem)),
+    h('div', {}, elapsed(Since)),
+  );
+}
+
+/**
+ * @param {Problem} problem
+ * @returns {[subject: unknown, detail: unknown]}
+ */
+function describeProblem(problem) {
+  const { Kind, Service, Instances, InDNS, Passing, Node, ServiceID, Check, Output = '' } = problem;
+  /** @param {string} text */
+  const clusterLink = text => h('a', { href: href('cluster') }, text);
+  if (Kind === 'no_leader')
+    return [clusterLink('The cluster has no leader'), 'Writes fail until a majority of the servers is reachable.'];
+  if (Kind === 'no_tolerance') {
+    const detail = `${problem.HealthyServers} of ${count(problem.Servers, 'server')} healthy`;
+    return [clusterLink('The cluster cannot survive another server failure'), detail];
+  }
+  const output = Output || ['check ', h('code', {}, Check)];
+  const name = Service ? link('services', Service) : link('nodes', Node);
+  if (Kind === 'flapping') return [name, prose(Output)];
+  if (!Service) {
+    const total = problem.AffectedCount;
+    return [[name, h('span', {}, total ? ` node, affects ${count(total, 'service')}` : ' node')], output];
+  }
+  const share = Passing === undefined ? inDnsText(InDNS ?? 0, Instances) : `${Passing} of ${Instances} passing`;
+  const subject = [name, h('span', {}, ` ${share} `), problem.FailingOpen && badge('warning', 'failing open')];
+  return [subject, [Node && `${ServiceID} on ${Node}: `, output]];
+}
+
+/** @param {Problem} problem */
+function affectedList({ Affected = [], AffectedCount = 0 }) {
+  if (Affected.length === 0) return null;
+  const items = Affected.map(({ Service, InDNS, Instances }) => {
+    const attributes = { class: InDNS ? 'chip' : 'chip icon critical', 'data-key': Service };
+    const share = h('small', { title: inDnsText(InDNS, Instances) }, ` ${InDNS}/${Instances}`);
+    return h('span', attributes, link('services', Service), share);
+  });
+  const omitted = AffectedCount - Affected.length;
+  return h('p', { class: 'chips' }, items, omitted > 0 && h('span', { class: 'chip' }, `+${omitted} more`));
+}
+
+/** The state and label of each kind's badge, most urgent first. */
+const KINDS = new Map([
+  ['no_leader', ['critical', 'no leader']],
+  ['no_tolerance', ['degraded', 'at risk']],
+  ['down', ['down']],
+  ['failed_node', ['failed']],
+  ['degraded', ['degraded']],
+  ['flapping', ['flapping']],
+  ['warning', ['warning']],
+  ['maintenance', ['maintenance']],
+]);
+const FLAP_WINDOW_MS = 3_600_000;

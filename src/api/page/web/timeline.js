@@ -1,0 +1,92 @@
+// Loads the change history from `agent/history`, and renders it as a timeline.
+
+import { isRemote } from './address.js';
+import { pause, tryFetchJson } from './api.js';
+import { h } from './dom.js';
+import { badge } from './health.js';
+import { clockTime, count, emptyState, link } from './parts.js';
+
+/**
+ * @typedef {object} Change
+ * @property {string} Time
+ * @property {string} Kind
+ * @property {string} Node
+ * @property {string | null} Service
+ * @property {string} ID
+ * @property {string} State
+ * @property {string} Output
+ * @typedef {{ Changes: Change[], Summary: { Flaps: boolean, Last: string, Text: string }[] }} History
+ */
+
+/**
+ * Returns a function to call after each response of the page's blocking query. It loads the history in the background,
+ * because that involves all servers, and some may be unreachable. `render` is not called if there is no history.
+ * @param {(history: History) => void} render
+ * @returns {(meta: { isChanged: boolean }) => Promise<void>}
+ */
+export function historyLoader(render) {
+  let pending = 0;
+  let isLoading = false;
+  return async ({ isChanged }) => {
+    // The history lags behind the catalog, so a change needs a second load.
+    pending = Math.max(pending, isChanged ? 2 : 1);
+    if (isLoading || isRemote) return;
+    isLoading = true;
+    while (pending > 0 && !document.hidden) {
+      pending--;
+      const { value } = await tryFetchJson('agent/history');
+      if (value) render(value);
+      await pause(INTERVAL_MS + INTERVAL_PER_CHANGE_MS * (value?.Changes.length ?? 0));
+    }
+    isLoading = false;
+  };
+}
+
+/**
+ * Renders the latest changes, newest first. Consecutive registrations are counted in one line.
+ * @param {Change[]} changes
+ */
+export function timeline(changes) {
+  if (changes.length === 0) return emptyState('No changes in the last 24 hours');
+  /** @type {Change[][]} */
+  const groups = [];
+  for (const change of changes.toReversed()) {
+    const group = groups.at(-1);
+    if (group && isRoutine(change) && group[0].State === change.State) group.push(change);
+    else groups.push([change]);
+  }
+  const lines = groups.slice(0, LINES_MAX).map(group => {
+    const [{ Time, State, Kind, Node, ID }] = group;
+    const state = Kind === 'leader' ? badge('neutral', 'leader') : badge(STATE_ALIASES.get(State) ?? State, State);
+    const text = h('span', {}, group.length > 1 ? describeGroup(group) : describeChange(group[0]));
+    return h('li', { 'data-key': JSON.stringify([Time, Node, ID, State]) }, clockTime(Time), h('span', {}, state), text);
+  });
+  const older = groups.slice(LINES_MAX).flat().length;
+  const hint = [count(older, 'earlier change'), ': ', h('code', {}, 'lictor status -since 24h')];
+  return [h('ol', { class: 'timeline' }, lines), older > 0 && h('p', { class: 'total' }, h('span', {}, hint))];
+}
+
+/** @param {Change} change */
+const isRoutine = ({ State }) => ['registered', 'deregistered'].includes(State);
+
+/** @param {Change} change */
+function describeChange({ Kind, Node, Service, ID, Output }) {
+  const detail = Kind === 'check' ? ['check ', h('code', {}, ID)] : ID !== '' && ID !== Service && h('code', {}, ID);
+  return [
+    Service ? [link('services', Service), ' on '] : 'node ',
+    link('nodes', Node),
+    (detail || Output) && h('small', {}, ' ', detail, detail && Output && ': ', Output),
+  ];
+}
+
+/** @param {Change[]} group */
+function describeGroup(group) {
+  const byNoun = Map.groupBy(group, ({ Kind }) => (Kind === 'service' ? 'instance' : Kind));
+  return [...byNoun].map(([noun, changes]) => count(changes.length, noun)).join(' and ');
+}
+
+const STATE_ALIASES = new Map([['in maintenance', 'maintenance']]);
+const LINES_MAX = 10;
+const INTERVAL_MS = 1500;
+/** A long history is more expensive to collect, so it is loaded less often. */
+const INTERVAL_PER_CHANGE_MS = 5;
