@@ -1,4 +1,7 @@
-"""Chromium over WebDriver, which is JSON over HTTP; and a test that has it and agents."""
+"""Drives Chromium over WebDriver, and defines the base class for tests with a browser and agents.
+
+With UI_DIR=src/api/page/web, the agents serve that directory instead of the embedded UI, so no build is needed.
+"""
 
 import atexit
 import contextlib
@@ -6,6 +9,7 @@ import difflib
 import functools
 import http.client
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -13,23 +17,25 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "moving"))
-from machines import ACL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, Site, address, until  # noqa: E402, F401
+from machines import ACL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, STABLE_LEADER, Site, address, until  # noqa: E402, F401
 
 TAB, ENTER, CONTROL = "\ue004", "\ue007", "\ue009"
-FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--no-proxy-server",
+FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--no-proxy-server", "--window-size=1280,900",
          "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"]
-PAGES = {"overview": "Servers", "services": "v2", "services/web": "are in DNS", "nodes": "127.", "nodes/m1": "web-3",
+PAGES = {"overview": "may fail", "services": "v2", "services/web": "are in DNS", "nodes": "127.", "nodes/m1": "web-3",
          "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "failure tolerance", "dig?name=web.service.consul": "NOERROR",
-         "acls/tokens": "Access", "settings": "Login"}
+         "sessions": "No sessions", "acls/tokens": "Access", "settings": "Login"}
 
-# The title and every node of the document, one a line. Left out: which outputs are open, which the reader decides, and
-# ages and the replication figures of servers, which change without any write.
-SNAPSHOT = """[document.title, ...(function lines(node, indent) {
-  if (node instanceof Text) return [indent + JSON.stringify(node.data.replace(/\\(\\d+ min\\)/, '(age)'))];
+# The title and every node of the document, one per line. Omits what the user expanded, and what changes without a write:
+# ages, replication figures, the query rate and toasts. Unless the argument is true, also omits the history, which is
+# polled and so lags behind the rest.
+SNAPSHOT = """[document.title, ...(function lines(node, indent, omitted) {
+  if (node instanceof Text) return [indent + JSON.stringify(node.data.replace(/<?\\d+ min/, 'AGE'))];
   const attributes = [...node.attributes].filter(it => it.name !== 'open').map(it => `${it.name}="${it.value}"`);
-  const children = ['Behind', 'Last contact'].includes(node.dataset.heading) ? [] : [...node.childNodes];
-  return [indent + [node.localName, ...attributes.sort()].join(' '), ...children.flatMap(it => lines(it, indent + '  '))];
-})(document.body, '')]"""
+  const children = (node.matches(omitted) ? [] : [...node.childNodes]).flatMap(it => lines(it, indent + '  ', omitted));
+  return [indent + [node.localName, ...attributes.sort()].join(' '), ...children];
+})(document.body, '', '[data-heading=Behind], [data-heading="Last contact"], [data-volatile], output'
+  + (arguments[0] ? '' : ', [data-polled]'))]"""
 
 
 class Browser:
@@ -59,22 +65,23 @@ class Browser:
         return self.send("/goog/cdp/execute", cmd=command, params=params)
 
     def text(self):
-        # A script fails while one document takes the place of another.
+        # A script fails during a navigation.
         with contextlib.suppress(RuntimeError):
-            return self.run("document.title + '\\n' + document.body.innerText")
+            # Line breaks depend on the layout, so all whitespace becomes one space.
+            return " ".join(self.run("document.title + ' ' + document.body.innerText").split())
         return ""
 
     def sees(self, *texts):
         try:
             until(lambda: all(text in self.text() for text in texts), str(texts))
-        except Exception as fault:
-            raise AssertionError(f"{fault}\n{self.text()[:2000]}\n{self.log()}") from None
+        except Exception as error:
+            raise AssertionError(f"{error}\n{self.text()[:2000]}\n{self.log()}") from None
 
-    def snapshot(self, window):
+    def snapshot(self, window, has_history=True):
         self.send("/window", handle=window)
         # A new window reloads once, when it receives the token from the others.
         with contextlib.suppress(RuntimeError):
-            return self.run(SNAPSHOT)
+            return self.run(SNAPSHOT, has_history)
         return []
 
     def matches_fresh_load(self, *texts):
@@ -85,7 +92,7 @@ class Browser:
         """
         live, url = self.send("/window", "GET"), self.send("/url", "GET")
         self.sees(*texts)
-        first = texts and self.snapshot(live)
+        first = texts and self.snapshot(live, False)
 
         def shown():
             return first or self.snapshot(live)
@@ -95,9 +102,9 @@ class Browser:
         self.send("/window", handle=fresh)
         self.send("/url", url=url)
         try:
-            until(lambda: [] != shown() == self.snapshot(fresh), "the open page to equal a fresh load")
+            until(lambda: [] != shown() == self.snapshot(fresh, not first), "the open page to equal a fresh load")
         except Exception as error:
-            diff = difflib.unified_diff(self.snapshot(fresh), shown(), "fresh load", "open page", lineterm="")
+            diff = difflib.unified_diff(self.snapshot(fresh, not first), shown(), "fresh load", "open page", lineterm="")
             raise AssertionError("\n".join([f"{url}: {error}", *diff])) from None
         finally:
             self.send("/window", handle=fresh)
@@ -105,8 +112,8 @@ class Browser:
             self.send("/window", handle=live)
 
     def element(self, label):
-        """The link, button or field of this name."""
-        path = f"//*[self::a or self::button or self::summary][.='{label}'] | //*[@aria-label='{label}']"
+        """Returns the link, button or field with this name."""
+        path = f"//*[self::a or self::button or self::summary][normalize-space()='{label}'] | //*[@aria-label='{label}']"
         return self.send("/element", using="xpath", value=path)
 
     def click(self, label):
@@ -122,7 +129,7 @@ class Browser:
         return self.send("/window/handles", "GET")
 
     def switch(self, tab=None):
-        """To a tab, or to a new one; returns the one that it leaves."""
+        """Switches to a tab, or to a new one. Returns the previous tab."""
         left = self.send("/window", "GET")
         self.send("/window", handle=tab or self.send("/window/new", type="tab")["handle"])
         return left
@@ -155,6 +162,11 @@ class PageTest(Site):
         crashes = [line for line in self.browser.log() if "Uncaught" in line]
         self.browser.reset()
         self.assertEqual(crashes, [])
+
+    def agent(self, binary, number, *settings):
+        if os.environ.get("UI_DIR") and any("ui = true" in text for text in settings):
+            settings = f'ui_dir = "{Path(ROOT, os.environ["UI_DIR"])}"', *settings
+        return super().agent(binary, number, *settings)
 
     def example(self, *settings):
         """Starts a server with the page, the example services and a key."""

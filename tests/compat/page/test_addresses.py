@@ -1,18 +1,20 @@
-"""Where the page is found: at Consul's addresses, behind a proxy, in a folder."""
+"""The UI's URLs: Consul's paths, reverse proxies, and `ui_dir`."""
 
 import contextlib
 import http.client
+import os
 import re
 import socket
+import unittest
 from pathlib import Path
 
 from browser import ENTER, LICTOR, MASTER, ROOT, PageTest, address, until
 
 OLD = {
-    "needs attention": ["", "dc1", "..", "../ui"],
+    "1 service is degraded": ["", "dc1", "..", "../ui"],
     "1 of 2 services": ["dc1/services?filter=web&status=critical"],
     "are in DNS": ["dc1/services/web" + end for end in ["", "/instances", "/tags", "/topology", "/intentions", "/routing"]],
-    "3 instances\n\nweb-1": ["dc1/services/web/instances/m1/web-1" + end for end in ["", "/health-checks"]],
+    "Address Node web-1 passing": ["dc1/services/web/instances/m1/web-1" + end for end in ["", "/health-checks"]],
     "Serf Health": ["dc1/nodes/m1" + end for end in ["", "/health-checks", "/service-instances", "/metadata", "/lock-sessions"]],
     "Delete folder": ["dc1/kv/a/", "dc1/kv/a", "#/dc1/kv/a/"],
     "the value": ["dc1/kv/a/b/edit", "dc1/kv/a/b"],
@@ -75,7 +77,7 @@ class Addresses(PageTest):
         self.spawn(agent, "/usr/sbin/haproxy", "-db", "-f", self.folder + "/proxy.cfg")
         until(lambda: listens(address(9), 8080), "the proxy")
         self.base = f"http://{address(9)}:8080/tools/consul/ui/"
-        self.open("..", "needs attention")
+        self.open("..", "1 service is degraded")
         self.open("lost/services", "a proxy responded instead")
         self.use_all_pages()
 
@@ -86,6 +88,7 @@ class Addresses(PageTest):
         self.use_all_pages()
         self.assertEqual([get(agent, path).status for path in ["/", "/ui/", "/consul/v1/snapshot"]], [200, 404, 403])
 
+    @unittest.skipIf(os.environ.get("UI_DIR"), "only embedded files are cached")
     def test_document_needs_no_server_and_only_current_files_are_cached(self):
         own = 'http_config { response_headers { Referrer-Policy = "no-referrer" } }'
         agent = self.agent(LICTOR, 1, 'ui = true ui_content_path = "/v1/"', own).start()
@@ -102,7 +105,7 @@ class Addresses(PageTest):
 
     def test_folder_is_served_without_what_is_hidden_or_outside(self):
         self.example(f'ui_dir = "{ROOT}/src/api/page/web"')
-        self.open("", "needs attention")
+        self.open("", "1 service is degraded")
         Path(self.folder, "ui").mkdir()
         for name, text in [("outside", "secret"), ("ui/.hidden", "secret"), ("ui/index.html", "index"), ("ui/a b.js", "script"), ("ui/big", "x" * (2 ** 24 + 1))]:
             Path(self.folder, name).write_text(text)

@@ -1,15 +1,15 @@
-"""What the page says of services and servers, while they change and fail."""
+"""How the UI shows services and servers while they change and fail."""
 
-import base64
 import os
 import statistics
 import time
 from pathlib import Path
 
-from browser import ENTER, LICTOR, ROOT, SERVER, TAB, PageTest, address, until
+from browser import ENTER, LICTOR, SERVER, TAB, PageTest, address, until
 
 # WCAG 2, 1.4.3: the lowest ratio of any element's text to what is behind it.
-CONTRAST = """Math.min(...[...document.querySelectorAll('body *')].map(element => {
+CONTRAST = """Math.min(...[...document.querySelectorAll('body *')].filter(
+  element => [...element.childNodes].some(node => node.data?.trim())).map(element => {
   const linear = part => part <= 10 ? part / 3294.6 : ((part / 255 + .055) / 1.055) ** 2.4;
   const light = colour => [.2126, .7152, .0722].reduce((sum, share, at) => sum + share * linear(colour.match(/\\d+/g)[at]), .05);
   const behind = (node, own = getComputedStyle(node).backgroundColor) => own.startsWith('rgba') ? behind(node.parentElement) : own;
@@ -24,12 +24,11 @@ class Health(PageTest):
         agent.put("agent/check/fail/web-3-alive?note=connection+refused")
         agent.put("agent/check/warn/web-2-alive?note=slow")
         self.open("dc1/services/web", "2 of 3 instances are in DNS.")
-        self.assertRegex(self.browser.text(), r"web-3 critical\s+DNS\s+excluded: .*web-3-alive is critical since \d.*min\)")
+        self.browser.sees("web-3 critical connection refused excluded", "A 10.0.0.11 ; TTL 0 10.0.0.12 ; TTL 0 SRV")
+        self.browser.click("web-3")
+        self.assertRegex(self.browser.text(), r"DNS excluded: .*web-3-alive is critical since \d.*min\)")
         self.assertEqual(agent.dig("web.service.consul"), ["10.0.0.11", "10.0.0.12"])
         self.assertEqual(self.browser.run("arguments[0].href", self.browser.element("Dashboard")), "https://g.example/web/a")
-        if os.environ.get("UPDATE_EXPECT"):
-            self.browser.screen(900, 650)
-            Path(ROOT, "src/manual/page.png").write_bytes(base64.b64decode(self.browser.send("/screenshot", "GET")))
         agent.put("agent/service/register", {"Name": "api.v1"})
         self.open("dc1/services/api.v1", "No instances are in DNS", "service v1, tag api")
 
@@ -38,16 +37,16 @@ class Health(PageTest):
         for id, priority in ("main", 1), ("spare", 2):
             check = {"CheckID": id, "TTL": "1h", "Status": "passing"}
             agent.put("agent/service/register", {"Name": "db", "ID": id, "Port": priority, "Priority": priority, "Check": check})
-        self.open("dc1/services/db", "A and AAAA omit it: it has priority 2")
+        self.open("dc1/services/db/instances/m1/spare", "standby: SRV only", "A and AAAA omit it: it has priority 2")
         agent.put("agent/check/fail/main")
         agent.put("agent/check/fail/spare")
-        self.browser.sees("fail_open applies, because 0 of 2 instances are healthy")
+        self.browser.sees("db degraded failing open", "fail_open applies, because 0 of 2 instances are healthy")
 
     def test_client_agent_explains_its_own_dns(self):
         self.example()
         client = self.agent(LICTOR, 2, f'ui = true retry_join = ["{address(1)}"] dns_config {{ only_passing = true }}').start().ready()
         self.base = f"http://{client.http}/ui/"
-        self.open("dc1/services/web", "1 of 3 instances is in DNS.", "only_passing")
+        self.open("dc1/services/web/instances/m1/web-2", "1 of 3 instances is in DNS.", "only_passing")
         self.assertEqual(client.dig("web.service.consul"), ["10.0.0.11"])
         self.open("dc1/dig", "Watch")
         self.browser.click("Watch for queries with no results")
@@ -61,8 +60,9 @@ class Health(PageTest):
             agent.put(f"agent/check/pass/web-{number}-alive?note=fine-{number}")
         self.open("", "Everything is healthy")
         agent.put("agent/check/fail/web-2-alive?note=gone")
-        self.browser.sees("(1) Overview", "1 service needs attention, since", "web-2 on m1: gone", "2 of 3 passing")
+        self.browser.sees("(1) Overview", "1 service is degraded", "web-2 on m1: gone", "2 of 3 in DNS", "min since")
         self.open("dc1/services/web", "2 of 3 instances are in DNS")
+        self.browser.click("web-3")
         self.browser.click("passing Simulated heartbeat of web-3")
         self.browser.run("getSelection().selectAllChildren(document.activeElement.nextElementSibling)")
         for change, seen in [("fail/web-3-alive?note=fine-3", "(2) web"), ("pass/web-3-alive?note=fine-3", "(1) web")]:
@@ -84,10 +84,10 @@ class Health(PageTest):
         print(f"without a leader, the slowest page opens in {slowest:.0f} ms")
         self.open("", "The cluster has no leader")
         first.kill()
-        self.browser.sees("The agent is not responding", "The data shown is from", "web-3")
+        self.browser.sees("The agent is not responding", "The data shown is from", "web-3 on m1")
         for server in [first, *others]:
             server.start()
-        self.browser.sees("3 of 3 healthy", "1 service needs attention")
+        self.browser.sees("3 of 3 healthy", "1 service is degraded")
         until(lambda: not self.browser.run("$('aside').textContent"), "the end of the notices")
         self.browser.matches_fresh_load()
 
@@ -101,8 +101,8 @@ class Health(PageTest):
             for scheme in ["dark", "light"]:
                 self.browser.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
                 self.assertGreaterEqual(self.browser.run(CONTRAST), 4.5, (path, scheme))
-        self.open("", "attention")
-        for stop, seen in [("web", "are in DNS"), ("passing Simulated heartbeat of web-1", "its-output")]:
+        self.open("", "is degraded")
+        for stop, seen in [("web", "are in DNS"), ("web-1", "heartbeat of web-1"), ("passing Simulated heartbeat of web-1", "its-output")]:
             until(lambda: self.browser.press(TAB) or self.browser.run("document.activeElement.textContent") == stop, stop)
             self.assertNotIn(seen, self.browser.text())
             self.browser.press(ENTER)
@@ -127,7 +127,7 @@ class Health(PageTest):
         print(f"processor time: rows {opening:.0f} ms, a letter up to {max(letters):.0f} ms, all rows {whole:.0f} ms; agent {share:.0%}")
         self.assertLess(opening, whole / 2)
         self.assertLess(statistics.median(letters), whole / 10)
-        self.assertLess(share, 0.6, "without its rests, a waiting list takes a whole core")
+        self.assertLess(share, 0.6, "without throttling, the list's blocking query takes a whole core")
 
     def processor_ms(self):
         self.browser.run("new Promise(done => requestAnimationFrame(() => setTimeout(done)))")

@@ -7,7 +7,7 @@ from browser import ACL, CONTROL, ENTER, MASTER, PageTest, until
 
 class Keys(PageTest):
     def edit(self, text):
-        self.open("dc1/kv/a/b/edit", "Edit")
+        self.open("dc1/kv/a/b/edit", "Download Edit")
         self.browser.click("Edit")
         self.browser.run("$('textarea').value += arguments[0]", text)
 
@@ -37,7 +37,7 @@ class Keys(PageTest):
             self.browser.click("Delete folder")
             self.browser.sees("Delete test/ and its 3 keys?")
             self.browser.click(choice)
-        self.browser.sees("test2/")
+        self.browser.sees("Keys New key", "test2/")
         self.assertNotIn("Delete", self.browser.text())
         self.assertEqual(agent.get("kv/?keys"), ["a/b", "test", "test2/a"])
         self.browser.click("test")

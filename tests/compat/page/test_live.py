@@ -20,28 +20,28 @@ HEALTH = {
         ("PUT", "agent/check/fail/web-1-alive?note=refused", None, "refused"),
         ("PUT", "agent/check/pass/web-3-alive", None, "web-3 passing"),
         ("PUT", REGISTER, external("x1", "web", "warning", Tags=["new"]), "4 instances"),
-        ("PUT", "catalog/deregister", {"Node": "x1"}, "3 instances"),
+        ("PUT", "catalog/deregister", {"Node": "x1"}, "of 3 instances"),
     ],
     "nodes/m1": [
-        ("PUT", "agent/check/pass/web-1-alive?note=back", None, "web-1\tpassing"),
+        ("PUT", "agent/check/pass/web-1-alive?note=back", None, "web-1 passing"),
         ("PUT", "agent/maintenance?enable=true&reason=moving", None, "moving"),
-        ("PUT", "agent/maintenance?enable=false", None, "web-1\tpassing"),
+        ("PUT", "agent/maintenance?enable=false", None, "web-1 passing"),
     ],
     "services": [
-        ("PUT", REGISTER, external("x2", "zoo", "critical", Tags=["a"]), "zoo\tcritical"),
-        ("PUT", REGISTER, external("x2", "zoo", "passing", Tags=["b"]), "zoo\tpassing"),
+        ("PUT", REGISTER, external("x2", "zoo", "critical", Tags=["a"]), "zoo down"),
+        ("PUT", REGISTER, external("x2", "zoo", "passing", Tags=["b"]), "zoo healthy"),
     ],
     "services?status=critical": [
-        ("PUT", REGISTER, external("x2", "zoo", "critical"), "zoo\tcritical"),
+        ("PUT", REGISTER, external("x2", "zoo", "critical"), "zoo down"),
         ("PUT", REGISTER, external("x2", "zoo", "passing"), "0 of 3 services"),
     ],
     "nodes": [
-        ("PUT", REGISTER, external("x3", "zoo", "critical"), "x3\tcritical"),
+        ("PUT", REGISTER, external("x3", "zoo", "critical"), "x3 external 0 of 1 in DNS"),
         ("PUT", "catalog/deregister", {"Node": "x3"}, "2 nodes"),
     ],
     "overview": [
-        ("PUT", REGISTER, external("x2", "zoo", "critical"), "2 services need attention"),
-        ("PUT", "agent/check/pass/web-2-alive", None, "1 service needs attention"),
+        ("PUT", REGISTER, external("x2", "zoo", "critical"), "1 service is down"),
+        ("PUT", "agent/check/pass/web-2-alive", None, "(1) Overview"),
         ("PUT", "catalog/deregister", {"Node": "x2"}, "Everything is healthy"),
     ],
 }
@@ -52,6 +52,13 @@ KEYS = {
         ("PUT", "kv/a/b?flags=7", "another value", "13 bytes"),
         ("PUT", "kv/a/b", b"\xff", "not valid UTF-8"),
         ("DELETE", "kv/a/b", None, "key does not exist"),
+    ],
+}
+SESSIONS = {
+    "sessions": [
+        ("PUT", "kv/leader?acquire={session}", "", "leader"),
+        ("PUT", "session/create", {"Name": "second"}, "2 sessions"),
+        ("PUT", "session/destroy/{session}", None, "1 session"),
     ],
 }
 ACCESS = {
@@ -110,18 +117,22 @@ class Live(PageTest):
 
     def test_every_page_is_covered(self):
         # The answer on the DNS page is not updated, and the cluster page has a test of its own.
-        self.assertEqual(set(PAGES) - {*HEALTH, *KEYS, *ACCESS}, {"dig?name=web.service.consul", "cluster"})
+        self.assertEqual(set(PAGES) - {*HEALTH, *KEYS, *SESSIONS, *ACCESS}, {"dig?name=web.service.consul", "cluster"})
 
     def test_services_nodes_and_overview(self):
         agent = self.example()
         self.follow(agent, HEALTH)
         for verb in ["fail", "pass"] * 3:
             agent.put(f"agent/check/{verb}/web-1-alive")
-        self.browser.sees("Flapping")
+        self.browser.sees("flapping web check web-1-alive")
         self.browser.matches_fresh_load()
 
     def test_keys(self):
         self.follow(self.example(), KEYS)
+
+    def test_sessions(self):
+        agent = self.example()
+        self.follow(agent, SESSIONS, session=agent.put("session/create", {"Name": "first"})["ID"])
 
     def test_access_control(self):
         agent = self.example(ACL)

@@ -50,6 +50,7 @@ export function settings() {
   const field = h('input', {
     type: 'password',
     required: true,
+    autocomplete: 'current-password',
     placeholder: 'Token secret',
     'aria-label': 'Token secret',
   });
@@ -67,7 +68,12 @@ export function settings() {
   main.append(view, card('Log in with a token', form(logIn, field, buttons, message), hint));
   watch('status/leader', {}, async () => {
     const { value, reason } = token() ? await tryFetchJson('acl/token/self') : {};
-    show(view, value ? card('You are logged in', details(value)) : p(reason ?? 'You are not logged in.'));
+    show(
+      view,
+      value
+        ? card('You are logged in', p(h('b', {}, nameOf(value))), details(value))
+        : p(reason ?? 'You are not logged in.'),
+    );
   });
 }
 
@@ -79,9 +85,8 @@ function showAclsDisabled() {
 function details(item) {
   return [
     facts({
-      Name: item.Name,
       ID: h('code', {}, idOf(item)),
-      Description: item.Description,
+      Description: item.Name && item.Description,
       Policies: links('policies', item.Policies),
       Roles: links('roles', item.Roles),
       Identities: chips(identitiesOf(item)),

@@ -53,7 +53,11 @@ function openDialog(caption, ...children) {
  * @param {string} line
  */
 function showCommand(caption, place, line) {
-  const close = h('div', { class: 'actions' }, button('Close', () => dialog.close()));
+  const close = h(
+    'div',
+    { class: 'actions' },
+    button('Close', () => dialog.close()),
+  );
   const dialog = openDialog(caption, p(`Run this command on ${place}:`), copyable(line), close);
 }
 
@@ -134,9 +138,10 @@ function maintenanceButton(node, id, isEnabled) {
     if (isDotSegment(id) || !(await isOwnNode())) return showAlternative();
     const reason = h('input', { 'aria-label': 'Reason', placeholder: 'Reason (optional)' });
     const subject = id === null ? 'All instances on this node' : 'The instance';
+    const outcome = isEnabled ? 'return to DNS if healthy' : 'be excluded from DNS until maintenance ends';
     confirmAction({
       question: `${caption}?`,
-      effect: `${subject} will ${isEnabled ? 'return to DNS if healthy' : 'be excluded from DNS until maintenance ends'}.`,
+      effect: `${subject} will ${outcome}.`,
       label: `Yes, ${verb.toLowerCase()}`,
       field: !isEnabled && reason,
       kind: 'primary',

@@ -114,7 +114,7 @@ export async function describeError(error) {
   ];
 }
 
-/** Returns the agent's own configuration and statistics, or undefined without `agent:read` or in another datacenter. */
+/** Returns `agent/self`, or undefined without `agent:read` or in another datacenter. */
 export const fetchSelf = async () => (isRemote ? undefined : (await tryFetchJson('agent/self')).value);
 
 export const pause = ms => new Promise(wake => setTimeout(wake, ms));

@@ -56,6 +56,7 @@ const isFailure = ({ verdict, check }) =>
   !['standby', 'distant', 'other_tag', 'other_port'].includes(verdict) && !isMaintenance(check ?? '');
 
 function explanation({ question, names, asks, answer, message }) {
+  const transport = question.transport.toUpperCase();
   const records = lines => lines.length > 0 && h('pre', {}, lines.join('\n'));
   const columns = {
     Instance: row => [row.service_id, ' on ', link('nodes', row.node)],
@@ -77,7 +78,9 @@ function explanation({ question, names, asks, answer, message }) {
     card(
       'Message',
       facts(
-        { Question: `${question.name} ${question.type} over ${question.transport.toUpperCase()} from ${question.client}` },
+        {
+          Question: `${question.name} ${question.type} over ${transport} from ${question.client}`,
+        },
         message && {
           Size: `${message.bytes} of ${message.bytes_max} bytes${message.is_truncated ? ', truncated' : ''}`,
           Omitted: message.left_out.join('; '),

@@ -18,7 +18,9 @@ export function textOf(entry) {
 
 export function preview(entry) {
   const text = textOf(entry);
-  return text === null ? p('The value is not valid UTF-8.') : h('pre', {}, text || h('span', { class: 'quiet' }, 'The value is empty.'));
+  return text === null
+    ? p('The value is not valid UTF-8.')
+    : h('pre', {}, text || h('span', { class: 'quiet' }, 'The value is empty.'));
 }
 
 /** A form that replaces `entry`, which is null for a new key. Calls `done(isSaved)` on save or cancel. */
@@ -46,10 +48,7 @@ export function editor(keyOf, entry, done) {
     if (await fetchJson(path, params, { method: 'PUT', body: field.value.replaceAll('\n', lineEnd) })) return end(true);
     entry = (await fetchJson(path))?.[0];
     if (entry)
-      warn(
-        'Nothing was saved: another client wrote the value below. Save again to overwrite it.',
-        preview(entry),
-      );
+      warn('Nothing was saved: another client wrote the value below. Save again to overwrite it.', preview(entry));
     else warn('Nothing was saved: another client deleted this key. Save again to create it.');
   }
 

@@ -40,7 +40,7 @@ export function failureOf(checks) {
   return (isMaintenance(check.CheckID) ? check.Notes : check.Output).trim().split('\n')[0] || check.Name;
 }
 
-/** Renders counts by state as a bar, with one segment per item, or per share if there are many. It repeats a text. */
+/** Renders counts by state as a bar, with one segment per item, or per share if there are many. */
 export function bar(counts) {
   const present = Object.entries(counts).filter(([, value]) => value > 0);
   const total = present.reduce((sum, [, value]) => sum + value, 0);

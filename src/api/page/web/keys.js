@@ -45,13 +45,19 @@ function folder(path) {
   main.append(
     pathHeading(path, [
       path && button('Delete folder', () => remove().catch(showError), 'danger'),
-      h('a', { class: 'button primary', href: path ? keyHref(path.slice(0, -1), 'create') : keyHref('create') }, 'New key'),
+      h(
+        'a',
+        { class: 'button primary', href: path ? keyHref(path.slice(0, -1), 'create') : keyHref('create') },
+        'New key',
+      ),
     ]),
   );
   // A key may have the same name as its folder.
   const isFolder = name => name.endsWith('/') && name !== path;
   const attributes = name =>
-    isFolder(name) ? { class: 'icon folder', href: keyHref(name) } : { class: 'icon file', href: keyHref(name, 'edit') };
+    isFolder(name)
+      ? { class: 'icon folder', href: keyHref(name) }
+      : { class: 'icon file', href: keyHref(name, 'edit') };
   let searched;
   const fill = list({
     nouns: ['entry', 'entries'],

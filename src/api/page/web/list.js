@@ -3,12 +3,13 @@
 import { query, setQueryParam } from './address.js';
 import { h, show } from './dom.js';
 import { STATES, toneOf } from './health.js';
-import { button, count, emptyState, main, number, table } from './parts.js';
+import { button, card, count, emptyState, main, number, table } from './parts.js';
 
 /**
  * Appends a list to the page, and returns the function that sets its items. The URL holds the filters and the order.
  * @param {object} options
  * @param {string[]} options.nouns The name of an item, and its plural if that is irregular.
+ * @param {string} [options.caption]
  * @param {Record<string, (item: any) => unknown>} options.columns
  * @param {(item: any) => string} options.keyOf
  * @param {(item: any) => unknown[]} options.searchText
@@ -22,7 +23,7 @@ import { button, count, emptyState, main, number, table } from './parts.js';
  * @returns {(items: any[] | null, meta: { isFiltered: boolean }) => Promise<void>}
  */
 export function list(options) {
-  const { nouns, stateOf, tagsOf, select = items => items } = options;
+  const { nouns, caption, stateOf, tagsOf, select = items => items } = options;
   let all, isFiltered, tags;
   let limit = ROWS;
   let renders = 0;
@@ -44,7 +45,7 @@ export function list(options) {
     render();
   };
   const clearFilters = () => {
-    search.value = '';
+    for (const field of toolbar.querySelectorAll('input, select')) field.value = '';
     for (const name of ['filter', 'status', 'tag']) setParam(name, '');
     search.focus();
   };
@@ -69,7 +70,8 @@ export function list(options) {
     );
   }
 
-  main.append(h('section', { class: 'card list' }, h('div', { class: 'toolbar' }, search, filters), rows));
+  const toolbar = h('div', { class: 'toolbar' }, caption && h('h2', {}, caption), search, filters);
+  main.append(card(null, toolbar, rows));
   return (items, meta) => {
     all = items ?? [];
     if (stateOf) {
@@ -110,7 +112,11 @@ function stateFilter(items, { stateOf, states = [] }, setParam) {
   const offered = STATES.filter(state => groups.has(state) || states.includes(state) || state === query.get('status'));
   const choice = (state, text, total) => {
     const isPressed = state ? Boolean(selected && selected.includes(state)) : !selected;
-    const attributes = { 'data-key': state, class: state && `icon ${toneOf(state)}`, 'aria-pressed': String(isPressed) };
+    const attributes = {
+      'data-key': state,
+      class: state && `icon ${toneOf(state)}`,
+      'aria-pressed': String(isPressed),
+    };
     const onclick = () => setParam('status', state === query.get('status') ? '' : state);
     return h('button', { ...attributes, onclick }, text, h('span', {}, ` ${number(total)}`));
   };

@@ -80,7 +80,12 @@ const roleMarks = ({ isServer, isLeader }) =>
 
 function instances({ Services: total, InstancesInDNS: inDns }) {
   if (inDns === undefined || total === 0) return count(total, 'instance');
-  return h('span', { class: 'meter' }, bar({ healthy: inDns, excluded: total - inDns }), h('span', {}, inDnsText(inDns, total)));
+  return h(
+    'span',
+    { class: 'meter' },
+    bar({ healthy: inDns, excluded: total - inDns }),
+    h('span', {}, inDnsText(inDns, total)),
+  );
 }
 
 export function node(name) {
@@ -90,11 +95,13 @@ export function node(name) {
   const top = main.appendChild(h('div', {}, heading(name, { parent })));
   const fill = list({
     nouns: ['instance'],
+    caption: 'Instances',
     columns: {
       Instance: row => expander(row.Service.ID),
       Health: healthCell,
       Address: addressCell,
-      Service: ({ Service }) => h('a', { href: href('services', Service.Service, 'instances', name, Service.ID) }, Service.Service),
+      Service: ({ Service }) =>
+        h('a', { href: href('services', Service.Service, 'instances', name, Service.ID) }, Service.Service),
     },
     keyOf: row => row.Service.ID,
     detailOf: instanceDetail,
@@ -105,7 +112,10 @@ export function node(name) {
   const [sessions, history] = [h('div', {}), h('div', { 'data-polled': '' })];
   main.append(sessions, history);
   const refreshHistory = historyLoader(({ Changes }) => {
-    show(history, card('History', timeline(Changes.filter(change => change.Node.toLowerCase() === name.toLowerCase()))));
+    show(
+      history,
+      card('History', timeline(Changes.filter(change => change.Node.toLowerCase() === name.toLowerCase()))),
+    );
   });
   const loadRoles = roleLoader();
   watchNode(name, async (found, meta) => {

@@ -37,7 +37,12 @@ export function overview() {
       card(
         'Problems',
         problems.length > 0 ? problemList(problems) : emptyState('No problems found', hint),
-        omitted > 0 && h('p', { class: 'total' }, `${count(omitted, 'less urgent problem is', 'less urgent problems are')} not shown.`),
+        omitted > 0 &&
+          h(
+            'p',
+            { class: 'total' },
+            `${count(omitted, 'less urgent problem is', 'less urgent problems are')} not shown.`,
+          ),
       ),
       agentNotices(self),
       cluster.reason && h('p', { class: 'quiet' }, 'The server status is unknown. ', cluster.reason),
@@ -81,12 +86,17 @@ function headline(found, failures, { hasLeader, isFiltered }, cluster) {
 
 function summary({ Services, Instances, Nodes }, self) {
   const totals = `${count(Services.Total, 'service')} with ${count(Instances.Total, 'instance')}`;
-  return Nodes.Total > 0 && `${totals} on ${count(Nodes.Total, 'node')}${self ? `, seen from ${self.Config.NodeName}` : ''}`;
+  return (
+    Nodes.Total > 0 && `${totals} on ${count(Nodes.Total, 'node')}${self ? `, seen from ${self.Config.NodeName}` : ''}`
+  );
 }
 
 /** A large number that links to the list of the items in this state. */
 function figure(section, state, value, status = state) {
-  const attributes = { class: `figure ${value > 0 ? toneOf(state) : 'zero'}`, href: `${href(section)}?status=${status}` };
+  const attributes = {
+    class: `figure ${value > 0 ? toneOf(state) : 'zero'}`,
+    href: `${href(section)}?status=${status}`,
+  };
   return h('a', attributes, h('strong', {}, number(value)), h('span', { class: `icon ${toneOf(state)}` }, ` ${state}`));
 }
 
@@ -124,5 +134,7 @@ function nodesTile({ NodeStates: states, Nodes }) {
 function agentNotices(self) {
   const messages = [...Object.values(self?.Stats?.notices ?? {}), ...(self?.DebugConfig.Warnings ?? [])];
   const item = text => h('li', { class: 'warning' }, h('div', {}, badge('warning', 'notice')), p(prose(text)));
-  return messages.length > 0 && card(`Agent ${self.Config.NodeName}`, h('ul', { class: 'problems' }, messages.map(item)));
+  return (
+    messages.length > 0 && card(`Agent ${self.Config.NodeName}`, h('ul', { class: 'problems' }, messages.map(item)))
+  );
 }

@@ -45,7 +45,11 @@ export function emptyState(text, hint, action) {
 export function chips(items, limit = Infinity) {
   if (!items?.length) return null;
   const shown = items.length > limit ? [...items.slice(0, limit), `+${items.length - limit} more`] : items;
-  return h('span', { class: 'chips' }, shown.map(item => h('span', { class: 'chip' }, item)));
+  return h(
+    'span',
+    { class: 'chips' },
+    shown.map(item => h('span', { class: 'chip' }, item)),
+  );
 }
 
 /** Announces the result of an action for a few seconds. */
@@ -68,7 +72,13 @@ export function copyable(text) {
     }
     toast('Copied');
   };
-  const copy = h('button', { type: 'button', class: 'icon copy', 'aria-label': `Copy ${text}`, title: 'Copy', onclick });
+  const copy = h('button', {
+    type: 'button',
+    class: 'icon copy',
+    'aria-label': `Copy ${text}`,
+    title: 'Copy',
+    onclick,
+  });
   return h('span', { class: 'copyable' }, h('code', {}, text), copy);
 }
 
@@ -157,7 +167,11 @@ export function table(columns, items, { keyOf = () => null, detailOf, headerOf =
     h('tr', { 'data-key': keyOf(item) }, cells(item)),
     detailOf && h('tr', { class: 'detail', 'data-key': `detail ${keyOf(item)}` }, detail(item)),
   ]);
-  const headers = h('tr', {}, entries.map(([name]) => headerOf(name)));
+  const headers = h(
+    'tr',
+    {},
+    entries.map(([name]) => headerOf(name)),
+  );
   return h('table', {}, h('thead', {}, headers), h('tbody', {}, rows));
 }
 

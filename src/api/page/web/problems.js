@@ -3,7 +3,7 @@
 import { href } from './address.js';
 import { h } from './dom.js';
 import { badge, inDnsText, toneOf } from './health.js';
-import { count, elapsed, link, p, prose } from './parts.js';
+import { count, elapsed, link, prose } from './parts.js';
 
 /**
  * @import { History } from './timeline.js'
@@ -94,7 +94,7 @@ function describeProblem(problem) {
   if (Kind === 'flapping') return [name, prose(Output)];
   if (!Service) {
     const total = problem.AffectedCount;
-    return [[name, h('span', {}, total ? ` node, affects ${count(total, 'service')}` : ' node')], output];
+    return [[name, h('span', {}, total ? ` affects ${count(total, 'service')}` : ' node')], output];
   }
   const share = Passing === undefined ? inDnsText(InDNS ?? 0, Instances) : `${Passing} of ${Instances} passing`;
   const subject = [name, h('span', {}, ` ${share} `), problem.FailingOpen && badge('warning', 'failing open')];
@@ -118,7 +118,7 @@ const KINDS = new Map([
   ['no_leader', ['critical', 'no leader']],
   ['no_tolerance', ['degraded', 'at risk']],
   ['down', ['down']],
-  ['failed_node', ['failed']],
+  ['failed_node', ['failed', 'node failed']],
   ['degraded', ['degraded']],
   ['flapping', ['flapping']],
   ['warning', ['warning']],

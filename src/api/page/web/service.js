@@ -15,7 +15,7 @@ import { historyLoader, timeline } from './timeline.js';
 /**
  * @import { Instance } from './catalog.js'
  * @typedef {{ node: string, service_id: string, status: string, verdict: string, reason: string }} DnsReport
- * @typedef {Instance & { dns?: DnsReport }} Row
+ * @typedef {Instance & { dns?: DnsReport, addressVerdict?: string }} Row
  * @typedef {object} Explanation
  * @property {{ meaning: string, outcome: string, instances: DnsReport[] }[]} names
  * @property {{ rcode: string, answers: string[], errors: { text: string }[] } | null} answer
@@ -37,10 +37,11 @@ export function service(name, chosen) {
   main.append(top);
   const fill = list({
     nouns: ['instance'],
+    caption: 'Instances',
     columns: {
       Instance: row => expander(row.Service.ID, isChosen(row)),
       Health: healthCell,
-      DNS: row => row.dns && verdict(row.dns),
+      DNS: dnsCell,
       Address: addressCell,
       Node: row => link('nodes', row.Node.Node),
     },
@@ -52,11 +53,16 @@ export function service(name, chosen) {
     emptyHint: 'No instance of this service is registered.',
   });
   main.append(dns, history);
+  let nodes = new Set();
   const refreshHistory = historyLoader(({ Changes }) => {
-    const changes = Changes.filter(change => change.Service?.toLowerCase() === name.toLowerCase());
+    // Changes of a node affect its instances too.
+    const changes = Changes.filter(({ Service, Node, State }) =>
+      Service ? Service.toLowerCase() === name.toLowerCase() : nodes.has(Node) && NODE_EVENTS.test(State),
+    );
     show(history, card('History', timeline(changes)));
   });
   watchService(name, async (instances, meta) => {
+    nodes = new Set(instances.map(instance => instance.Node.Node));
     refreshHistory(meta);
     let { rows, lookups } = await explain(instances, dnsName);
     // A client agent may learn of a change a moment after this page does.
@@ -95,8 +101,13 @@ async function explain(instances, name) {
   /** @type {(type: string) => Map<string, DnsReport>} */
   const reportsOf = type =>
     new Map(lookups[type].value?.names[0]?.instances.map(it => [JSON.stringify([it.node, it.service_id]), it]));
-  const reports = reportsOf('SRV');
-  return { rows: instances.map(instance => ({ ...instance, dns: reports.get(keyOf(instance)) })), lookups };
+  const [srv, addresses] = [reportsOf('SRV'), reportsOf('A')];
+  const rows = instances.map(it => ({
+    ...it,
+    dns: srv.get(keyOf(it)),
+    addressVerdict: addresses.get(keyOf(it))?.verdict,
+  }));
+  return { rows, lookups };
 }
 
 /**
@@ -124,6 +135,12 @@ function stateBadges(rows) {
   if (!active.every(isAvailable)) return badge('degraded');
   if (active.some(row => worstOf(row.Checks) === 'warning')) return badge('warning');
   return badge(active.length < rows.length ? 'maintenance' : 'healthy');
+}
+
+/** @param {Row} row */
+function dnsCell({ dns, addressVerdict = '' }) {
+  const isSrvOnly = dns?.verdict === 'told' && ['standby', 'distant'].includes(addressVerdict);
+  return dns && [verdict(dns), isSrvOnly && [' ', chips([`${addressVerdict}: SRV only`])]];
 }
 
 /** @param {Instance} instance */
@@ -185,7 +202,9 @@ function answerCard(lookups) {
     if (!value?.answer) return [];
     const { rcode, errors } = value.answer;
     // Sorted, because the agent shuffles each answer.
-    const records = value.answer.answers.map(record => record.replace(/^\S+ (\d+) IN (\S+) (.*)/, shorten(type))).sort();
+    const records = value.answer.answers
+      .map(record => record.replace(/^\S+ (\d+) IN (\S+) (.*)/, shorten(type)))
+      .sort();
     const lines = records.slice(0, RECORDS_MAX);
     if (records.length > lines.length) lines.push(`and ${records.length - lines.length} more`);
     const status = records.length === 0 && p(badge('neutral', rcode === 'NOERROR' ? 'no records' : rcode));
@@ -213,5 +232,6 @@ function dashboardLink(name, instances) {
 }
 
 const DOMAIN = `${isRemote ? `${datacenter}.` : ''}${agent.domain}`;
+const NODE_EVENTS = /failed|alive|left|maintenance|critical|warning|passing/;
 const NAMES_MAX = 8;
 const RECORDS_MAX = 8;

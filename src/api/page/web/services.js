@@ -19,7 +19,7 @@ export function services() {
       Instances: instances,
       Tags: row => chips(row.Tags?.map(tagLink), TAGS_MAX),
     },
-    sortKeys: { Name: row => row.Name, State: row => STATES.indexOf(stateOf(row)), Instances: row => row.InstanceCount },
+    sortKeys: { Name: row => row.Name, State: rank, Instances: row => row.InstanceCount },
     keyOf: row => row.Name,
     searchText: row => [row.Name].concat(row.Tags, row.Nodes),
     stateOf,
@@ -27,10 +27,19 @@ export function services() {
     tagsOf: row => row.Tags,
     emptyHint: ['Register one with ', h('code', {}, 'lictor services register'), '.'],
   });
-  watch('internal/ui/services', {}, fill);
+  watch('internal/ui/services', {}, (rows, meta) =>
+    fill(
+      rows?.sort((one, other) => lost(other) - lost(one)),
+      meta,
+    ),
+  );
 }
 
 const stateOf = row => row.State ?? stateOfCounts(row);
+const rank = row => STATES.indexOf(stateOf(row));
+
+/** The share of a degraded service's instances that fail, which orders these services as on the overview. */
+const lost = row => (row.State === 'degraded' ? row.InstanceStates.Critical / row.InstanceCount : 0);
 
 /** Keyboard users have the tag filter, so these links are not tab stops. */
 const tagLink = tag => h('a', { href: `${href('services')}?tag=${encode(tag)}`, tabindex: -1 }, tag);

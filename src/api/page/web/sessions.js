@@ -39,7 +39,10 @@ export function sessions() {
       const isCurrent = found.length === 0 || (await locks.refresh(isRequested));
       const load = button('Load locks', () => render(true));
       show(hint, !isCurrent && p('Finding locks reads every key, so it is not automatic in a large KV store. ', load));
-      await fill(found.map(session => ({ ...session, locks: locks.keysOf(session.ID) })), meta);
+      await fill(
+        found.map(session => ({ ...session, locks: locks.keysOf(session.ID) })),
+        meta,
+      );
     };
     await render(false);
   });
@@ -65,12 +68,15 @@ class LockIndex {
     const response = await send('kv/', { keys: '' }).catch(() => null);
     const index = response?.headers.get('X-Consul-Index') ?? null;
     if (index === this.#index && !isRequested) return true;
-    this.#isLarge = Boolean(response?.ok) && (await response?.json()).length > KEYS_MAX;
+    this.#isLarge = response !== null && response.ok && (await response.json()).length > KEYS_MAX;
     if (this.#isLarge && !isRequested) return false;
     /** @type {{ Key: string, Value: string | null, Session?: string }[]} */
     const entries = (await tryFetchJson('kv/', { recurse: '' })).value ?? [];
     this.#isLarge ||= entries.reduce((sum, entry) => sum + (entry.Value?.length ?? 0), 0) > BYTES_MAX;
-    this.#bySession = Map.groupBy(entries.filter(entry => entry.Session), entry => entry.Session);
+    this.#bySession = Map.groupBy(
+      entries.filter(entry => entry.Session),
+      entry => entry.Session,
+    );
     this.#index = index;
     return !this.#isLarge;
   }
@@ -94,7 +100,10 @@ export function releaseButton({ ID, Name, Node, Behavior, LockDelay }) {
 
 /** @param {Session} session */
 function locksCell({ locks = [] }) {
-  return chips(locks.map(key => h('a', { href: keyHref(key, 'edit') }, key)), LOCKS_MAX);
+  return chips(
+    locks.map(key => h('a', { href: keyHref(key, 'edit') }, key)),
+    LOCKS_MAX,
+  );
 }
 
 /** @type {Record<string, (session: Session) => unknown>} */

@@ -59,7 +59,13 @@ export function timeline(changes) {
     const [{ Time, State, Kind, Node, ID }] = group;
     const state = Kind === 'leader' ? badge('neutral', 'leader') : badge(STATE_ALIASES.get(State) ?? State, State);
     const text = h('span', {}, group.length > 1 ? describeGroup(group) : describeChange(group[0]));
-    return h('li', { 'data-key': JSON.stringify([Time, Node, ID, State]) }, clockTime(Time), h('span', {}, state), text);
+    return h(
+      'li',
+      { 'data-key': JSON.stringify([Time, Node, ID, State]) },
+      clockTime(Time),
+      h('span', {}, state),
+      text,
+    );
   });
   const older = groups.slice(LINES_MAX).flat().length;
   const hint = [count(older, 'earlier change'), ': ', h('code', {}, 'lictor status -since 24h')];

@@ -33,7 +33,7 @@ async function poll(content) {
       const hint = ['Needs a response from the agent, and ', h('code', {}, 'agent:read'), '.'];
       show(content, p(h('strong', {}, '–')), h('small', {}, hint));
     }
-    await pause(POLL_MS);
+    await pause(value || document.hidden ? POLL_MS : RETRY_MS);
   }
 }
 
@@ -76,7 +76,7 @@ const peakOf = samples => Math.max(...samples.map(sample => sample.queries));
  */
 function graph(samples, label) {
   const points = samples.length > 1 ? samples : [samples[0], samples[0]];
-  const scale = 26 / (peakOf(samples) || 1);
+  const scale = 22 / (peakOf(samples) || 1);
   /** @param {keyof Sample} field */
   const line = field =>
     `M${points.map((it, at) => `${(100 * at) / (points.length - 1)},${29 - scale * it[field]}`).join('L')}`;
@@ -90,5 +90,6 @@ function graph(samples, label) {
 }
 
 const POLL_MS = 5000;
+const RETRY_MS = 20_000;
 /** One hour. */
 const SAMPLES_MAX = 360;

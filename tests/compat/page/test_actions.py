@@ -1,0 +1,106 @@
+"""Actions and their confirmations, links for unusual names, and responses from older servers."""
+
+from browser import ENTER, LICTOR, PageTest, address, until
+
+FAST_GOSSIP = 'gossip_lan { probe_interval = "200ms" probe_timeout = "100ms" suspicion_mult = 2 }'
+
+# Removes the fields that servers before 0.4.0 do not send.
+OLDER_SERVER = """const parse = JSON.parse;
+const added = /^(Problem.*|.*States|State|InDNS|InstancesInDNS|IsServer)$/;
+JSON.parse = text => parse(text, (key, value) => (added.test(key) && !text.includes('"Changes"') ? undefined : value));
+"""
+
+
+class Actions(PageTest):
+    def confirm(self, button, question, answer, is_done):
+        """Cancels the action, which must change nothing, and then confirms it."""
+        for choice in "Cancel", answer:
+            self.assertFalse(is_done())
+            self.browser.click(button)
+            self.browser.sees(question)
+            self.browser.click(choice)
+        until(is_done, question)
+
+    def test_maintenance_of_this_agent_starts_and_ends(self):
+        agent = self.example()
+
+        def checks():
+            return agent.get("agent/checks")
+
+        self.open("dc1/nodes/m1", "m1 alive")
+        self.confirm("Start maintenance", "Start maintenance of node m1?", "Yes, start",
+                     lambda: "_node_maintenance" in checks())
+        self.browser.sees("m1 maintenance")
+        self.confirm("End maintenance", "End maintenance of node m1?", "Yes, end",
+                     lambda: "_node_maintenance" not in checks())
+        self.open("dc1/services/web/instances/m1/web-1", "Start maintenance")
+        self.browser.click("Start maintenance")
+        self.browser.sees("Start maintenance of web-1 on m1?")
+        self.browser.type("Reason", "new disk" + ENTER)
+        self.browser.sees("web-1 maintenance new disk excluded")
+        self.confirm("End maintenance", "End maintenance of web-1 on m1?", "Yes, end",
+                     lambda: "_service_maintenance:web-1" not in checks())
+
+    def test_other_agent_gets_a_command_and_is_removed_after_it_fails(self):
+        agent = self.example(FAST_GOSSIP)
+        client = self.agent(LICTOR, 2, f'retry_join = ["{address(1)}"]').start().ready()
+        self.open("dc1/nodes/m2", "m2 alive")
+        self.browser.click("Start maintenance")
+        self.browser.sees("Run this command on node m2: lictor maint -enable")
+        self.browser.click("Copy lictor maint -enable")
+        self.browser.sees("Copied")
+        self.browser.click("Close")
+        client.kill()
+        self.browser.sees("m2 failed")
+        self.confirm("Remove node", "Remove node m2?", "Yes, remove", lambda: not agent.get("catalog/node/m2"))
+        self.browser.sees("1 node")
+
+    def test_external_service_is_deregistered(self):
+        agent = self.example()
+        agent.put("catalog/register", {"Node": "x", "Address": "10.0.0.1", "Service": {"Service": "erp"}})
+        self.open("dc1/services/erp/instances/x/erp", "Deregister")
+        self.confirm("Deregister", "Deregister erp from x?", "Yes, deregister",
+                     lambda: not agent.get("catalog/service/erp"))
+        self.browser.sees("No instance of this service is registered")
+        self.assertTrue(agent.get("catalog/node/x"))
+
+    def test_session_is_released(self):
+        agent = self.example()
+        agent.put("kv/a/b?acquire=" + agent.put("session/create", {"Name": "backup"})["ID"], "")
+        self.open("dc1/kv/a/b/edit", "Locked by backup on m1")
+        self.open("dc1/sessions", "backup", "a/b")
+        self.confirm("Release", "Release session backup on m1?", "Yes, release",
+                     lambda: "Session" not in agent.get("kv/a/b")[0])
+        self.browser.sees("No sessions")
+
+    def test_refused_action_shows_the_error_in_its_dialog(self):
+        agent = self.server(LICTOR, 1, 'ui = true http_config { block_endpoints = ["/v1/agent/maintenance"] }')
+        self.base = f"http://{agent.http}/ui/"
+        self.open("dc1/nodes/m1", "m1 alive")
+        self.browser.click("Start maintenance")
+        self.browser.sees("Yes, start")
+        self.browser.click("Yes, start")
+        until(lambda: self.browser.run("$('dialog [role=alert]')?.textContent.includes('block')"), "the error")
+
+
+class Compatibility(PageTest):
+    def test_links_work_for_any_name(self):
+        agent = self.example()
+        names = ["..", "~.", "/a.b/../50%2F?#é 名/"]
+        for name in names:
+            agent.put("catalog/register", {"Node": name, "Address": "10.0.0.1", "Service": {"Service": name}})
+        for name in names:
+            self.open("dc1/services", "5 services")
+            self.browser.click(name)
+            self.browser.sees(f"Services {name} ", "1 instance")
+            self.browser.run("$('[data-heading=Node] a').click()")
+            self.browser.sees(f"Nodes {name} external", "1 instance")
+            self.browser.run("$('[data-heading=Service] a').click()")
+            self.browser.sees(f"Services {name} ", "Deregister")
+
+    def test_pages_work_without_the_fields_of_newer_servers(self):
+        self.example()
+        self.browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=OLDER_SERVER)
+        self.open("", "1 service is degraded", "degraded web 1 of 3 passing", "0 down 1 degraded 1 healthy")
+        self.open("dc1/services", "web critical 3 instances")
+        self.open("dc1/nodes", "m1 server leader alive", "4 instances")
