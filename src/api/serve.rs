@@ -173,6 +173,7 @@ fn forward_or_call_handler(
         let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
         if head.uri.path().starts_with("/v1/internal/ui/") {
             agent.dns_profile = Some(local_dns_profile(api));
+            agent.dns_only_passing = Some(api.services.backend.dns_settings().only_passing);
         }
         let head = build_forwarded_request_head(&agent, caller.client, head);
         let relayed = relay_request(Arc::clone(servers), head, body);

@@ -33,6 +33,11 @@ pub(super) fn selection_policy<'a>(call: &'a ApiCall, own: &'a DnsSettings) -> &
     profile.map_or(&own.selection, |profile| &profile.selection)
 }
 
+/// Returns the `only_passing` setting of the agent that was asked.
+pub(super) fn is_only_passing(call: &ApiCall, own: &DnsSettings) -> bool {
+    call.agent().and_then(|agent| agent.dns_only_passing).unwrap_or(own.only_passing)
+}
+
 /// Explains each stage of answering a DNS query, from the question to the encoded response. The
 /// parameters describe the query:
 /// - `name` and `type` (default A): the question

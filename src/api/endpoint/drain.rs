@@ -19,7 +19,7 @@ use lictor_state::catalog::{Instance, View};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
-use crate::endpoint::dns::selection_policy;
+use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
@@ -75,7 +75,7 @@ async fn build_drain_report(
     }
     let is_drained =
         |it: &Instance| it.node.name == *node && id.as_ref().is_none_or(|id| it.service.id == *id);
-    let (acl, only_passing) = (&Authorizer::allow_all(), settings.only_passing);
+    let (acl, only_passing) = (&Authorizer::allow_all(), is_only_passing(call, settings));
     let policy = selection_policy(call, settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };

@@ -8,7 +8,7 @@ use lictor_state::catalog::selection::{FailOpenCounts, InstanceCriteria, NameFil
 use lictor_state::catalog::state::ServiceEntry;
 
 use crate::Api;
-use crate::endpoint::dns::selection_policy;
+use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
@@ -28,7 +28,7 @@ pub(super) async fn list_services_failing_open(
     {
         return forward_dns_api_request(&api, &call, servers).await;
     }
-    let (acl, only_passing) = (&Authorizer::allow_all(), settings.only_passing);
+    let (acl, only_passing) = (&Authorizer::allow_all(), is_only_passing(&call, &settings));
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let view = api.services.reader.load();
     let services = view.services().filter(|service| {

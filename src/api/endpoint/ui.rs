@@ -15,7 +15,7 @@ use lictor_state::catalog::state::NodeEntry;
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
-use crate::endpoint::dns::selection_policy;
+use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
@@ -189,7 +189,7 @@ async fn respond_from_catalog(
 
 /// Evaluates services under the selection policy of the agent that was asked.
 fn build_evaluator<'a>(call: &'a ApiCall, settings: &'a DnsSettings) -> HealthEvaluator<'a> {
-    HealthEvaluator::new(selection_policy(call, settings), settings.only_passing)
+    HealthEvaluator::new(selection_policy(call, settings), is_only_passing(call, settings))
 }
 
 /// Returns the IDs of the readable instances that SRV answers exclude, by case-folded node name.

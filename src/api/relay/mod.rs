@@ -102,6 +102,8 @@ pub struct RelayingAgent {
     /// with `/v1/dns/*` and `/v1/internal/ui/*` requests, so that the receiving server computes
     /// the answer that the agent would give.
     pub(crate) dns_profile: Option<Arc<DnsProfile>>,
+    /// The forwarding agent's `dns_config.only_passing`, if it sent `dns_profile` and is new enough.
+    pub(crate) dns_only_passing: Option<bool>,
 }
 
 /// The JSON value of the [`RELAYED_BY`] header, which describes the forwarding agent.
@@ -120,6 +122,8 @@ struct RelayedByHeader {
     dns_rights: Option<DnsPermissions>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dns_selection: Option<Arc<SelectionPolicy>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dns_only_passing: Option<bool>,
 }
 
 impl Default for RelayedByHeader {
@@ -137,6 +141,7 @@ impl Default for RelayedByHeader {
             lends_secret: false,
             dns_rights: None,
             dns_selection: None,
+            dns_only_passing: None,
         }
     }
 }
@@ -168,6 +173,7 @@ impl RelayingAgent {
             uses_default_secret: lends_secret,
             dns_profile: dns_rights
                 .map(|permissions| Arc::new(DnsProfile { permissions, selection })),
+            dns_only_passing: header_value.dns_only_passing.filter(|_| !is_abroad),
         }
     }
 }
@@ -200,6 +206,7 @@ pub(crate) fn local_agent_forwarding_info(api: &Api, rules: Arc<HttpRules>) -> R
         default_secret: api.services.tokens.token_secret_for_principal(&Principal::Anonymous),
         uses_default_secret: false,
         dns_profile: None,
+        dns_only_passing: None,
     }
 }
 
@@ -272,6 +279,7 @@ pub(crate) async fn forward_dns_api_request(
     let target = format!("{}?{}", call.path(), call.params.to_query_string());
     let agent = RelayingAgent {
         dns_profile: Some(local_dns_profile(api)),
+        dns_only_passing: Some(api.services.backend.dns_settings().only_passing),
         ..local_agent_forwarding_info(api, api.services.rules.load_full())
     };
     forward_with_caller_token(
@@ -362,6 +370,7 @@ pub(crate) fn build_forwarded_request_head(
         lends_secret,
         dns_rights: agent.dns_profile.as_ref().map(|profile| profile.permissions.clone()),
         dns_selection: agent.dns_profile.as_ref().and_then(|it| it.selection_if_configured()),
+        dns_only_passing: agent.dns_only_passing,
     };
     let relayed_by = serde_json::to_vec(&relayed_by).unwrap_or_default();
     if let Ok(relayed_by) = HeaderValue::from_bytes(&relayed_by) {

@@ -21,6 +21,7 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         default_secret: None,
         uses_default_secret: false,
         dns_profile: None,
+        dns_only_passing: None,
     };
     let relayed = build_forwarded_request_head(&agent, [127, 0, 0, 1].into(), &head);
     let mut output = format!("{} {}\n", relayed.method(), relayed.uri());

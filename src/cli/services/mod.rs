@@ -25,7 +25,7 @@ pub(super) enum ServicesCommand {
     #[command(
         after_help = "lictor services register -name web -port 8080 -tag v1 -check-http http://localhost:8080/health\nlictor services register web.json\nA check is critical, and the service is excluded from DNS, until the check first passes."
     )]
-    Register(RegisterFlags),
+    Register(Box<RegisterFlags>),
     /// Deregisters services from the agent
     #[command(
         after_help = "lictor services deregister -id web\nlictor services deregister web.json"

@@ -443,7 +443,7 @@ settings! {
     "Tokens of the agent" {
         /// management token that a new cluster is created with
         "acl.tokens.initial_management": Text, "none", Restart;
-        /// name of `acl.tokens.initial_management` before Consul 1.11
+        /// name of `initial_management` before Consul 1.11
         "acl.tokens.master": Text, "none", Restart;
         /// token for requests that carry none
         "acl.tokens.default": Text, "none", Restart;
@@ -451,7 +451,7 @@ settings! {
         "acl.tokens.agent": Text, "`default`", Restart;
         /// token that grants access to this agent even without a server
         "acl.tokens.agent_recovery": Text, "none", Restart;
-        /// name of `acl.tokens.agent_recovery` before Consul 1.11
+        /// name of `agent_recovery` before Consul 1.11
         "acl.tokens.agent_master": Text, "none", Restart;
         /// token for DNS queries
         "acl.tokens.dns": Text, "`default`", Restart;
