@@ -30,7 +30,7 @@ pub(super) enum ServicesCommand {
     #[command(
         after_help = "lictor services deregister -id web\nlictor services deregister web.json"
     )]
-    Deregister(DeregisterFlags),
+    Deregister(Box<DeregisterFlags>),
 }
 
 /// Flags of `lictor services register`.
