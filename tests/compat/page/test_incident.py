@@ -59,10 +59,11 @@ class Incident(PageTest):
         self.assertLess(self.browser.run("$('.problems').getBoundingClientRect().bottom"), 800)
         if os.environ.get("UPDATE_EXPECT"):
             # Gives the graph some traffic to show.
-            for step in range(700):
-                for _ in range(1 + step // 100 % 3):
-                    shop.agent.dig("api.service.consul")
-                time.sleep(0.05)
+            end = time.monotonic() + 45
+            while (remaining := end - time.monotonic()) > 0:
+                shop.agent.dig("api.service.consul")
+                time.sleep(remaining % 20 / 400)
+            self.browser.devtools("Emulation.setScrollbarsHidden", hidden=True)
             picture = base64.b64decode(self.browser.send("/screenshot", "GET"))
             Path(ROOT, "src/manual/page.png").write_bytes(picture)
 

@@ -50,7 +50,7 @@ export function settings() {
   const field = h('input', {
     type: 'password',
     required: true,
-    autocomplete: 'current-password',
+    autocomplete: 'off',
     placeholder: 'Token secret',
     'aria-label': 'Token secret',
   });

@@ -54,7 +54,13 @@ export function toleranceTile(state) {
   return tile(
     p(h('strong', {}, state.FailureTolerance || 0), ' may fail'),
     bar(serverCounts(state)),
-    h('small', {}, healthyText(state), ' · ', leader ? `leader ${leader.Name}` : 'no leader'),
+    h(
+      'small',
+      {},
+      healthyText(state),
+      ' · ',
+      h('span', { class: 'leader-name' }, leader ? `leader ${leader.Name}` : 'no leader'),
+    ),
   );
 }
 

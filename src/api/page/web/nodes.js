@@ -78,12 +78,12 @@ function roleLoader() {
 const roleMarks = ({ isServer, isLeader }) =>
   isServer && h('span', { class: 'chips' }, h('span', { class: 'chip' }, 'server'), isLeader && leaderMark());
 
-function instances({ Services: total, InstancesInDNS: inDns }) {
+function instances({ Services: total, InstancesInDNS: inDns, State }) {
   if (inDns === undefined || total === 0) return count(total, 'instance');
   return h(
     'span',
     { class: 'meter' },
-    bar({ healthy: inDns, excluded: total - inDns }),
+    bar({ healthy: inDns, [State === 'failed' ? 'failed' : 'excluded']: total - inDns }),
     h('span', {}, inDnsText(inDns, total)),
   );
 }
