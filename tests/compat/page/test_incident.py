@@ -63,7 +63,6 @@ class Incident(PageTest):
             while (remaining := end - time.monotonic()) > 0:
                 shop.agent.dig("api.service.consul")
                 time.sleep(remaining % 20 / 400)
-            self.browser.devtools("Emulation.setScrollbarsHidden", hidden=True)
             picture = base64.b64decode(self.browser.send("/screenshot", "GET"))
             Path(ROOT, "src/manual/page.png").write_bytes(picture)
 
