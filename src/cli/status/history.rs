@@ -39,15 +39,17 @@ pub(super) fn parse_period(text: &str) -> Result<Duration, DurationError> {
     parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
 }
 
-/// Lists failures, then other changes, each in chronological order. Without `all`, routine
+/// Lists failures, other changes, then agent starts, each in chronological order. Without `all`, routine
 /// registrations are only counted.
 fn render_history(history: &AgentHistory, all: bool) -> String {
     let (routine, mut lines): (Vec<_>, Vec<_>) =
         history.summary.iter().enumerate().partition(|(_, line)| !all && is_routine(line));
-    lines.sort_by_key(|(_, line)| (!line.flaps, !is_failure(line), line.kind));
+    lines.sort_by_key(|(_, line)| (!line.flaps, !is_failure(line), is_node_start(line), line.kind));
     let more = if all { 0 } else { lines.len().saturating_sub(LINES_MAX) };
     lines.truncate(lines.len() - more);
-    lines.sort_by_key(|(number, line)| (!is_failure(line), is_routine(line), *number));
+    lines.sort_by_key(|(number, line)| {
+        (!is_failure(line), is_routine(line), is_node_start(line), *number)
+    });
     let row = |line: &HistoryLine| {
         let (first, last) = (format_minute(&line.first), format_minute(&line.last));
         let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
@@ -81,6 +83,11 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
 fn is_routine(line: &HistoryLine) -> bool {
     matches!(line.kind, HistoryKind::Node | HistoryKind::Service)
         && line.text.ends_with(": registered")
+}
+
+fn is_node_start(line: &HistoryLine) -> bool {
+    line.kind == HistoryKind::Node
+        && [": started", ": started, registered"].iter().any(|end| line.text.ends_with(end))
 }
 
 fn is_failure(line: &HistoryLine) -> bool {
