@@ -171,7 +171,7 @@ function header(name, options, setParam) {
   return h('th', { 'aria-sort': order }, h('button', { class: 'icon sort', onclick }, name));
 }
 
-const ROWS = 200;
+const ROWS = 100;
 const COLLATOR = new Intl.Collator('en', { numeric: true });
 
 /** Consul's links filter by check status, as in `?status=critical`. */
