@@ -120,7 +120,7 @@ function summary(rows, { value, reason }) {
   if (!rows.some(row => row.dns))
     return ['No instances are in DNS. ', value.names.map(it => prose(`Looked up as ${it.meaning}: ${it.outcome}.`))];
   const total = rows.filter(isInDns).length;
-  return `${total} of ${count(rows.length, 'instance')} ${total === 1 ? 'is' : 'are'} in DNS.`;
+  return `${total} of ${count(rows.length, 'instance')} ${total === 1 || rows.length === 1 ? 'is' : 'are'} in DNS.`;
 }
 
 /** @param {Row[]} rows */
