@@ -278,6 +278,11 @@ pub(crate) fn read_locality(
 ) -> Option<Arc<Locality>> {
     let value = parent.get("locality")?;
     let (region, zone) = (read::get_str(value, "region"), read::get_str(value, "zone"));
+    if region.is_empty() && !zone.is_empty() {
+        // Not an error, because versions before 0.4.0 accept any locality.
+        diagnostics.warn(&value.location, "`locality` is ignored: it has a zone but no region");
+        return None;
+    }
     Locality::new(region, zone).unwrap_or_else(|error| {
         let at = ConfigError::at(&value.location, format!("invalid locality: {error}"));
         diagnostics.report(at, format!("Invalid Locality: {error}"));

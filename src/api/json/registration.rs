@@ -245,7 +245,9 @@ fn parse_named_ports(service: &JsonObject<'_>, service_port: u16) -> Result<Name
 /// Parses the `Locality` field of a node or a service.
 fn parse_locality(parent: &JsonObject<'_>) -> Result<Option<Arc<Locality>>, ApiError> {
     let Some(object) = parent.get_object("Locality", "Locality")? else { return Ok(None) };
-    let locality = Locality::new(object.get_str("Region")?, object.get_str("Zone")?);
+    let (region, zone) = (object.get_str("Region")?, object.get_str("Zone")?);
+    // A zone without a region is ignored, because versions before 0.4.0 accept it.
+    let locality = Locality::new(region, if region.is_empty() { "" } else { zone });
     map_err_to_invalid_input(locality, "Locality")
 }
 
