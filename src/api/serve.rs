@@ -21,8 +21,8 @@ use lictor_state::cluster::ReadConsistency;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::relay::{
-    Relay, RelayingAgent, build_forwarded_request_head, local_agent_forwarding_info,
-    local_dns_profile, prepare_cross_datacenter_forward, relay_request,
+    Relay, RelayingAgent, add_local_dns_settings, build_forwarded_request_head,
+    local_agent_forwarding_info, prepare_cross_datacenter_forward, relay_request,
 };
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
@@ -172,8 +172,7 @@ fn forward_or_call_handler(
     if let Some(servers) = server_relay_for_request(api, route, head) {
         let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
         if head.uri.path().starts_with("/v1/internal/ui/") {
-            agent.dns_profile = Some(local_dns_profile(api));
-            agent.dns_only_passing = Some(api.services.backend.dns_settings().only_passing);
+            add_local_dns_settings(api, &mut agent);
         }
         let head = build_forwarded_request_head(&agent, caller.client, head);
         let relayed = relay_request(Arc::clone(servers), head, body);

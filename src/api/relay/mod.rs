@@ -277,11 +277,8 @@ pub(crate) async fn forward_dns_api_request(
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, ApiError> {
     let target = format!("{}?{}", call.path(), call.params.to_query_string());
-    let agent = RelayingAgent {
-        dns_profile: Some(local_dns_profile(api)),
-        dns_only_passing: Some(api.services.backend.dns_settings().only_passing),
-        ..local_agent_forwarding_info(api, api.services.rules.load_full())
-    };
+    let mut agent = local_agent_forwarding_info(api, api.services.rules.load_full());
+    add_local_dns_settings(api, &mut agent);
     forward_with_caller_token(
         call,
         (Arc::clone(servers), agent),
@@ -291,12 +288,12 @@ pub(crate) async fn forward_dns_api_request(
     .await
 }
 
-/// Returns the permissions and rules with which this agent answers DNS queries.
-pub(crate) fn local_dns_profile(api: &Api) -> Arc<DnsProfile> {
-    Arc::new(DnsProfile {
-        permissions: DnsPermissions::from_token_resolver(&*api.services.tokens),
-        selection: api.services.backend.dns_settings().selection,
-    })
+/// Adds the permissions and rules with which this agent answers DNS queries.
+pub(crate) fn add_local_dns_settings(api: &Api, agent: &mut RelayingAgent) {
+    let settings = api.services.backend.dns_settings();
+    let permissions = DnsPermissions::from_token_resolver(&*api.services.tokens);
+    agent.dns_profile = Some(Arc::new(DnsProfile { permissions, selection: settings.selection }));
+    agent.dns_only_passing = Some(settings.only_passing);
 }
 
 /// Forwards the request through `relay` to the same path, with the given method and body.

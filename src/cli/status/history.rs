@@ -39,8 +39,8 @@ pub(super) fn parse_period(text: &str) -> Result<Duration, DurationError> {
     parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
 }
 
-/// Lists failures, other changes, then agent starts, each in chronological order. Without `all`, routine
-/// registrations are only counted.
+/// Lists failures, other changes, then agent starts, each in chronological order. Without `all`,
+/// routine registrations are only counted.
 fn render_history(history: &AgentHistory, all: bool) -> String {
     let (routine, mut lines): (Vec<_>, Vec<_>) =
         history.summary.iter().enumerate().partition(|(_, line)| !all && is_routine(line));

@@ -128,8 +128,8 @@ impl StatusReport {
                 let has_only_warnings = status == HealthSeverity::Warning
                     && checks.iter().all(|check| check.status == HealthSeverity::Warning);
                 let in_dns = match (data.only_passing, &not_in_dns) {
-                    // A client agent's DNS applies its own `only_passing`, but `not_in_dns`
-                    // reflects the server's.
+                    // A client agent's DNS applies its own `only_passing`, which a server older
+                    // than 0.4.0 does not receive.
                     (Some(only_passing), _) if has_only_warnings && !is_failing_open => {
                         !only_passing
                     }
