@@ -54,6 +54,7 @@ pub(in crate::cli) struct AgentService {
     pub(in crate::cli) address: String,
     #[serde(default)]
     pub(in crate::cli) port: u16,
+    pub(in crate::cli) meta: Option<BTreeMap<String, String>>,
 }
 
 /// A health check. `S` is the type of the `status` field; use `Option<String>` to decode checks

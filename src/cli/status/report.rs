@@ -89,6 +89,12 @@ pub(super) struct InstanceStatusReport {
     /// Whether SRV answers include the instance.
     #[serde(rename = "InDNS")]
     pub(super) in_dns: bool,
+    /// The tool that registered the instance, from the metadata key `external-source`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) external_source: String,
+    /// The container that runs the instance, from the metadata key `container-name`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) container_name: String,
 }
 
 impl StatusData {
@@ -120,7 +126,9 @@ impl StatusReport {
         for NodeInfo { node, address: node_address, services, checks, not_in_dns } in data.nodes {
             let mut failing = group_failing_checks(checks.unwrap_or_default());
             let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
-            for AgentService { id, service, address, port, .. } in services.unwrap_or_default() {
+            for instance in services.unwrap_or_default() {
+                let AgentService { id, service, address, port, meta, .. } = instance;
+                let mut meta = meta.unwrap_or_default();
                 let instance_checks = failing.remove(&id).unwrap_or_default();
                 let (checks, status) =
                     sort_by_severity([instance_checks, node_checks.clone()].concat());
@@ -147,6 +155,8 @@ impl StatusReport {
                     status,
                     checks,
                     in_dns,
+                    external_source: meta.remove("external-source").unwrap_or_default(),
+                    container_name: meta.remove("container-name").unwrap_or_default(),
                 });
             }
             nodes.push(NodeStatusReport {

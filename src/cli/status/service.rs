@@ -34,13 +34,20 @@ pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -
     format!("{} {state}: {in_dns} of {total} instances in DNS", service.service)
 }
 
+/// Renders the table of instances. It has the column `Source` only if an instance has a source.
 pub(super) fn render_instances(
     service: &ServiceStatusReport,
     width: Option<usize>,
     palette: Palette,
 ) -> String {
-    let mut rows = vec![row(&["Instance", "Node", "Address", "Health", "In DNS", "Output"])];
+    let header = row(&["Instance", "Node", "Address", "Health", "In DNS", "Source", "Output"]);
+    let mut rows = vec![header];
     rows.extend(service.instances.iter().map(instance_row));
+    if service.instances.iter().all(|instance| format_source(instance).is_empty()) {
+        for cells in &mut rows {
+            cells.remove(SOURCE_COLUMN);
+        }
+    }
     fit_last_column(&mut rows, width.unwrap_or(usize::MAX));
     render_with_state_column(&rows, 3, palette)
 }
@@ -65,5 +72,16 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         (false, _) => "no: check failed",
     };
     let output = check.map_or("", HealthCheck::one_line_summary);
-    row(&[id, node, &address, status.as_str(), in_dns, output])
+    row(&[id, node, &address, status.as_str(), in_dns, &format_source(instance), output])
 }
+
+/// Returns a string such as `docker container web-1` or `nomad`; empty if the source is unknown.
+fn format_source(instance: &InstanceStatusReport) -> String {
+    match (instance.external_source.as_str(), instance.container_name.as_str()) {
+        (source, "") => source.to_owned(),
+        ("", name) => format!("container {name}"),
+        (source, name) => format!("{source} container {name}"),
+    }
+}
+
+const SOURCE_COLUMN: usize = 5;
