@@ -62,6 +62,15 @@ export function instancesOf(node) {
 }
 
 /**
+ * Returns a string such as `docker container web-1` or `nomad`; empty if the source is unknown.
+ * @param {Service} service
+ */
+export function sourceOf({ Meta }) {
+  const container = Meta?.['container-name'];
+  return [Meta?.['external-source'], container && `container ${container}`].filter(Boolean).join(' ');
+}
+
+/**
  * Returns a node's state like `internal/ui/node-list`: failing services do not affect it.
  * @param {Check[]} checks
  */

@@ -3,14 +3,14 @@
 import { nodeAction } from './actions.js';
 import { encode, href, isDotSegment, isRemote } from './address.js';
 import { tryFetchJson, watch } from './api.js';
-import { instancesOf, nodeStateOf, watchNode } from './catalog.js';
+import { instancesOf, nodeStateOf, sourceOf, watchNode } from './catalog.js';
 import { leaderMark, versionOf } from './cluster.js';
 import { h, show } from './dom.js';
 import { STATES, badge, bar, checkList, inDnsText, stateOfCounts, worstOf } from './health.js';
 import { list } from './list.js';
-import { card, chips, command, count, elapsed, emptyState, expander, facts, heading, hostAndPort } from './parts.js';
+import { card, chips, command, count, elapsed, emptyState, facts, heading, hostAndPort } from './parts.js';
 import { link, localityOf, main, pairs, title } from './parts.js';
-import { addressCell, healthCell, instanceDetail } from './service.js';
+import { addressCell, healthCell, instanceCell, instanceDetail } from './service.js';
 import { sessionTable } from './sessions.js';
 import { historyLoader, timeline } from './timeline.js';
 
@@ -97,7 +97,7 @@ export function node(name) {
     nouns: ['instance'],
     caption: 'Instances',
     columns: {
-      Instance: row => expander(row.Service.ID),
+      Instance: instanceCell,
       Health: healthCell,
       Address: addressCell,
       Service: ({ Service }) =>
@@ -105,7 +105,7 @@ export function node(name) {
     },
     keyOf: row => row.Service.ID,
     detailOf: instanceDetail,
-    searchText: ({ Service }) => [Service.ID, Service.Service].concat(Service.Tags),
+    searchText: ({ Service }) => [Service.ID, Service.Service, sourceOf(Service)].concat(Service.Tags),
     stateOf: row => worstOf(row.Checks),
     emptyHint: 'No service is registered on this node.',
   });

@@ -3,7 +3,7 @@
 import { instanceAction } from './actions.js';
 import { agent, datacenter, encode, href, isRemote } from './address.js';
 import { pause, tryFetchJson } from './api.js';
-import { watchService } from './catalog.js';
+import { sourceOf, watchService } from './catalog.js';
 import { verdict } from './dig.js';
 import { h, show } from './dom.js';
 import { badge, checkList, failureOf, worstOf } from './health.js';
@@ -39,7 +39,7 @@ export function service(name, chosen) {
     nouns: ['instance'],
     caption: 'Instances',
     columns: {
-      Instance: row => expander(row.Service.ID, isChosen(row)),
+      Instance: row => instanceCell(row, isChosen(row)),
       Health: healthCell,
       DNS: dnsCell,
       Address: addressCell,
@@ -47,7 +47,8 @@ export function service(name, chosen) {
     },
     keyOf,
     detailOf: instanceDetail,
-    searchText: ({ Node, Service }) => [Node.Node, Service.ID, Service.Address || Node.Address].concat(Service.Tags),
+    searchText: ({ Node, Service }) =>
+      [Node.Node, Service.ID, Service.Address || Node.Address, sourceOf(Service)].concat(Service.Tags),
     stateOf: row => worstOf(row.Checks),
     select: rows => rows.toSorted((one, other) => Number(isChosen(other)) - Number(isChosen(one))),
     emptyHint: 'No instance of this service is registered.',
@@ -141,6 +142,12 @@ function stateBadges(rows) {
 function dnsCell({ dns, addressVerdict = '' }) {
   const isSrvOnly = dns?.verdict === 'told' && ['standby', 'distant'].includes(addressVerdict);
   return dns && [verdict(dns), isSrvOnly && [' ', chips([`${addressVerdict}: SRV only`])]];
+}
+
+/** @param {Instance} instance */
+export function instanceCell({ Service }, isOpen = false) {
+  const source = sourceOf(Service);
+  return [expander(Service.ID, isOpen), source !== '' && h('small', {}, source)];
 }
 
 /** @param {Instance} instance */

@@ -14,14 +14,14 @@ export function services() {
   const fill = list({
     nouns: ['service'],
     columns: {
-      Name: row => link('services', row.Name),
+      Name: row => [link('services', row.Name), sources(row)],
       State: row => [badge(stateOf(row)), row.FailingOpen && [' ', badge('warning', 'failing open')]],
       Instances: instances,
       Tags: row => chips(row.Tags?.map(tagLink), TAGS_MAX),
     },
     sortKeys: { Name: row => row.Name, State: rank, Instances: row => row.InstanceCount },
     keyOf: row => row.Name,
-    searchText: row => [row.Name].concat(row.Tags, row.Nodes),
+    searchText: row => [row.Name].concat(row.Tags, row.Nodes, row.ExternalSources),
     stateOf,
     states: ['down', 'degraded'],
     tagsOf: row => row.Tags,
@@ -41,6 +41,11 @@ const rank = row => STATES.indexOf(stateOf(row));
 /** The share of a degraded service's instances that fail, which orders these services as on the overview. */
 const lost = row => (row.State === 'degraded' ? row.InstanceStates.Critical / row.InstanceCount : 0);
 
+function sources({ ExternalSources }) {
+  const names = ExternalSources?.filter(Boolean) ?? [];
+  return names.length > 0 && [' ', chips(names, SOURCES_MAX)];
+}
+
 /** Keyboard users have the tag filter, so these links are not tab stops. */
 const tagLink = tag => h('a', { href: `${href('services')}?tag=${encode(tag)}`, tabindex: -1 }, tag);
 
@@ -51,4 +56,5 @@ function instances({ InstanceStates: states, InDNS, InstanceCount }) {
   return h('span', { class: 'meter' }, bar({ passing, warning, maintenance, critical }), text);
 }
 
+const SOURCES_MAX = 3;
 const TAGS_MAX = 5;
