@@ -288,6 +288,7 @@ pub(crate) struct AgentHarness {
 pub(crate) struct HarnessOptions<'a> {
     pub(crate) data_dir: Option<&'a Path>,
     pub(crate) files: FileDefinitions,
+    pub(crate) containers: crate::ContainerFeed,
     /// Defaults to `ScriptPolicy::Never`.
     pub(crate) script_policy: Option<ScriptPolicy>,
     /// Whether the cluster starts without a leader.
@@ -314,6 +315,7 @@ impl AgentHarness {
             data_dir: setup.data_dir.map(Path::to_owned),
             script_policy: setup.script_policy.unwrap_or(ScriptPolicy::Never),
             docker_host: String::new(),
+            containers: setup.containers,
             tls: lictor_base::tls::AgentTls::default(),
             check_output_bytes_max: 4096,
             discard_check_output: setup.discard_check_output,

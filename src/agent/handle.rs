@@ -44,6 +44,7 @@ pub struct Agent {
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
     refused: Arc<Mutex<RefusedRegistrations>>,
+    container_notices: Arc<ArcSwap<Vec<String>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
     events: Arc<SharedEventLog>,
@@ -121,7 +122,8 @@ impl Agent {
             clock,
             tasks.clone(),
         )?;
-        let history = task.history.clone();
+        let (history, container_notices) =
+            (task.history.clone(), Arc::clone(&task.container_notices));
         let refused = Arc::new(Mutex::new(RefusedRegistrations::default()));
         let mut syncer = CatalogSyncer {
             options,
@@ -161,6 +163,7 @@ impl Agent {
             progress,
             leave,
             refused,
+            container_notices,
             history,
             events,
             remote_jobs,
@@ -173,6 +176,13 @@ impl Agent {
     #[must_use]
     pub fn refused_registrations(&self) -> Vec<String> {
         lock(&self.refused).messages()
+    }
+
+    /// Returns a bounded list of messages about an unreachable container engine and about skipped
+    /// containers.
+    #[must_use]
+    pub fn container_notices(&self) -> Vec<String> {
+        self.container_notices.load().to_vec()
     }
 
     /// Returns a snapshot of the locally registered services and checks.

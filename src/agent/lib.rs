@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   schedule ─ due ─► probe ─ result ─► task/results.rs ─► LocalView ─► sync/task.rs ─ Commands ─► Proposer
-//!                           calls, files ─► task/action.rs ─┘               ▲
+//!               calls, files, containers ─► task/action.rs ─┘               ▲
 //!                                                            the catalog's View
 //! ```
 //!
@@ -25,13 +25,15 @@
 //!
 //! This crate contains neither Raft nor the JSON of the HTTP API. Only `probe` opens sockets, and
 //! only `program` spawns processes. All modules are free of I/O except `task`, `sync::task`,
-//! `store`, `probe` and `remote_job`.
+//! `store`, `probe`, `containers::watcher` and `remote_job`.
 
 mod handle;
 
 mod local;
 
 mod task;
+
+mod containers;
 
 mod tracker;
 
@@ -80,6 +82,7 @@ use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 use lictor_state::catalog::command::NodeAttributes;
 
 pub use self::change_log::CheckStatusChange;
+pub use self::containers::ContainerFeed;
 pub use self::handle::{Agent, LocalViewWatcher};
 pub use self::probe::handler::WatchHandlerRunner;
 pub use self::store::import::{import_consul_state, is_first_start};
@@ -103,6 +106,8 @@ pub enum DefinitionSource {
     File,
     /// The HTTP API. The definition is persisted in the data directory.
     Http,
+    /// The labels of a running container. A file or the API overrides the definition.
+    Container,
 }
 
 /// The configuration of an agent, fixed at startup.
@@ -117,6 +122,8 @@ pub struct AgentOptions {
     pub script_policy: ScriptPolicy,
     /// Address of the Docker daemon in `DOCKER_HOST` format. If empty, the default socket is used.
     pub docker_host: String,
+    /// The containers whose services this agent registers.
+    pub containers: ContainerFeed,
     /// The agent's certificates, which checks use if `enable_agent_tls_for_checks` is set.
     pub tls: lictor_base::tls::AgentTls,
     /// Maximum size of a check's stored output. A check may set a lower limit.
@@ -157,6 +164,8 @@ pub struct FileDefinitions {
     pub services: Vec<ServiceDefinition>,
     /// Checks that are defined outside a service definition.
     pub checks: Vec<CheckDefinition>,
+    /// The ACL token that registers the services of containers; empty to use the agent's token.
+    pub container_token: String,
 }
 
 /// A service that is registered with this agent.
@@ -232,6 +241,9 @@ pub enum AgentError {
          'enable_script_checks' to true"
     )]
     RemoteScriptsDisabled,
+    /// A client tried to deregister a service or check that a running container defines.
+    #[error("\"{0}\" belongs to a running container; stop the container, or use `lictor maint`")]
+    OwnedByContainer(String),
     /// The change could not be stored.
     #[error("{0}")]
     Storage(String),

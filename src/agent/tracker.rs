@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::damping::FlapDamper;
 use crate::schedule::{CheckSchedule, DueRun, ProbeLane};
 use crate::threshold::StatusThreshold;
-use crate::{CheckConcurrency, LocalCheck, LocalView};
+use crate::{CheckConcurrency, DefinitionSource, LocalCheck, LocalView};
 
 /// The scheduling and runtime state of all local checks.
 #[derive(Debug)]
@@ -83,6 +83,10 @@ impl CheckTracker {
             Some(timing) => {
                 let lane = ProbeLane::from_probe(&check.definition.probe);
                 self.schedule.insert(id, timing.interval, lane, now);
+                // A container has just started, and its server may need a moment to listen.
+                if check.origin == DefinitionSource::Container {
+                    self.schedule.start_warmup(id, now);
+                }
             }
             None => self.schedule.remove(id),
         }
@@ -142,6 +146,9 @@ impl CheckTracker {
     ) -> Option<HealthStatus> {
         if !self.schedule.finish_run(due) {
             return None;
+        }
+        if status.is_some_and(|status| status != HealthStatus::Critical) {
+            self.schedule.end_warmup(&due.id);
         }
         let run = self.checks.get_mut(&due.id)?;
         run.cancel = None;

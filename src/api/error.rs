@@ -132,6 +132,7 @@ impl ApiError {
             },
             Self::Agent(error) => match error {
                 AgentError::UnknownService(_) => StatusCode::NOT_FOUND,
+                AgentError::OwnedByContainer(_) => StatusCode::BAD_REQUEST,
                 AgentError::ScriptsDisabled
                 | AgentError::RemoteScriptsDisabled
                 | AgentError::UnknownCheck(_)

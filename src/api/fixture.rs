@@ -344,6 +344,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         data_dir: None,
         script_policy: ScriptPolicy::Never,
         docker_host: String::new(),
+        containers: lictor_agent::ContainerFeed::default(),
         tls: lictor_base::tls::AgentTls::default(),
         check_output_bytes_max: 4096,
         discard_check_output: false,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::autopilot::AutopilotConfig;
+use lictor_base::model::container_config::ContainerConfig;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::dns_config::{DnsAccessList, DnsConfig, DnsSettings, SelectionPolicy};
 use lictor_base::model::forward_config::ForwardConfig;
@@ -124,6 +125,8 @@ pub struct Config {
     /// Standalone checks from configuration files. IDs are unique among all checks.
     pub checks: Vec<CheckDefinition>,
     pub watches: Vec<WatchDefinition>,
+    /// `None` unless containers register themselves.
+    pub containers: Option<ContainerConfig>,
 }
 
 /// Per-protocol bind addresses. An empty list means `client_addrs`.
@@ -248,6 +251,7 @@ impl Config {
             services: Vec::new(),
             checks: Vec::new(),
             watches: Vec::new(),
+            containers: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::dns_config::TruncationPolicy;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::GoDuration;
@@ -33,6 +34,19 @@ impl Config {
             if let Value::Object(part) = part {
                 all.extend(part);
             }
+        }
+        if let Some(ContainerConfig { host, address, network, tags, label_tags, token: _ }) =
+            &self.containers
+        {
+            let is_internal = *address == ContainerAddress::Internal;
+            let containers = json!({
+                "Host": host,
+                "Address": if is_internal { "internal" } else { "published" },
+                "Network": network,
+                "Tags": tags,
+                "LabelTags": label_tags,
+            });
+            all.insert("Containers".to_owned(), containers);
         }
         if let Some(locality) = &self.locality {
             let locality = json!({ "Region": locality.region, "Zone": locality.zone });

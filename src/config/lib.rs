@@ -90,6 +90,8 @@ mod exposure;
 
 mod telemetry;
 
+mod containers;
+
 mod tls;
 
 mod acl;

@@ -169,6 +169,7 @@ fn read_interval_probe(
             tls_skip_verify: read::get_bool(value, "tls_skip_verify").unwrap_or(false),
             tls_server_name: read_tls_server_name(value),
             disable_redirects: read::get_bool(value, "disable_redirects").unwrap_or(false),
+            stays_at_origin: false,
             timing,
         }),
         "tcp" => Some(Probe::Tcp {
@@ -344,6 +345,7 @@ pub fn probe_to_json(probe: &Probe) -> Json {
             tls_skip_verify,
             tls_server_name,
             disable_redirects,
+            stays_at_origin: _,
             timing,
         } => {
             let mut body = json!({
@@ -359,8 +361,8 @@ pub fn probe_to_json(probe: &Probe) -> Json {
             }
             with_timing_fields(body, *timing)
         }
-        // Only the agent creates maintenance checks, and only for itself.
-        Probe::Maintenance => json!({}),
+        // Only the agent creates these checks, and only for itself.
+        Probe::Maintenance | Probe::Container => json!({}),
         Probe::Tcp { address, tls: None, timing } => {
             with_timing_fields(json!({ "TCP": address }), *timing)
         }

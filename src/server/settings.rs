@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
-use lictor_agent::{AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
+use lictor_agent::{AgentOptions, CheckConcurrency, ContainerFeed, FileDefinitions, ScriptPolicy};
 use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
@@ -90,6 +90,7 @@ pub(in crate::server) fn build_agent_options(
         data_dir: config.data_dir.clone(),
         script_policy: scripts,
         docker_host: std::env::var("DOCKER_HOST").unwrap_or_default(),
+        containers: ContainerFeed::default(),
         tls: tls.clone(),
         check_output_bytes_max: config.check_output_max_size,
         discard_check_output: config.settings.discard_check_output,
@@ -110,7 +111,14 @@ pub(in crate::server) fn configured_services_and_checks(config: &Config) -> File
             token.as_str().clone_into(&mut service.token);
         }
     }
-    FileDefinitions { services, checks }
+    let own_token = config.containers.as_ref().map(|containers| containers.token.as_str());
+    let container_token = (own_token.filter(|token| !token.is_empty())).or(config
+        .acl
+        .tokens
+        .file_services
+        .as_ref()
+        .map(|token| token.as_str()));
+    FileDefinitions { services, checks, container_token: container_token.unwrap_or("").to_owned() }
 }
 
 /// Returns the node attributes that this agent registers in the catalog.

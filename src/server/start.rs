@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use lictor_agent::{Agent, AgentOptions};
+use lictor_agent::{Agent, AgentOptions, ContainerFeed};
 use lictor_api::ApiServices;
 use lictor_api::router::HttpService;
 use lictor_base::accept::ConnectionLimiter;
@@ -433,7 +433,7 @@ fn recover_node_id(
 }
 
 async fn start_agent(
-    options: AgentOptions,
+    mut options: AgentOptions,
     config: &Config,
     reader: &ViewReader,
     proposer: &Arc<dyn Proposer>,
@@ -442,6 +442,12 @@ async fn start_agent(
     let files = settings::configured_services_and_checks(config);
     if let Some(takeover) = ConsulTakeover::find_pending_import(config) {
         takeover.import_services_and_checks(&options, &files).await?;
+    }
+    if let (Some(containers), Some(address)) = (&config.containers, options.node_info.address.ip())
+    {
+        options.containers =
+            ContainerFeed::start(containers.clone(), options.node.clone(), address, stop.clone())
+                .await;
     }
     let agent = Agent::start(options, files, reader.clone(), Arc::clone(proposer), stop.clone())?;
     Ok(agent)

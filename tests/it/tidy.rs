@@ -39,7 +39,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
     ("config", &["model", "acl", "zone", "signer", "catalog"]),
-    ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls"]),
+    ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls", "config"]),
     (
         "api",
         &["model", "supervise", "acl", "catalog", "publish", "cluster", "agent", "tls", "config"],

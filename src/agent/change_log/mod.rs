@@ -37,6 +37,7 @@ pub(super) enum DefinitionId {
 pub(crate) enum ChangeSource {
     File,
     Api,
+    Container,
     /// Another client changed a service's tags in the catalog (`enable_tag_override`).
     Catalog,
     /// The agent deregistered a service whose check was critical for too long.
@@ -131,6 +132,7 @@ impl ChangeSource {
         match self {
             Self::File => "file",
             Self::Api => "api",
+            Self::Container => "container",
             Self::Catalog => "catalog",
             Self::Reaper => "deregister_critical_service_after",
         }

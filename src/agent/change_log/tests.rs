@@ -100,7 +100,7 @@ async fn each_change_is_logged_with_its_source() {
     agent.deregister_check(&check_id("n")).await.unwrap();
     let mut other = web();
     other.port = 81;
-    let files = FileDefinitions { services: vec![other], checks: Vec::new() };
+    let files = FileDefinitions { services: vec![other], ..FileDefinitions::default() };
     agent.reload(files).await.unwrap();
     agent.reload(FileDefinitions::default()).await.unwrap();
     capture.check(&expect![[r#"

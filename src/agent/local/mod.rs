@@ -158,7 +158,7 @@ pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<()
     Ok(())
 }
 
-fn remove_matching_checks(
+pub(crate) fn remove_matching_checks(
     local: &mut LocalView,
     should_remove: impl Fn(&CheckId, &LocalCheck) -> bool,
 ) {
@@ -307,10 +307,12 @@ pub(crate) fn enforce_script_policy(
         return Ok(());
     }
     match (script_policy, origin) {
+        (_, DefinitionSource::Container) | (ScriptPolicy::Never, DefinitionSource::File) => {
+            Err(AgentError::ScriptsDisabled)
+        }
         (ScriptPolicy::Everywhere, _) | (ScriptPolicy::LocalFiles, DefinitionSource::File) => {
             Ok(())
         }
-        (ScriptPolicy::Never, DefinitionSource::File) => Err(AgentError::ScriptsDisabled),
         (ScriptPolicy::Never | ScriptPolicy::LocalFiles, DefinitionSource::Http) => {
             Err(AgentError::RemoteScriptsDisabled)
         }

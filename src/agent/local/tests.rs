@@ -67,7 +67,11 @@ fn file_definitions_override_and_are_removed() {
     let http = service("web", vec![ttl_check("kept", 3)]);
     upsert_service(&mut local, http, DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
     let web_check = CheckDefinition { service_id: Some(service_id("web")), ..ttl_check("own", 3) };
-    let files = |checks| FileDefinitions { services: vec![service("web", Vec::new())], checks };
+    let files = |checks| FileDefinitions {
+        services: vec![service("web", Vec::new())],
+        checks,
+        ..FileDefinitions::default()
+    };
     apply_file_definitions(&mut local, files(vec![web_check]), policy).unwrap();
     expect![[r#"
         service web:80 File

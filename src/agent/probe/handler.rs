@@ -55,7 +55,7 @@ impl WatchHandlerRunner {
                     header,
                     body,
                     tls: ProbeTls { skip_verify: *tls_skip_verify, server_name: None },
-                    follows_redirects: true,
+                    redirects: http::RedirectPolicy::Anywhere,
                     timeout,
                     output_bytes_max: LOG_FIELD_CHARS_MAX,
                 };

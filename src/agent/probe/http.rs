@@ -36,11 +36,19 @@ pub(super) struct HttpProbe<'a> {
     pub(super) body: &'a str,
     /// TLS settings for every `https` URL, including redirect targets.
     pub(super) tls: ProbeTls,
-    pub(super) follows_redirects: bool,
+    pub(super) redirects: RedirectPolicy,
     /// Timeout for the whole request, including reading the response body.
     pub(super) timeout: Duration,
     /// Maximum number of response body bytes kept in the check's output.
     pub(super) output_bytes_max: usize,
+}
+
+/// The redirects that a check follows. Any other redirect is the check's result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RedirectPolicy {
+    Never,
+    SameOrigin,
+    Anywhere,
 }
 
 /// Runs the check once. The HTTP status code alone determines the result, even if reading the body
@@ -105,8 +113,7 @@ async fn fetch_following_redirects(
         let mut connection = connection.fuse();
         let response = poll_connection_during(&mut connection, sender.send_request(message)).await;
         let response = response.map_err(|error| root_cause_message(&error))?;
-        if !probe.follows_redirects
-            || !request.try_rewrite_for_redirect(response.status(), response.headers())
+        if !request.try_rewrite_for_redirect(response.status(), response.headers(), probe.redirects)
         {
             return Ok((response, connection));
         }

@@ -6,7 +6,7 @@ use hyper::{Method, Request, StatusCode};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
-use crate::probe::http::HttpProbe;
+use crate::probe::http::{HttpProbe, RedirectPolicy};
 use crate::probe::url::{NormalizedUrl, decode_zoned_host};
 
 /// The next request that an HTTP check will send. Each redirect modifies it.
@@ -69,11 +69,12 @@ impl ProbeRequest {
     }
 
     /// Rewrites this request to follow a redirect. Returns `false` if the response is not a valid
-    /// redirect.
+    /// redirect, or `policy` forbids it.
     pub(super) fn try_rewrite_for_redirect(
         &mut self,
         status: StatusCode,
         response: &HeaderMap,
+        policy: RedirectPolicy,
     ) -> bool {
         let becomes_get = match status {
             StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => self.method == Method::POST,
@@ -83,7 +84,12 @@ impl ProbeRequest {
         };
         let location = response.get(header::LOCATION).map(HeaderValue::as_bytes);
         let next = location.and_then(|it| self.url.join(str::from_utf8(it).ok()?).ok());
-        let Some(next) = next else { return false };
+        let is_allowed = |next: &Url| match policy {
+            RedirectPolicy::Never => false,
+            RedirectPolicy::SameOrigin => next.origin() == self.url.origin(),
+            RedirectPolicy::Anywhere => true,
+        };
+        let Some(next) = next.filter(is_allowed) else { return false };
         if becomes_get {
             (self.method, self.body) = (Method::GET, String::new());
             self.remove_headers(&BODY_HEADERS);

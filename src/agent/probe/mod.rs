@@ -21,6 +21,8 @@ mod script;
 
 mod docker;
 
+pub(crate) mod engine;
+
 mod systemd;
 
 mod resolver;
@@ -41,6 +43,7 @@ use lictor_base::model::health::HealthStatus;
 
 use self::connect::ProbeConnector;
 use self::docker::{DockerClient, DockerExec};
+use self::http::RedirectPolicy;
 use self::http2::Http2Target;
 pub(crate) use self::output::truncate_output;
 use self::resolver::ProbeResolver;
@@ -62,7 +65,7 @@ pub(crate) type ProbeFuture = Pin<Box<dyn Future<Output = Option<ProbeResult>> +
 /// Runs probes. Tests substitute an implementation that does not use the network.
 pub(crate) trait Prober: Send + Sync + 'static {
     /// Runs a probe once, keeping at most `output_bytes_max` bytes of the target's output. Resolves
-    /// to `None` for checks that are not periodic (TTL, alias and maintenance).
+    /// to `None` for checks that are not periodic (TTL, alias, maintenance and container).
     fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeFuture;
 }
 
@@ -126,6 +129,7 @@ impl ProbeClients {
                 tls_skip_verify,
                 tls_server_name,
                 disable_redirects,
+                stays_at_origin,
                 timing: _,
             } => {
                 let request = http::HttpProbe {
@@ -137,7 +141,11 @@ impl ProbeClients {
                         skip_verify: *tls_skip_verify,
                         server_name: tls_server_name.clone(),
                     },
-                    follows_redirects: !disable_redirects,
+                    redirects: match (disable_redirects, stays_at_origin) {
+                        (true, _) => RedirectPolicy::Never,
+                        (false, true) => RedirectPolicy::SameOrigin,
+                        (false, false) => RedirectPolicy::Anywhere,
+                    },
                     timeout: time_limit,
                     output_bytes_max,
                 };
@@ -162,7 +170,9 @@ impl ProbeClients {
                 self.docker.run(exec, time_limit, output_bytes_max).await
             }
             Probe::OsService { name, .. } => systemd::run(&self.systemctl, name, time_limit).await,
-            Probe::Ttl { .. } | Probe::Alias { .. } | Probe::Maintenance => return None,
+            Probe::Ttl { .. } | Probe::Alias { .. } | Probe::Maintenance | Probe::Container => {
+                return None;
+            }
         };
         Some(result)
     }

@@ -3,7 +3,8 @@
 //!
 //! A hash of the seed and the check ID places a check's first run within its first interval, and
 //! later runs keep that offset. Checks with the same interval therefore stay spread across it. A
-//! run is skipped if the previous one is still in progress.
+//! run is skipped if the previous one is still in progress. A check can also start with a warm-up,
+//! in which it runs at once and then at growing intervals.
 //!
 //! Checks that spawn a process and checks that probe over the network have separate queues
 //! (`ProbeLane`). Each queue has its own limit in `CheckConcurrency`, so that hung checks of one
@@ -85,6 +86,8 @@ struct ScheduleEntry {
     /// The time of the next run.
     due: Now,
     lane: ProbeLane,
+    /// During the warm-up, the delay that follows the next run.
+    warmup_delay: Option<Duration>,
     /// Runs with an ID up to this one started before the check was last redefined, so their results
     /// are discarded.
     last_stale_run: RunId,
@@ -119,8 +122,31 @@ impl CheckSchedule {
         self.queue_mut(lane).due.insert((due, id.clone()));
         self.entries.insert(
             id.clone(),
-            ScheduleEntry { interval, due, lane, last_stale_run: self.last_run_id },
+            ScheduleEntry {
+                interval,
+                due,
+                lane,
+                warmup_delay: None,
+                last_stale_run: self.last_run_id,
+            },
         );
+    }
+
+    /// Runs a scheduled check now, and then at growing intervals until [`Self::end_warmup`] is
+    /// called or they reach its own interval.
+    pub(crate) fn start_warmup(&mut self, id: &CheckId, now: Now) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        entry.warmup_delay = Some(WARMUP_DELAY_MIN);
+        let (before, lane) = (std::mem::replace(&mut entry.due, now), entry.lane);
+        let queue = &mut self.queue_mut(lane).due;
+        queue.remove(&(before, id.clone()));
+        queue.insert((now, id.clone()));
+    }
+
+    pub(crate) fn end_warmup(&mut self, id: &CheckId) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.warmup_delay = None;
+        }
     }
 
     /// Unschedules a check. The caller must still call `finish_run` for a run in progress.
@@ -144,7 +170,12 @@ impl CheckSchedule {
         while self.queue_mut(lane).next_deadline().is_some_and(|due| due <= now) {
             let Some((due, id)) = self.queue_mut(lane).due.pop_first() else { break };
             let Some(entry) = self.entries.get_mut(&id) else { continue };
-            entry.due = next_aligned_run_time(due, entry.interval, now);
+            entry.due = match entry.warmup_delay {
+                Some(delay) => now.after(delay),
+                None => next_aligned_run_time(due, entry.interval, now),
+            };
+            let longer = entry.warmup_delay.map(|delay| delay + delay / 4);
+            entry.warmup_delay = longer.filter(|delay| *delay < entry.interval);
             let next = (entry.due, id.clone());
             self.queue_mut(lane).due.insert(next);
             if self.running.contains_key(&id) {
@@ -217,6 +248,8 @@ impl Hasher for FnvHasher {
         self.0
     }
 }
+
+const WARMUP_DELAY_MIN: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
 use crate::change_log::ChangeSource;
+use crate::containers::reject_if_container_owns;
 use crate::local::{self, CheckChange};
 use crate::probe::truncate_output;
 use crate::sync::task::Generation;
@@ -35,13 +36,20 @@ impl AgentTask {
             self.log.log_definition_changes(&before, &self.local, ChangeSource::Catalog, now);
             return Ok(self.publish_local_view(PublishTo::Catalog));
         }
-        let source = if let AgentAction::Reload(_) = action {
-            ChangeSource::File
-        } else {
-            ChangeSource::Api
+        reject_if_container_owns(&self.local, &action)?;
+        let (source, container_token) = match &action {
+            AgentAction::Reload(files) => (ChangeSource::File, Some(files.container_token.clone())),
+            _ => (ChangeSource::Api, None),
         };
         let after = self.view_with_action_applied(action)?;
-        self.persist_and_publish_view(after, source).await
+        self.persist_and_publish_view(after, source).await?;
+        if let Some(token) = container_token {
+            self.container_token = token;
+        }
+        if self.containers.has_services() {
+            self.refresh_containers().await;
+        }
+        Ok(Some(*self.generation.borrow()))
     }
 
     /// Deregisters a service whose check has been critical for too long.
@@ -99,7 +107,7 @@ impl AgentTask {
     }
 
     /// Persists the view `after`, makes it the current view, and publishes it.
-    async fn persist_and_publish_view(
+    pub(super) async fn persist_and_publish_view(
         &mut self,
         after: LocalView,
         source: ChangeSource,

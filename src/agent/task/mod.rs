@@ -3,6 +3,8 @@
 
 mod action;
 
+mod containers;
+
 mod results;
 
 mod recovery;
@@ -28,6 +30,7 @@ use tokio_util::task::TaskTracker;
 use crate::alias;
 use crate::change_log::ChangeLog;
 use crate::clock::AgentClock;
+use crate::containers::{ContainerFeed, ContainerList, apply_containers};
 use crate::local::{self, ExistingChecks, OrphanedCheck};
 use crate::probe::{ProbeResult, Prober};
 use crate::reap::{self, REAP_INTERVAL};
@@ -85,6 +88,11 @@ pub(crate) struct AgentTask {
     alias_index: alias::AliasIndex,
     log: ChangeLog,
     pub(crate) history: ChangeHistory,
+    containers: ContainerFeed,
+    container_token: String,
+    /// The messages about skipped containers that have been logged.
+    skipped_containers: BTreeSet<String>,
+    pub(crate) container_notices: Arc<ArcSwap<Vec<String>>>,
     store: AgentStore,
     /// When to persist the check states. `None` if no write is scheduled.
     states_due: Option<Now>,
@@ -129,7 +137,12 @@ impl AgentTask {
     ) -> Result<Self, AgentError> {
         let (mut store, persisted) = AgentStore::open(options.data_dir.as_deref())?;
         let states = persisted.check_states.clone();
-        let view = restore_local_view(files, persisted, &options, &reader.load())?;
+        let (mut containers, container_token) =
+            (options.containers.clone(), files.container_token.clone());
+        let list = containers.latest();
+        let mut view = restore_local_view(files, &list, persisted, &options, &reader.load())?;
+        // Apply the containers again, because their current state replaces the restored one.
+        let skipped = apply_containers(&mut view, &list, &container_token, &options);
         // Delete persisted definitions that could not be restored or that a configuration file now
         // overrides.
         store::apply_writes_blocking(&store.plan_writes(&view, &view)?)?;
@@ -144,6 +157,10 @@ impl AgentTask {
             alias_index: alias::AliasIndex::default(),
             log: ChangeLog::default(),
             history: ChangeHistory::default(),
+            containers,
+            container_token,
+            skipped_containers: BTreeSet::new(),
+            container_notices: Arc::default(),
             store,
             states_due: None,
             states_write: None,
@@ -154,6 +171,7 @@ impl AgentTask {
             tasks,
             is_interrupted: false,
         };
+        task.report_skipped_containers(skipped, list.engine_error.clone());
         task.tracker.reconcile_with_local_view(&task.local, now);
         // Expire overdue TTL checks before the view is first published, so that readers never see a
         // persisted status whose TTL ran out while the agent was down.
@@ -186,6 +204,7 @@ impl AgentTask {
                 // because due timers are also handled after every other branch.
                 () = stop.cancelled() => break,
                 _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_probe_results(&mut batch),
+                () = self.containers.changed() => self.refresh_containers().await,
                 request = requests.recv(), if is_open => match request {
                     Some(ActionRequest { action, done }) => {
                         let result = self.handle_action_catching_panic(action).await;
@@ -259,6 +278,14 @@ impl AgentTask {
             now,
         );
         for id in overdue {
+            if self
+                .local
+                .services
+                .get(&id)
+                .is_some_and(|it| it.origin == DefinitionSource::Container)
+            {
+                continue;
+            }
             let service = id.as_str();
             match self.deregister_critical_service(&id).await {
                 Ok(_) => tracing::info!(
@@ -316,9 +343,10 @@ impl AgentTask {
 }
 
 /// Builds the initial view from the configuration files, the persisted registrations that are still
-/// allowed, and the last check states.
+/// allowed, the running containers, and the last check states.
 fn restore_local_view(
     files: FileDefinitions,
+    containers: &ContainerList,
     persisted: PersistedState,
     options: &AgentOptions,
     catalog: &View,
@@ -329,6 +357,7 @@ fn restore_local_view(
     // take precedence over persisted API registrations.
     local::upsert_configured_services(&mut view, files.services, options.script_policy)?;
     restore_services(&mut view, persisted.services, options);
+    apply_containers(&mut view, containers, &files.container_token, options);
     warn_about_orphaned_checks(&local::upsert_configured_checks(
         &mut view,
         files.checks,

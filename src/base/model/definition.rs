@@ -147,6 +147,10 @@ pub enum Probe {
         /// If set, a redirect is not followed and makes the check critical.
         #[serde(default)]
         disable_redirects: bool,
+        /// If set, only redirects to the same scheme, host and port are followed. Set for the
+        /// checks of containers, which are not persisted.
+        #[serde(skip)]
+        stays_at_origin: bool,
         timing: ProbeTiming,
     },
     Tcp {
@@ -209,6 +213,8 @@ pub enum Probe {
     },
     /// Always critical. Used only to mark a node or service as in maintenance.
     Maintenance,
+    /// Mirrors the state and the `HEALTHCHECK` of the container that defines the service.
+    Container,
 }
 
 /// TLS options for a probe's connection.
@@ -245,6 +251,7 @@ impl Probe {
             Self::OsService { .. } => "os_service",
             Self::Alias { .. } => "alias",
             Self::Maintenance => "maintenance",
+            Self::Container => "container",
         }
     }
 
@@ -287,7 +294,7 @@ impl Probe {
             | Self::Script { timing, .. }
             | Self::Docker { timing, .. }
             | Self::OsService { timing, .. } => Some(*timing),
-            Self::Ttl { .. } | Self::Alias { .. } | Self::Maintenance => None,
+            Self::Ttl { .. } | Self::Alias { .. } | Self::Maintenance | Self::Container => None,
         }
     }
 }

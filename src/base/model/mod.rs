@@ -32,6 +32,8 @@ pub mod health;
 
 pub mod severity;
 
+pub mod container_config;
+
 pub mod locality;
 
 pub mod named_port;

@@ -246,6 +246,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "Allows script checks from files only",
     ),
     define_config_key_flag(
+        "containers",
+        FlagValueKind::Bool,
+        "containers.enabled",
+        "Registers Docker or Podman containers by their labels",
+    ),
+    define_config_key_flag(
         "recursor",
         ADDRESS,
         "recursors",

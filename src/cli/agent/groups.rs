@@ -59,8 +59,13 @@ const FLAG_GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "Health checks",
-        &["enable-script-checks", "enable-local-script-checks", "check_output_max_size"],
+        "Services and health checks",
+        &[
+            "containers",
+            "enable-script-checks",
+            "enable-local-script-checks",
+            "check_output_max_size",
+        ],
     ),
     (
         "HTTP API and web UI",

@@ -18,6 +18,7 @@ use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 use crate::acl;
 use crate::check::{self, CheckContext};
 use crate::config::Config;
+use crate::containers;
 use crate::dns_primary;
 use crate::dns_signing;
 use crate::encryption;
@@ -61,6 +62,7 @@ pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &Conf
     config.metric_names = telemetry::read_metric_prefix_and_filters(diagnostics, root);
     config.statsd = telemetry::read_statsd(root);
     read_services_and_checks(diagnostics, root, &mut config);
+    config.containers = containers::read_container_config(diagnostics, root);
     config.watches = watch::read_watches(diagnostics, root);
     validate_interdependent_settings(diagnostics, root, &mut config);
     config

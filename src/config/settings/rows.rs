@@ -303,6 +303,23 @@ settings! {
         "discard_check_output": Bool, "`false`", Restart => discard_check_output: bool, "DiscardCheckOutput";
     }
 
+    "Containers" {
+        /// register the services of [containers](containers.md) with `SERVICE_*` labels
+        "containers.enabled": Bool, "`false`", Restart;
+        /// the engine, as `unix:///PATH` or `tcp://HOST:PORT`
+        "containers.host": Text, "`DOCKER_HOST`, or Docker's or Podman's socket", Restart;
+        /// `published` for the host's port, `internal` for the container's own address and port
+        "containers.address": Text, "`published`", Restart;
+        /// the network of `internal` addresses
+        "containers.network": Text, "the first by name", Restart;
+        /// tags that every service of a container gets
+        "containers.tags": Texts, "none", Restart;
+        /// prefixes of the labels that become `key=value` tags
+        "containers.label_tags": Texts, "none", Restart;
+        /// ACL token that registers the services
+        "containers.token": Text, "as for services in files", Reload;
+    }
+
     "Log, files and metrics" {
         /// `trace`, `debug`, `info`, `warn` or `error`
         "log_level": Text, "`info`", Reload;

@@ -71,8 +71,12 @@ impl StatsCollector<'_> {
             Unavailability::diagnose(&self.handle.members, self.handle.role.remote_catalog())
                 .filter(|reason| *reason != Unavailability::OtherCluster)
                 .map(|reason| to_notice(&format!("The catalog is unavailable: {reason}")));
-        let refused = self.handle.agent.refused_registrations().into_iter().enumerate();
-        let refused = refused.map(|(at, message)| (format!("refused_{at}"), to_notice(&message)));
+        let numbered = |key: &'static str, messages: Vec<String>| {
+            let messages = messages.into_iter().enumerate();
+            messages.map(move |(at, message)| (format!("{key}_{at}"), to_notice(&message)))
+        };
+        let refused = numbered("refused", self.handle.agent.refused_registrations());
+        let containers = numbered("containers", self.handle.agent.container_notices());
         let notices = [
             ("catalog", unavailable),
             ("cluster", self.handle.role.operator_warning()),
@@ -82,7 +86,7 @@ impl StatsCollector<'_> {
         ];
         let notices =
             notices.into_iter().filter_map(|(key, message)| Some((key.to_owned(), message?)));
-        notices.chain(refused).collect()
+        notices.chain(refused).chain(containers).collect()
     }
 
     /// Returns the `serf_lan` or `serf_wan` statistics for a gossip pool with the given members.

@@ -110,6 +110,7 @@ fn http_probe(address: SocketAddr, timeout: Duration) -> Probe {
         tls_skip_verify: false,
         tls_server_name: None,
         disable_redirects: false,
+        stays_at_origin: false,
         timing: timing(timeout),
     }
 }
@@ -191,6 +192,7 @@ async fn http_check_sends_configured_request_and_closes() {
             tls_skip_verify,
             tls_server_name: None,
             disable_redirects: false,
+            stays_at_origin: false,
             timing,
         };
         check(&run_probe(probe, 4096).await, Some(address), &expected);
@@ -301,6 +303,7 @@ async fn https_to_plaintext_server_is_critical() {
             tls_skip_verify,
             tls_server_name: None,
             disable_redirects: false,
+            stays_at_origin: false,
             timing,
         };
         let result = run_probe(probe, 4096).await;
@@ -326,6 +329,7 @@ async fn invalid_http_url_is_critical() {
             tls_skip_verify,
             tls_server_name: None,
             disable_redirects: false,
+            stays_at_origin: false,
             timing,
         };
         let result = run_probe(probe, 4096).await;

@@ -59,6 +59,7 @@ async fn redirects_rewrite_method_and_confine_credentials() {
             tls_skip_verify: false,
             tls_server_name: None,
             disable_redirects: false,
+            stays_at_origin: false,
             timing: timing(LONG_TIMEOUT),
         };
         let output = run_probe(probe, 4096).await.output;
@@ -90,4 +91,24 @@ async fn redirects_rewrite_method_and_confine_credentials() {
         GET /300//end
           300 Multiple Choices Output:
     "#]].assert_eq(&transcript.concat());
+}
+
+#[tokio::test]
+async fn container_check_follows_redirects_only_to_its_own_port() {
+    let (own, other) = (spawn_redirect_server().await, spawn_redirect_server().await);
+    for (target, expected) in [(own, "200 OK"), (other, "302 Found")] {
+        let probe = Probe::Http {
+            url: format!("http://{own}/302/http://{target}/end"),
+            method: String::new(),
+            header: BTreeMap::new(),
+            body: String::new(),
+            tls_skip_verify: false,
+            tls_server_name: None,
+            disable_redirects: false,
+            stays_at_origin: true,
+            timing: timing(LONG_TIMEOUT),
+        };
+        let output = run_probe(probe, 4096).await.output;
+        assert!(output.contains(expected), "{output}");
+    }
 }

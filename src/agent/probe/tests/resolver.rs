@@ -71,6 +71,7 @@ fn http_probe_at(host: &str, port: u16, timeout: std::time::Duration) -> Probe {
         tls_skip_verify,
         tls_server_name: None,
         disable_redirects: false,
+        stays_at_origin: false,
         timing,
     }
 }

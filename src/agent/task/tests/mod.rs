@@ -35,7 +35,7 @@ fn file_definitions(services: &[(&str, u16)]) -> FileDefinitions {
         service.port = *port;
         service
     });
-    FileDefinitions { services: services.collect(), checks: Vec::new() }
+    FileDefinitions { services: services.collect(), ..FileDefinitions::default() }
 }
 
 /// Returns a check's status in the agent's local view.
@@ -623,7 +623,7 @@ async fn leave_deregisters_node_permanently() {
 
 #[tokio::test(start_paused = true)]
 async fn rejected_file_definition_fails_startup() {
-    let files = FileDefinitions { services: Vec::new(), checks: vec![script_check("s")] };
+    let files = FileDefinitions { checks: vec![script_check("s")], ..FileDefinitions::default() };
     let result = AgentHarness::try_start(HarnessOptions { files, ..HarnessOptions::default() });
     assert_eq!(result.err(), Some(AgentError::ScriptsDisabled));
 }

@@ -27,3 +27,12 @@ pub const META_KEY_BYTES_MAX: usize = 128;
 
 /// Maximum length of a metadata value, as in Consul.
 pub const META_VALUE_BYTES_MAX: usize = 512;
+
+/// Maximum number of services of one container. A published port range would define one per port.
+pub const CONTAINER_SERVICES_MAX: usize = 128;
+
+/// Maximum number of notices about containers that an agent reports. The log has all of them.
+pub const CONTAINER_NOTICES_MAX: usize = 10;
+
+/// Maximum size of a container engine's response. The list includes every container's labels.
+pub const ENGINE_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -245,6 +245,7 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ("concurrent script checks", format_count(max::SCRIPTS_RUNNING_MAX)),
         ("other concurrent checks", format_count(max::NETWORK_PROBES_RUNNING_MAX)),
         ("concurrent host name lookups", format_count(max::LOOKUPS_RUNNING_MAX)),
+        ("services per container", format_count(max::CONTAINER_SERVICES_MAX)),
         ("minimum check interval", milliseconds(max::CHECK_INTERVAL_MIN_MS)),
         ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
         ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),

@@ -1,0 +1,133 @@
+//! Applies a [`ContainerList`] to the [`LocalView`].
+
+use std::collections::BTreeSet;
+
+use lictor_base::model::definition::{Probe, ServiceDefinition};
+use lictor_base::model::name::{CheckId, ServiceId};
+
+use crate::containers::{ContainerList, ContainerRegistration};
+use crate::local::{self, ExistingChecks};
+use crate::probe::truncate_output;
+use crate::task::AgentAction;
+use crate::{AgentError, AgentOptions, DefinitionSource, LocalCheck, LocalView, ScriptPolicy};
+
+/// Makes the view's container services match `list`, and returns a message for each container that
+/// is skipped. The services register with `token`.
+///
+/// A service that is already registered keeps its ID and the results of its checks. A restarted
+/// container starts over, because earlier results say nothing about its new process.
+pub(crate) fn apply_containers(
+    local: &mut LocalView,
+    list: &ContainerList,
+    token: &str,
+    options: &AgentOptions,
+) -> Vec<String> {
+    remove_stale_definitions(local, list);
+    let mut skipped = Vec::new();
+    for container in &list.containers {
+        let before = local.clone();
+        if let Err(reason) = register_container(local, container, token, options) {
+            // A container is registered completely or not at all.
+            *local = before;
+            for service in container.services.iter().flat_map(|services| services.iter()) {
+                if is_registered(local, service) {
+                    let _ = local::remove_service(local, &service.id);
+                }
+            }
+            skipped.push(format!("skipping container `{}`: {reason}", container.name));
+        }
+    }
+    skipped
+}
+
+/// Rejects the deregistration of a container's service or check, which the next comparison would
+/// undo.
+pub(crate) fn reject_if_container_owns(
+    local: &LocalView,
+    action: &AgentAction,
+) -> Result<(), AgentError> {
+    let (id, origin) = match action {
+        AgentAction::DeregisterService(id) => {
+            (id.as_str(), local.services.get(id).map(|service| service.origin))
+        }
+        AgentAction::DeregisterCheck(id) => {
+            (id.as_str(), local.checks.get(id).map(|check| check.origin))
+        }
+        _ => return Ok(()),
+    };
+    match origin {
+        Some(DefinitionSource::Container) => Err(AgentError::OwnedByContainer(id.to_owned())),
+        _ => Ok(()),
+    }
+}
+
+/// Removes the services of containers that have exited or restarted, and the checks whose service a
+/// file or the API has taken over.
+fn remove_stale_definitions(local: &mut LocalView, list: &ContainerList) {
+    let defined = list.containers.iter().flat_map(|it| it.services.iter().flat_map(|it| it.iter()));
+    let current: BTreeSet<&ServiceId> =
+        defined.filter(|service| is_registered(local, service)).map(|it| &it.id).collect();
+    let stale: BTreeSet<ServiceId> = (local.services.iter())
+        .filter(|(id, it)| it.origin == DefinitionSource::Container && !current.contains(id))
+        .map(|(id, _)| id.clone())
+        .collect();
+    for id in &stale {
+        local.services.remove(id);
+    }
+    local::remove_matching_checks(local, |_, check| {
+        let Some(id) = &check.definition.service_id else { return false };
+        stale.contains(id) || (check.origin == DefinitionSource::Container && !current.contains(id))
+    });
+}
+
+/// Returns whether the view has this service from the same run of the same container.
+fn is_registered(local: &LocalView, service: &ServiceDefinition) -> bool {
+    let origin = local.services.get(&service.id).map(|service| service.origin);
+    let has_state_check = service.checks.first().is_some_and(|defined| {
+        local.checks.get(&defined.id).is_some_and(|check| *check.definition == *defined)
+    });
+    origin == Some(DefinitionSource::Container) && has_state_check
+}
+
+fn register_container(
+    local: &mut LocalView,
+    container: &ContainerRegistration,
+    token: &str,
+    options: &AgentOptions,
+) -> Result<(), String> {
+    let output = if options.discard_check_output { "" } else { &container.state.output };
+    let output = truncate_output(output.to_owned(), options.check_output_bytes_max);
+    for service in container.services.as_ref()?.iter() {
+        reject_taken_ids(local, service)?;
+        let definition = ServiceDefinition { token: token.to_owned(), ..service.clone() };
+        let (origin, scripts) = (DefinitionSource::Container, ScriptPolicy::Never);
+        local::upsert_service(local, definition, origin, ExistingChecks::Keep, scripts)
+            .map_err(|error| error.to_string())?;
+        for check in service.checks.iter().filter(|check| check.probe == Probe::Container) {
+            local::set_check_result(local, &check.id, container.state.status, output.clone());
+        }
+    }
+    Ok(())
+}
+
+fn reject_taken_ids(local: &LocalView, service: &ServiceDefinition) -> Result<(), String> {
+    let describe = |origin| match origin {
+        DefinitionSource::File => "a configuration file",
+        DefinitionSource::Http => "an API registration",
+        DefinitionSource::Container => "another container",
+    };
+    if let Some(holder) = local.services.get(&service.id)
+        && !is_registered(local, service)
+    {
+        return Err(format!("{} has the service ID `{}`", describe(holder.origin), service.id));
+    }
+    let is_own = |check: &LocalCheck| {
+        check.origin == DefinitionSource::Container
+            && check.definition.service_id.as_ref() == Some(&service.id)
+    };
+    let holder = |id: &CheckId| local.checks.get(id).filter(|check| !is_own(check));
+    match service.checks.iter().find_map(|check| holder(&check.id)) {
+        Some(it) => Err(format!("{} has the check ID `{}`", describe(it.origin), it.definition.id)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,177 @@
+//! Defines the parts of the engine's JSON that the agent reads. Go encodes an empty map or list as
+//! `null`, so those fields are optional.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::health::HealthStatus;
+use serde::Deserialize;
+
+use crate::probe::ProbeResult;
+
+/// An entry of `GET /containers/json`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ContainerSummary {
+    pub(super) id: String,
+    /// `running` or `paused`.
+    #[serde(default)]
+    pub(super) state: String,
+}
+
+/// The response of `GET /containers/ID/json`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ContainerDetails {
+    pub(super) id: String,
+    name: String,
+    pub(super) state: RunState,
+    pub(super) config: ImageSettings,
+    pub(super) host_config: HostSettings,
+    pub(super) network_settings: NetworkSettings,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct RunState {
+    status: String,
+    /// Changes when the container restarts.
+    pub(super) started_at: String,
+    health: Option<HealthState>,
+}
+
+/// The state of the container's `HEALTHCHECK`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct HealthState {
+    status: String,
+    /// The latest runs, oldest first.
+    log: Option<Vec<HealthRun>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct HealthRun {
+    output: String,
+}
+
+/// The image's settings, merged with those of `docker run`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ImageSettings {
+    pub(super) labels: Option<BTreeMap<String, String>>,
+    /// Variables as `NAME=value`.
+    pub(super) env: Option<Vec<String>>,
+    /// Keyed like [`NetworkSettings::ports`].
+    pub(super) exposed_ports: Option<BTreeMap<String, serde::de::IgnoredAny>>,
+    /// A signal's name or number.
+    stop_signal: serde_json::Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct HostSettings {
+    pub(super) network_mode: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct NetworkSettings {
+    /// The host's bindings of each port, keyed by a string such as `80/tcp`.
+    pub(super) ports: Option<BTreeMap<String, Option<Vec<PortBinding>>>>,
+    pub(super) networks: Option<BTreeMap<String, NetworkAttachment>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct PortBinding {
+    /// Empty in Podman for a port that is published on all addresses.
+    pub(super) host_ip: String,
+    pub(super) host_port: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct NetworkAttachment {
+    #[serde(rename = "IPAddress")]
+    pub(super) ipv4: String,
+    #[serde(rename = "GlobalIPv6Address")]
+    pub(super) ipv6: String,
+}
+
+/// One line of `GET /events`. API 1.52 removed the fields `status` and `id`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct EngineEvent {
+    #[serde(rename = "Type")]
+    pub(super) kind: String,
+    /// Docker appends details after a colon, as in `health_status: healthy`.
+    pub(super) action: String,
+    pub(super) actor: EventActor,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct EventActor {
+    #[serde(rename = "ID")]
+    pub(super) id: String,
+    #[serde(rename = "Attributes")]
+    pub(super) attributes: Option<BTreeMap<String, String>>,
+}
+
+impl ContainerDetails {
+    pub(super) fn name(&self) -> &str {
+        self.name.trim_start_matches('/')
+    }
+
+    pub(super) fn is_running_or_paused(&self) -> bool {
+        matches!(self.state.status.as_str(), "running" | "paused")
+    }
+
+    /// Returns the result of the check that mirrors this container.
+    pub(super) fn state_result(&self) -> ProbeResult {
+        let name = self.name();
+        let passing = |text| ProbeResult {
+            status: HealthStatus::Passing,
+            output: format!("{name} is {text}"),
+        };
+        let health = self.state.health.as_ref();
+        match health.map_or("", |health| &health.status) {
+            _ if self.state.status == "paused" => {
+                ProbeResult::critical(format!("{name} is paused"))
+            }
+            "" | "none" => passing("running"),
+            "healthy" => passing("healthy"),
+            "starting" => ProbeResult::critical(format!(
+                "{name} is starting: its HEALTHCHECK has not passed yet"
+            )),
+            _ => {
+                let last_run = health.and_then(|health| health.log.as_ref()?.last());
+                match last_run.map_or("", |run| run.output.trim()) {
+                    "" => ProbeResult::critical(format!("{name} is unhealthy")),
+                    output => ProbeResult::critical(format!("{name} is unhealthy: {output}")),
+                }
+            }
+        }
+    }
+
+    /// Returns the number of the signal with which the engine asks this container to stop, if the
+    /// container has its own.
+    pub(super) fn stop_signal(&self) -> Option<u64> {
+        let Some(text) = self.config.stop_signal.as_str() else {
+            return self.config.stop_signal.as_u64();
+        };
+        let text = text.to_ascii_uppercase();
+        let name = text.strip_prefix("SIG").unwrap_or(&text);
+        if let Some(offset) = name.strip_prefix("RTMIN+") {
+            return offset.parse::<u64>().ok()?.checked_add(SIGRTMIN);
+        }
+        let known = STOP_SIGNALS.iter().find(|(known, _)| *known == name);
+        known.map(|(_, number)| *number).or_else(|| name.parse().ok())
+    }
+}
+
+/// Signals that images use to stop. The numbers are Linux's, even if the agent runs elsewhere.
+const STOP_SIGNALS: [(&str, u64); 7] =
+    [("HUP", 1), ("INT", 2), ("QUIT", 3), ("USR1", 10), ("USR2", 12), ("WINCH", 28), ("PWR", 30)];
+
+const SIGRTMIN: u64 = 34;

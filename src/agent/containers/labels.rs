@@ -1,0 +1,407 @@
+//! Builds service definitions from a container's `SERVICE_*` labels and environment variables.
+//!
+//! Each service is written as a registration request and parsed like one, so the API's rules and
+//! limits apply.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
+use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::CONTAINER_SERVICES_MAX;
+use lictor_base::model::name::{CheckId, NodeName};
+use lictor_base::model::service::CONSUL_SERVICE;
+use lictor_base::model::time::parse_duration;
+use serde_json::{Value, json};
+
+use crate::containers::details::{ContainerDetails, PortBinding};
+use crate::probe::engine::EngineKind;
+
+/// The inputs, apart from the container, that determine its services.
+#[derive(Clone, Debug)]
+pub(super) struct LabelContext {
+    pub(super) config: ContainerConfig,
+    pub(super) node: NodeName,
+    pub(super) node_address: IpAddr,
+    pub(super) engine: EngineKind,
+}
+
+/// Returns the services of a container. A container without a service name has none.
+///
+/// # Errors
+/// Returns the reason why the container must be skipped.
+pub(super) fn build_services(
+    container: &ContainerDetails,
+    context: &LabelContext,
+) -> Result<Vec<ServiceDefinition>, String> {
+    let settings = ContainerSettings::read(container);
+    let is_named = |port: &Option<u16>| settings.for_port(*port).is_registered();
+    if !settings.0.keys().any(is_named) {
+        return Ok(Vec::new());
+    }
+    let endpoints = find_endpoints(container, &settings, context)?;
+    let mut services = Vec::new();
+    for endpoint in &endpoints {
+        let settings = settings.for_port(Some(endpoint.port.number));
+        if !settings.is_registered() {
+            continue;
+        }
+        if services.len() == CONTAINER_SERVICES_MAX {
+            return Err(format!(
+                "it defines more than {CONTAINER_SERVICES_MAX} services; name single ports with \
+                 `SERVICE_<port>_NAME`"
+            ));
+        }
+        let has_siblings = 1 < endpoints.len();
+        let source = ServiceSource { container, context, endpoint, settings, has_siblings };
+        services.push(source.build()?);
+    }
+    let is_ignored = |it: &Endpoint| settings.for_port(Some(it.port.number)).is_on("ignore");
+    if services.is_empty() && !endpoints.iter().any(is_ignored) {
+        return Err("it has a service name, but no published port for it; publish one with `-p`, \
+                    or set `containers.address` to `internal`"
+            .to_owned());
+    }
+    Ok(services)
+}
+
+/// The `SERVICE_*` settings of a container, by the port that they apply to. `None` is every port.
+struct ContainerSettings<'a>(BTreeMap<Option<u16>, PortSettings<'a>>);
+
+/// Settings by their lowercase key without the prefix, such as `check_http`.
+#[derive(Clone, Default)]
+struct PortSettings<'a>(BTreeMap<String, LabelValue<'a>>);
+
+#[derive(Clone, Copy)]
+struct LabelValue<'a> {
+    /// The full name of the label or variable, for messages.
+    name: &'a str,
+    text: &'a str,
+    is_label: bool,
+    is_per_port: bool,
+}
+
+impl<'a> ContainerSettings<'a> {
+    /// Reads the settings. A label overrides a variable, and an empty value clears an image's.
+    fn read(container: &'a ContainerDetails) -> Self {
+        let variables = container.config.env.iter().flatten().filter_map(|it| it.split_once('='));
+        let variables = variables.filter(|(name, _)| name.starts_with("SERVICE_"));
+        let labels = container.config.labels.iter().flatten();
+        let all = (variables.map(|(name, text)| (name, text, false)))
+            .chain(labels.map(|(name, text)| (name.as_str(), text.as_str(), true)));
+        let mut by_port: BTreeMap<_, PortSettings<'_>> = BTreeMap::new();
+        for (name, text, is_label) in all {
+            let lowercase = name.to_ascii_lowercase();
+            let Some(key) = lowercase.strip_prefix("service_") else { continue };
+            let (port, key) = (key.split_once('_'))
+                .and_then(|(port, rest)| Some((Some(port.parse().ok()?), rest)))
+                .unwrap_or((None, key));
+            let is_per_port = port.is_some();
+            let value = LabelValue { name, text: text.trim(), is_label, is_per_port };
+            by_port.entry(port).or_default().0.insert(key.to_owned(), value);
+        }
+        Self(by_port)
+    }
+
+    fn for_port(&self, port: Option<u16>) -> PortSettings<'a> {
+        let mut merged = self.0.get(&None).cloned().unwrap_or_default();
+        merged.0.extend(self.0.get(&port).cloned().unwrap_or_default().0);
+        merged.0.retain(|_, value| !value.text.is_empty());
+        merged
+    }
+}
+
+impl<'a> PortSettings<'a> {
+    fn text(&self, key: &str) -> Option<&'a str> {
+        self.0.get(key).map(|value| value.text)
+    }
+
+    fn is_on(&self, key: &str) -> bool {
+        let is_off =
+            |text: &str| ["false", "no", "0"].iter().any(|it| text.eq_ignore_ascii_case(it));
+        self.text(key).is_some_and(|text| !is_off(text))
+    }
+
+    fn is_registered(&self) -> bool {
+        self.0.contains_key("name") && !self.is_on("ignore")
+    }
+}
+
+/// A port inside a container.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct InnerPort {
+    number: u16,
+    is_udp: bool,
+}
+
+impl InnerPort {
+    /// Parses a string such as `80/tcp`.
+    fn parse(text: &str) -> Option<Self> {
+        let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let number = number.parse().ok()?;
+        matches!(protocol, "tcp" | "udp").then_some(Self { number, is_udp: protocol == "udp" })
+    }
+}
+
+/// The address at which clients reach a port of a container.
+struct Endpoint {
+    port: InnerPort,
+    /// `None` for the node's address.
+    address: Option<IpAddr>,
+    outer_port: u16,
+}
+
+fn find_endpoints(
+    container: &ContainerDetails,
+    settings: &ContainerSettings<'_>,
+    context: &LabelContext,
+) -> Result<Vec<Endpoint>, String> {
+    let bindings = container.network_settings.ports.iter().flatten();
+    let address = match context.config.address {
+        _ if container.host_config.network_mode == "host" => None,
+        ContainerAddress::Internal => Some(internal_address(container, &context.config.network)?),
+        ContainerAddress::Published => {
+            let published = bindings.filter_map(|(port, bindings)| {
+                published_endpoint(InnerPort::parse(port)?, bindings.as_ref()?, context)
+            });
+            return Ok(published.collect());
+        }
+    };
+    let exposed = container.config.exposed_ports.iter().flatten().map(|(port, _)| port);
+    let exposed = exposed.chain(bindings.map(|(port, _)| port));
+    let mut ports: BTreeSet<_> = exposed.filter_map(|port| InnerPort::parse(port)).collect();
+    for (port, port_settings) in &settings.0 {
+        if let Some(number) = *port
+            && port_settings.0.contains_key("name")
+            && !ports.contains(&InnerPort { number, is_udp: true })
+        {
+            ports.insert(InnerPort { number, is_udp: false });
+        }
+    }
+    if ports.is_empty() {
+        ports.insert(InnerPort { number: 0, is_udp: false });
+    }
+    Ok(ports.into_iter().map(|port| Endpoint { port, address, outer_port: port.number }).collect())
+}
+
+/// Chooses among the bindings of a port. Docker has one for each address family.
+fn published_endpoint(
+    port: InnerPort,
+    bindings: &[PortBinding],
+    context: &LabelContext,
+) -> Option<Endpoint> {
+    let parsed = bindings.iter().filter_map(|binding| {
+        Some((binding.host_ip.parse::<IpAddr>().ok(), binding.host_port.parse().ok()?))
+    });
+    let is_other_family = |ip: IpAddr| ip.is_ipv4() != context.node_address.is_ipv4();
+    let (ip, outer_port) = parsed.min_by_key(|(ip, _)| {
+        (ip.is_some_and(|ip| ip.is_loopback()), ip.is_some_and(is_other_family))
+    })?;
+    Some(Endpoint { port, address: ip.filter(|ip| !ip.is_unspecified()), outer_port })
+}
+
+fn internal_address(container: &ContainerDetails, network: &str) -> Result<IpAddr, String> {
+    let attachments = container.network_settings.networks.iter().flatten();
+    let address = attachments
+        .filter(|(name, _)| network.is_empty() || *name == network)
+        .find_map(|(_, it)| it.ipv4.parse().or_else(|_| it.ipv6.parse()).ok());
+    address.ok_or_else(|| match network {
+        "" => "it has no IP address".to_owned(),
+        _ => format!("it has no IP address in the network `{network}`"),
+    })
+}
+
+/// One port of a container, with the settings that apply to it.
+struct ServiceSource<'a> {
+    container: &'a ContainerDetails,
+    context: &'a LabelContext,
+    endpoint: &'a Endpoint,
+    settings: PortSettings<'a>,
+    /// Whether the container has other ports, so that a shared name or ID needs a suffix.
+    has_siblings: bool,
+}
+
+impl ServiceSource<'_> {
+    fn build(&self) -> Result<ServiceDefinition, String> {
+        let InnerPort { number, is_udp } = self.endpoint.port;
+        let udp = if is_udp { ":udp" } else { "" };
+        let with_suffix = |key: &str, suffix: String| {
+            let value = self.settings.0.get(key)?;
+            let is_shared = self.has_siblings && !value.is_per_port;
+            Some(if is_shared { format!("{}{suffix}", value.text) } else { value.text.to_owned() })
+        };
+        let id = with_suffix("id", format!(":{number}"))
+            .unwrap_or_else(|| format!("{}:{}:{number}", self.context.node, self.container.name()));
+        let id =
+            if self.has_siblings || self.settings.text("id").is_none() { id + udp } else { id };
+        let request = json!({
+            "ID": id,
+            "Name": with_suffix("name", format!("-{number}")),
+            "Address": self.endpoint.address,
+            "Port": self.endpoint.outer_port,
+            "Tags": self.tags(),
+            "Meta": self.meta()?,
+            "Checks": self.checks()?,
+        });
+        let mut service = lictor_config::service_from_json(request.to_string().as_bytes())
+            .map_err(|error| error.to_string())?;
+        if [service.id.folded(), service.name.folded()].contains(&CONSUL_SERVICE) {
+            return Err(format!("the service `{CONSUL_SERVICE}` is reserved for the servers"));
+        }
+        for check in &mut service.checks {
+            if let Probe::Http { stays_at_origin, .. } = &mut check.probe {
+                *stays_at_origin = true;
+            }
+        }
+        service.checks.insert(0, self.state_check(&service)?);
+        Ok(service)
+    }
+
+    fn tags(&self) -> Vec<String> {
+        let config = &self.context.config;
+        let mut tags = split_tags(self.settings.text("tags").unwrap_or_default());
+        tags.extend(config.tags.iter().cloned());
+        tags.extend(self.endpoint.port.is_udp.then(|| "udp".to_owned()));
+        for (name, text) in self.container.config.labels.iter().flatten() {
+            if config.label_tags.iter().any(|prefix| name.starts_with(prefix)) {
+                tags.push(format!("{name}={text}"));
+            }
+        }
+        tags
+    }
+
+    /// Returns the labels that have no other meaning, and the keys that identify the source.
+    fn meta(&self) -> Result<BTreeMap<&str, &str>, String> {
+        let mut meta = BTreeMap::new();
+        for (key, LabelValue { name, text, is_label, .. }) in &self.settings.0 {
+            match key.strip_prefix("check_") {
+                Some("script" | "cmd") => {
+                    return Err(format!("`{name}` would run a program; use a HEALTHCHECK instead"));
+                }
+                Some(key) if *is_label && !CHECK_KEYS.contains(&key) => {
+                    return Err(format!("`{name}` is not a known check setting"));
+                }
+                None if *is_label && !["id", "name", "tags", "ignore"].contains(&key.as_str()) => {
+                    meta.insert(key.as_str(), *text);
+                }
+                Some(_) | None => {}
+            }
+        }
+        meta.insert("external-source", self.context.engine.as_str());
+        meta.insert("container-name", self.container.name());
+        Ok(meta)
+    }
+
+    fn checks(&self) -> Result<Vec<Value>, String> {
+        let settings = &self.settings;
+        let ip = self.endpoint.address.unwrap_or(self.context.node_address);
+        let target = SocketAddr::new(ip, self.endpoint.outer_port);
+        let mut checks = Vec::new();
+        for scheme in ["http", "https"] {
+            let Some(path) = settings.0.get(&format!("check_{scheme}")) else { continue };
+            // Any other text would become part of the URL's authority, as in `@other.example/`.
+            if !path.text.starts_with('/') {
+                return Err(format!("`{}` must be a path that starts with `/`", path.name));
+            }
+            let method = settings.text(&format!("check_{scheme}_method"));
+            let url = format!("{scheme}://{target}{}", path.text);
+            checks.push(json!({ "HTTP": url, "Method": method.map(str::to_ascii_uppercase) }));
+        }
+        if settings.is_on("check_tcp") {
+            checks.push(json!({ "TCP": target }));
+        }
+        if settings.is_on("check_grpc") {
+            checks.push(
+                json!({ "GRPC": target, "GRPCUseTLS": settings.is_on("check_grpc_use_tls") }),
+            );
+        }
+        if self.endpoint.port.is_udp {
+            // The TCP port with the same number may belong to another program.
+            checks.clear();
+        } else if target.port() == 0 && !checks.is_empty() {
+            return Err("its check needs a port; name one with `SERVICE_<port>_NAME`".to_owned());
+        }
+        let periodic = json!({
+            "Interval": self.duration("check_interval")?.unwrap_or(CHECK_INTERVAL_DEFAULT),
+            "Timeout": self.duration("check_timeout")?,
+            "TLSSkipVerify": settings.is_on("check_tls_skip_verify"),
+        });
+        extend_objects(&mut checks, &periodic);
+        checks.extend(self.duration("check_ttl")?.map(|ttl| json!({ "TTL": ttl })));
+        let status = settings.text("check_initial_status").map(str::to_ascii_lowercase);
+        extend_objects(&mut checks, &json!({ "Status": status }));
+        Ok(checks)
+    }
+
+    /// Validates a duration, so that the error can name its label.
+    fn duration(&self, key: &str) -> Result<Option<&str>, String> {
+        let Some(LabelValue { name, text, .. }) = self.settings.0.get(key) else { return Ok(None) };
+        match parse_duration(text) {
+            Ok(duration) if !duration.is_zero() => Ok(Some(text)),
+            Ok(_) | Err(_) => Err(format!("`{name}` must be a duration such as `10s`")),
+        }
+    }
+
+    fn state_check(&self, service: &ServiceDefinition) -> Result<CheckDefinition, String> {
+        let id = CheckId::new(&format!("container:{}", service.id)).map_err(|it| it.to_string())?;
+        let ContainerDetails { id: container, state, .. } = self.container;
+        Ok(CheckDefinition {
+            id,
+            name: "Container state".to_owned(),
+            notes: format!("Container {container:.12}, started at {}", state.started_at),
+            service_id: Some(service.id.clone()),
+            initial_status: Some(HealthStatus::Critical),
+            probe: Probe::Container,
+            success_before_passing: 0,
+            failures_before_warning: 0,
+            failures_before_critical: 0,
+            output_bytes_max: None,
+            deregister_after: None,
+            token: String::new(),
+        })
+    }
+}
+
+/// Adds the fields of the object `fields` to each object.
+fn extend_objects(objects: &mut [Value], fields: &Value) {
+    for object in objects.iter_mut().filter_map(Value::as_object_mut) {
+        object.extend(fields.as_object().cloned().unwrap_or_default());
+    }
+}
+
+/// Splits a list at commas. `\,` is a literal comma.
+fn split_tags(list: &str) -> Vec<String> {
+    let (mut tags, mut tag) = (Vec::new(), String::new());
+    for part in list.split(',') {
+        tag.push_str(part);
+        if tag.ends_with('\\') {
+            tag.pop();
+            tag.push(',');
+        } else {
+            tags.push(std::mem::take(&mut tag));
+        }
+    }
+    tags.push(tag);
+    tags.iter().map(|tag| tag.trim().to_owned()).filter(|tag| !tag.is_empty()).collect()
+}
+
+/// The keys that may follow `SERVICE_CHECK_`. `deregister_after` has no effect, because a service
+/// is registered for exactly as long as its container runs.
+const CHECK_KEYS: [&str; 13] = [
+    "http",
+    "http_method",
+    "https",
+    "https_method",
+    "tcp",
+    "grpc",
+    "grpc_use_tls",
+    "ttl",
+    "interval",
+    "timeout",
+    "initial_status",
+    "deregister_after",
+    "tls_skip_verify",
+];
+
+const CHECK_INTERVAL_DEFAULT: &str = "10s";

@@ -1,0 +1,334 @@
+//! Tests the path from the engine's JSON to the catalog. `tests/containers` uses real engines.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use expect_test::expect;
+use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
+use lictor_base::model::definition::{Probe, ServiceDefinition};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::time::Now;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::details::{ContainerDetails, ContainerSummary};
+use super::inventory::ContainerInventory;
+use super::labels::{LabelContext, build_services};
+use super::{ContainerFeed, ContainerList};
+use crate::fixture::{
+    AgentHarness, HarnessOptions, advance_time, check_id, node, service, service_id, ttl_check,
+};
+use crate::probe::engine::EngineKind;
+use crate::{AgentError, DefinitionSource, FileDefinitions};
+
+fn context(address: ContainerAddress) -> LabelContext {
+    let label_tags = vec!["traefik.".to_owned()];
+    LabelContext {
+        config: ContainerConfig { address, label_tags, ..ContainerConfig::default() },
+        node: node("n1"),
+        node_address: [10, 0, 0, 1].into(),
+        engine: EngineKind::Docker,
+    }
+}
+
+/// Builds a running container `c1` from words: `NAME=value` is a label, `$NAME=value` a variable,
+/// `80/tcp` an exposed port, `80/tcp>IP:PORT` a published one, and `host` the host's network.
+fn container(words: &str) -> Value {
+    let mut container = json!({
+        "Id": "0123456789abcdef",
+        "Name": "/c1",
+        "State": { "Status": "running", "StartedAt": "t1" },
+        "Config": { "Env": [], "Labels": null, "StopSignal": "SIGQUIT" },
+        "NetworkSettings": { "Networks": { "bridge": { "IPAddress": "172.17.0.2" } } },
+    });
+    for word in words.split(' ') {
+        if let Some(variable) = word.strip_prefix('$') {
+            container["Config"]["Env"].as_array_mut().unwrap().push(variable.into());
+        } else if let Some((name, text)) = word.split_once('=') {
+            container["Config"]["Labels"][name] = text.into();
+        } else if let Some((port, binding)) = word.split_once('>') {
+            let (ip, outer) = binding.rsplit_once(':').unwrap();
+            container["NetworkSettings"]["Ports"][port] =
+                json!([{ "HostIp": ip, "HostPort": outer }]);
+        } else if word == "host" {
+            container["HostConfig"]["NetworkMode"] = "host".into();
+        } else {
+            container["Config"]["ExposedPorts"][word] = json!({});
+        }
+    }
+    container
+}
+
+fn details(container: &Value) -> ContainerDetails {
+    serde_json::from_value(container.clone()).unwrap()
+}
+
+fn format_service(service: &ServiceDefinition) -> String {
+    let address = service.address.as_ref().map(ToString::to_string).unwrap_or_default();
+    let mut parts = vec![format!("  {} {} {address}:{}", service.id, service.name, service.port)];
+    parts.extend(service.tags.iter().map(|tag| format!("#{tag}")));
+    let own_meta = service.meta.iter().filter(|(key, _)| !key.contains('-'));
+    parts.extend(own_meta.map(|(key, value)| format!("{key}={value}")));
+    parts.extend(service.checks.iter().skip(1).map(|check| match &check.probe {
+        Probe::Http { url, method, stays_at_origin: true, .. } => format!("{method} {url}"),
+        Probe::Tcp { address, .. } | Probe::Grpc { address, .. } => {
+            format!("{} {address}", check.probe.kind())
+        }
+        probe => format!("{probe:?}"),
+    }));
+    parts.join(" ") + "\n"
+}
+
+fn format_cases(address: ContainerAddress, cases: &[&str]) -> String {
+    let format_case = |words: &&str| {
+        let result = match build_services(&details(&container(words)), &context(address)) {
+            Ok(services) => services.iter().map(format_service).collect(),
+            Err(reason) => format!("  skipped: {reason}\n"),
+        };
+        format!("{words}\n{result}")
+    };
+    cases.iter().map(format_case).collect()
+}
+
+#[test]
+fn published_ports_follow_registrator() {
+    let cases = [
+        "80/tcp>0.0.0.0:8080",
+        r"80/tcp>0.0.0.0:8080 SERVICE_NAME=web SERVICE_TAGS=a,b\,c, traefik.enable=true",
+        "80/tcp>:8080 443/tcp>127.0.0.1:8443 SERVICE_NAME=web SERVICE_ID=w SERVICE_443_NAME=tls",
+        "80/tcp>:8080 81/tcp>:8081 SERVICE_NAME=web SERVICE_81_IGNORE=true SERVICE_CHECK_HTTP=/up",
+        "53/tcp>:5353 53/udp>:5354 SERVICE_53_NAME=dns SERVICE_CHECK_TCP=true",
+        "80/tcp>:8080 $SERVICE_NAME=old service_name=new $SERVICE_PASSWORD=x SERVICE_Region=eu",
+        "80/tcp>:8080 $SERVICE_NAME=web $SERVICE_CHECK_GRPC=true SERVICE_CHECK_TTL=30s",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_IGNORE=yes",
+        "80/tcp>:8080 $SERVICE_NAME=web SERVICE_NAME=",
+        "host 80/tcp SERVICE_NAME=web SERVICE_CHECK_HTTPS=/ SERVICE_CHECK_HTTPS_METHOD=head",
+    ];
+    expect![[r#""#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
+}
+
+#[test]
+fn internal_addresses_use_exposed_and_named_ports() {
+    let cases = [
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTTP=/",
+        "80/tcp SERVICE_9000_NAME=admin",
+        "SERVICE_NAME=worker",
+        "SERVICE_NAME=worker SERVICE_CHECK_TCP=true",
+    ];
+    expect![[r#""#]].assert_eq(&format_cases(ContainerAddress::Internal, &cases));
+}
+
+#[test]
+fn bad_label_skips_the_container() {
+    let cases = [
+        "80/tcp SERVICE_NAME=web",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_SCRIPT=true",
+        "80/tcp>:8080 SERVICE_NAME=web $SERVICE_80_CHECK_CMD=true",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTTP=@127.0.0.1:1/",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTPP=/",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_TCP=1 SERVICE_CHECK_INTERVAL=5",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_TCP=1 SERVICE_CHECK_INITIAL_STATUS=up",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_A.B=c",
+        "80/tcp>:8080 SERVICE_NAME=Consul",
+    ];
+    expect![[r#""#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
+    let range: Vec<String> = (1..=129).map(|port| format!("{port}/tcp>:{port}")).collect();
+    let many = details(&container(&format!("SERVICE_NAME=web {}", range.join(" "))));
+    let error = build_services(&many, &context(ContainerAddress::Published)).unwrap_err();
+    assert!(error.contains("more than 128 services"), "{error}");
+}
+
+/// Drives an inventory as the watcher does.
+#[derive(Default)]
+struct ScriptedEngine(ContainerInventory);
+
+impl ScriptedEngine {
+    fn list(&mut self, ids: &[&str]) -> Vec<String> {
+        let summary = |id: &&str| ContainerSummary { id: (*id).into(), state: "running".into() };
+        self.0.compare_with_list(ids.iter().map(summary).collect())
+    }
+
+    fn inspect(&mut self, id: &str, container: &Value) -> bool {
+        self.0.record_inspection(id, Ok(details(container)), &context(ContainerAddress::Published))
+    }
+
+    fn event(&mut self, action: &str, signal: &str) -> bool {
+        let actor = json!({ "ID": "a", "Attributes": { "signal": signal } });
+        let event = json!({ "Type": "container", "Action": action, "Actor": actor });
+        self.0.record_event(&serde_json::from_value(event).unwrap(), EngineKind::Docker, Now(0))
+    }
+
+    fn outputs(&self, now: Now) -> Vec<String> {
+        self.0.registrations(now).into_iter().map(|it| it.state.output).collect()
+    }
+}
+
+#[test]
+fn only_a_stop_signal_makes_a_container_critical() {
+    for (signal, output) in [("1", "running"), ("3", "stopping"), ("15", "stopping")] {
+        let mut engine = ScriptedEngine::default();
+        engine.list(&["a"]);
+        engine.inspect("a", &container(WEB));
+        assert!(engine.event("kill", signal));
+        assert_eq!(engine.list(&["a"]), ["a"]);
+        engine.inspect("a", &container(WEB));
+        assert_eq!(engine.outputs(Now(599_000)), [format!("c1 is {output}")]);
+        assert_eq!(engine.outputs(Now(600_000)), ["c1 is running"]);
+    }
+}
+
+#[test]
+fn list_removes_a_container_whose_exit_was_missed() {
+    let mut engine = ScriptedEngine::default();
+    engine.list(&["a"]);
+    engine.inspect("a", &container(WEB));
+    assert!(!engine.event("exec_start: /bin/true", ""));
+    assert!(engine.list(&["a"]).is_empty(), "an unchanged container is not inspected");
+    engine.list(&[]);
+    assert!(engine.outputs(Now(0)).is_empty());
+}
+
+#[test]
+fn response_from_before_an_exit_is_discarded() {
+    let mut engine = ScriptedEngine::default();
+    engine.list(&["a"]);
+    engine.event("die", "");
+    assert!(engine.list(&["a"]).is_empty(), "one inspection runs at a time");
+    assert!(engine.inspect("a", &container(WEB)));
+    assert!(engine.outputs(Now(0)).is_empty());
+    assert_eq!(engine.list(&["a"]), ["a"]);
+}
+
+#[test]
+fn failed_inspection_removes_nothing() {
+    let mut engine = ScriptedEngine::default();
+    engine.list(&["a"]);
+    engine.inspect("a", &container(WEB));
+    engine.0.expire_registered();
+    engine.list(&["a"]);
+    let context = context(ContainerAddress::Published);
+    assert!(engine.0.record_inspection("a", Err("timeout".to_owned()), &context));
+    assert_eq!(engine.outputs(Now(0)), ["c1 is running"]);
+}
+
+fn container_list(containers: &[&Value]) -> Arc<ContainerList> {
+    let mut engine = ScriptedEngine::default();
+    let ids = &["a", "b"][..containers.len()];
+    engine.list(ids);
+    for (id, container) in ids.iter().zip(containers) {
+        engine.inspect(id, container);
+    }
+    Arc::new(ContainerList { containers: engine.0.registrations(Now(0)), engine_error: None })
+}
+
+fn start_agent(
+    containers: &[&Value],
+    options: HarnessOptions<'_>,
+) -> (AgentHarness, impl Fn(&[&Value]) + use<>) {
+    let (sender, receiver) = watch::channel(Some(container_list(containers)));
+    let harness = AgentHarness::start(HarnessOptions {
+        containers: ContainerFeed(Some(receiver)),
+        ..options
+    });
+    (harness, move |containers: &[&Value]| {
+        drop(sender.send_replace(Some(container_list(containers))))
+    })
+}
+
+fn status(harness: &AgentHarness, id: &str) -> Option<HealthStatus> {
+    harness.agent.local().checks.get(&check_id(id)).map(|check| check.status)
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_container_is_probed_until_it_passes() {
+    let (harness, update) = start_agent(&[], HarnessOptions::default());
+    harness.prober.set_result("service:w", HealthStatus::Critical, "refused");
+    update(&[&container(WEB)]);
+    advance_time(Duration::from_millis(300)).await;
+    assert_eq!(status(&harness, "container:w"), Some(HealthStatus::Passing));
+    assert_eq!(status(&harness, "service:w"), Some(HealthStatus::Critical));
+    harness.prober.set_result("service:w", HealthStatus::Passing, "");
+    let elapsed = harness
+        .wait_until("it passes", |it| status(it, "service:w") == Some(HealthStatus::Passing));
+    assert!(elapsed.await < Duration::from_millis(300));
+    let runs = harness.prober.run_count("service:w");
+    advance_time(Duration::from_secs(25)).await;
+    assert_eq!(harness.prober.run_count("service:w"), runs + 3, "the interval applies again");
+
+    // The result of the old process does not apply to the restarted one.
+    let mut restarted = container(&format!("{WEB} SERVICE_CHECK_TCP= SERVICE_CHECK_TTL=1h"));
+    restarted["State"]["StartedAt"] = "t2".into();
+    update(&[&restarted]);
+    advance_time(Duration::from_secs(1)).await;
+    assert_eq!(status(&harness, "service:w"), Some(HealthStatus::Critical));
+    update(&[]);
+    harness.wait_until("it is gone", |it| !it.format_catalog().contains("web")).await;
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_and_the_api_win_over_containers() {
+    let files = FileDefinitions { services: vec![service("w", vec![])], ..Default::default() };
+    let web = container(WEB);
+    let (harness, _update) = start_agent(&[&web], HarnessOptions { files, ..Default::default() });
+    let (agent, id) = (&harness.agent, service_id("w"));
+    let origin = || agent.local().services.get(&id).map(|service| service.origin);
+    let skipped = "skipping container `c1`: a configuration file has the service ID `w`";
+    assert_eq!(agent.container_notices(), [skipped]);
+
+    let container_token = "secret".to_owned();
+    agent.reload(FileDefinitions { container_token, ..Default::default() }).await.unwrap();
+    assert_eq!(origin(), Some(DefinitionSource::Container));
+    assert_eq!(agent.local().services[&id].definition.token, "secret");
+    assert!(agent.container_notices().is_empty());
+    let refusal = Err(AgentError::OwnedByContainer("w".to_owned()));
+    assert_eq!(agent.deregister_service(&id).await, refusal);
+
+    agent.register_service(service("w", vec![]), false).await.unwrap();
+    assert_eq!(origin(), Some(DefinitionSource::Http));
+    assert!(agent.local().checks.is_empty());
+    agent.register_check(ttl_check("service:w", 10)).await.unwrap();
+    agent.deregister_service(&id).await.unwrap();
+    let skipped = "skipping container `c1`: an API registration has the check ID `service:w`";
+    assert_eq!((origin(), agent.container_notices()), (None, vec![skipped.to_owned()]));
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_container_keeps_its_id_until_it_exits() {
+    let (old, mut new) = (container(WEB), container(&format!("{WEB} 80/tcp>:9090")));
+    new["Id"] = "fedcba".into();
+    let (harness, update) = start_agent(&[&old], HarnessOptions::default());
+    let port = || harness.agent.local().services[&service_id("w")].definition.port;
+    update(&[&new, &old]);
+    advance_time(Duration::from_secs(1)).await;
+    assert_eq!(port(), 8080);
+    update(&[&new]);
+    advance_time(Duration::from_secs(1)).await;
+    assert_eq!(port(), 9090);
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_keeps_results_and_maintenance_but_no_definition() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = || HarnessOptions { data_dir: Some(dir.path()), ..HarnessOptions::default() };
+    let mut web = container(WEB);
+    let (harness, _update) = start_agent(&[&web], options());
+    harness.agent.set_service_maintenance(&service_id("w"), Some(String::new())).await.unwrap();
+    advance_time(Duration::from_secs(1)).await;
+    harness.shutdown().await;
+
+    web["State"]["Status"] = "paused".into();
+    let (harness, _update) = start_agent(&[&web], options());
+    let statuses = ["service:w", "container:w", "_service_maintenance:w"];
+    let expected = [HealthStatus::Passing, HealthStatus::Critical, HealthStatus::Critical];
+    assert_eq!(statuses.map(|id| status(&harness, id)), expected.map(Some));
+    harness.shutdown().await;
+
+    let (harness, _update) = start_agent(&[], options());
+    assert_eq!(*harness.agent.local(), crate::LocalView::default());
+    harness.shutdown().await;
+}
+
+const WEB: &str = "80/tcp>:8080 SERVICE_NAME=web SERVICE_ID=w SERVICE_CHECK_TCP=true";
