@@ -58,6 +58,7 @@
 //! | | `supervise` | catches panics and restarts the task that panicked |
 //! | | `accept` | accepts connections and limits them per client |
 //! | | `durable` | replaces small files atomically |
+//! | | `platform` | everything that differs between Linux and macOS: UDP batches, `/proc`, limits |
 //! | | `tls` | certificates and peer verification, with rustls |
 //! | | `fixture` | selects the short or the long variant of a test |
 //! | [state](lictor_state) | `acl` | compiles ACL policies into an `Authorizer` |

@@ -384,8 +384,8 @@ pub(crate) async fn advance_time(duration: Duration) {
 
 /// Returns whether the process exists and is not a zombie.
 fn is_running(pid: &str) -> bool {
-    let stat = fs_err::read_to_string(format!("/proc/{}/stat", pid.trim()));
-    stat.is_ok_and(|stat| !stat.contains(") Z "))
+    let pid = pid.trim().parse().map(nix::unistd::Pid::from_raw);
+    pid.is_ok_and(lictor_base::platform::process::is_running)
 }
 
 /// Waits until the processes in `pids` (one per line) have exited. Panics after 20 seconds.

@@ -1,5 +1,5 @@
 //! Provides the building blocks of all other crates: core types, task supervision, listeners,
-//! atomic file writes and TLS.
+//! atomic file writes, TLS and platform-specific code.
 //!
 //! See `src/lib.rs` for a map of all crates and modules.
 
@@ -10,6 +10,8 @@ pub mod supervise;
 pub mod accept;
 
 pub mod durable;
+
+pub mod platform;
 
 pub mod tls;
 

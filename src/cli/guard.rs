@@ -8,6 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use clap::Args;
+use lictor_base::platform::process::executable_path;
 
 use crate::cli::error::CliError;
 use crate::cli::process_tree::{self, ProcessTree};
@@ -41,7 +42,7 @@ impl ProcessGuard {
     /// Starts the guard process. Returns `None` on failure, in which case the program runs
     /// unguarded.
     pub(super) fn spawn(tree: &ProcessTree) -> Option<Self> {
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(executable_path());
         command.args([GUARD_COMMAND, &tree.marker]);
         // If this command itself runs under `lictor lock`, the outer command finds its descendants
         // by this environment variable. Remove it, or the outer command would kill the guard

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lictor_base::platform::process::find_by_environment;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -45,8 +46,8 @@ impl ProcessTree {
     /// Sends SIGTERM once to each process, including any that start meanwhile, until none is left.
     async fn terminate_gracefully(&self, signaled: Option<Pid>) {
         let (mut signaled, mut empty_polls) = (BTreeSet::from_iter(signaled), 0);
-        // One scan of `/proc` can miss a process, because its environment is briefly unreadable
-        // during `exec`. So stop only after several consecutive scans find none.
+        // One scan can miss a process, because its environment is briefly unreadable during `exec`.
+        // So stop only after several consecutive scans find none.
         while empty_polls < EMPTY_POLLS_MIN {
             let pids = self.find_running_pids();
             empty_polls = if pids.is_empty() { empty_polls + 1 } else { 0 };
@@ -58,18 +59,8 @@ impl ProcessTree {
         }
     }
 
-    /// Returns the PIDs of the running processes in the tree. The list is empty if `/proc` is
-    /// unavailable.
     fn find_running_pids(&self) -> Vec<Pid> {
-        let variable = format!("{MARKER_ENV_VAR}={}", self.marker);
-        let processes = fs_err::read_dir("/proc").into_iter().flatten().flatten();
-        let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        let is_member = |number: &i32| {
-            // The environment is unreadable if the process has exited or belongs to another user.
-            let environment = fs_err::read(format!("/proc/{number}/environ")).unwrap_or_default();
-            environment.split(|&byte| byte == 0).any(|one| one == variable.as_bytes())
-        };
-        numbers.filter(is_member).map(Pid::from_raw).collect()
+        find_by_environment(&format!("{MARKER_ENV_VAR}={}", self.marker))
     }
 }
 
@@ -81,6 +72,6 @@ pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Interval between scans for remaining processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Number of consecutive scans of `/proc` that must find no process of the tree before all of them
-/// count as exited.
+/// Number of consecutive scans that must find no process of the tree before all of them count as
+/// exited.
 const EMPTY_POLLS_MIN: u32 = 10;

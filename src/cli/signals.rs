@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::task::Poll;
 
+use lictor_base::platform::process::is_sighup_ignored;
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
@@ -49,14 +50,7 @@ impl SignalListener {
 /// Returns whether `signal` is SIGHUP and this process is set to ignore it, as under `nohup`.
 /// Installing a handler would then cancel `nohup` for this process and its children.
 fn is_ignored_by_nohup(signal: Signal) -> bool {
-    if signal != Signal::SIGHUP {
-        return false;
-    }
-    let status = fs_err::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
-    // Bit 0 of the mask corresponds to signal 1.
-    (mask >> (signal as i32 - 1)) & 1 == 1
+    signal == Signal::SIGHUP && is_sighup_ignored()
 }
 
 /// The signals to catch, with the terminating ones first.

@@ -19,6 +19,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
+use lictor_base::platform::host;
 use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::selection::DnsProfile;
@@ -39,9 +40,9 @@ use crate::server::dns::responder::DnsResponder;
 use crate::server::settings::ServerIdentity;
 use crate::server::telemetry::metrics::MetricsRecorder;
 use crate::server::telemetry::monitor::LogMonitors;
+use crate::server::telemetry::process;
 use crate::server::telemetry::service_health::service_gauges;
 use crate::server::telemetry::statistics::{AgentStats, StatsCollector};
-use crate::server::telemetry::{host, process};
 
 /// A request to the agent's main loop, such as a reload or a shutdown.
 pub(in crate::server) enum MainLoopRequest {

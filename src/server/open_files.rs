@@ -12,7 +12,7 @@ use lictor_base::model::limits::{
     NETWORK_PROBES_RUNNING_MAX, OPEN_FILES_MIN, RPC_CONNECTIONS_MAX, SCRIPTS_RUNNING_MAX,
     STORE_TABLES_OPEN_MAX,
 };
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use lictor_base::platform::files::raise_open_file_limit;
 
 /// Concurrency limits for each component, derived from the open file limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,13 +28,9 @@ pub(crate) struct OpenFileBudget {
 }
 
 impl OpenFileBudget {
-    /// Raises the soft open file limit to the hard limit and divides it among the components.
+    /// Raises the soft open file limit and divides it among the components.
     pub(in crate::server) fn raise_and_divide_open_file_limit() -> Self {
-        let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
-            return Self::from_limit(OPEN_FILES_MIN);
-        };
-        let is_raised = soft < hard && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok();
-        let limit = if is_raised { hard } else { soft };
+        let limit = raise_open_file_limit().unwrap_or(OPEN_FILES_MIN);
         if limit < OPEN_FILES_MIN {
             tracing::warn!(
                 "the open file limit is {limit}; below {OPEN_FILES_MIN}, writes may fail when \

@@ -22,6 +22,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("supervise", &["model"]),
     ("accept", &["model", "supervise"]),
     ("durable", &[]),
+    ("platform", &["model"]),
     ("fixture", &[]),
     ("acl", &["model"]),
     ("zone", &["model"]),
@@ -30,19 +31,30 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("cluster", &["model", "acl", "catalog", "publish"]),
     ("tls", &["model"]),
     ("outbound", &["model"]),
-    ("rpc", &["model", "supervise", "accept", "cluster", "tls", "outbound"]),
+    ("rpc", &["model", "supervise", "accept", "cluster", "tls", "outbound", "platform"]),
     ("gossip", &["model", "supervise", "durable", "accept", "outbound"]),
     ("signer", &["model", "zone", "catalog"]),
     ("responder", &["model", "acl", "zone", "catalog"]),
     ("forward", &["model", "supervise", "zone", "responder"]),
-    ("raft", &["model", "supervise", "catalog", "publish", "cluster"]),
+    ("raft", &["model", "supervise", "platform", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
-    ("config", &["model", "acl", "zone", "signer", "catalog"]),
     ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls", "config"]),
+    ("config", &["model", "platform", "acl", "zone", "signer", "catalog"]),
     (
         "api",
-        &["model", "supervise", "acl", "catalog", "publish", "cluster", "agent", "tls", "config"],
+        &[
+            "model",
+            "supervise",
+            "acl",
+            "catalog",
+            "publish",
+            "cluster",
+            "agent",
+            "tls",
+            "config",
+            "platform",
+        ],
     ),
     (
         "server",
@@ -51,6 +63,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "supervise",
             "accept",
             "durable",
+            "platform",
             "acl",
             "zone",
             "signer",
@@ -89,7 +102,20 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "server",
         ],
     ),
-    ("cli", &["model", "signer", "catalog", "responder", "forward", "tls", "config", "server"]),
+    (
+        "cli",
+        &[
+            "model",
+            "platform",
+            "signer",
+            "catalog",
+            "responder",
+            "forward",
+            "tls",
+            "config",
+            "server",
+        ],
+    ),
 ];
 
 /// Pairs of a module and the only submodule that it may import from another module.
@@ -141,6 +167,9 @@ const FUNCTION_LINES_MAX: usize = 90;
 
 const UNFINISHED_MARKS: &[&str] =
     &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore", "#[should_panic"];
+
+/// Strings that indicate code for one operating system.
+const PLATFORM_MARKS: &[&str] = &["target_os", "target_vendor", "\"/proc"];
 
 /// A source file, with its path relative to the repository root.
 pub(crate) struct Source {
@@ -284,6 +313,25 @@ fn no_mark_of_unfinished_work_is_left() {
 fn mark_of_unfinished_work_is_reported() {
     let source = Source { path: "src/x.rs".to_owned(), text: "\n// FIXME later\n".to_owned() };
     assert_eq!(unfinished_marks(&source), ["src/x.rs:2: `FIXME`"]);
+}
+
+#[test]
+fn only_the_platform_module_depends_on_the_operating_system() {
+    assert_none(&sources("src").iter().flat_map(platform_marks).collect::<Vec<_>>());
+}
+
+#[test]
+fn platform_specific_code_is_reported() {
+    let text = "#[cfg(target_os = \"linux\")]\n// \"/proc\"\nread(\"/proc/uptime\");\n";
+    let marks = |path: &str| platform_marks(&Source { path: path.into(), text: text.into() });
+    assert_eq!(
+        marks("src/cli/x.rs"),
+        [
+            "src/cli/x.rs:1: `target_os` belongs in `platform`",
+            "src/cli/x.rs:3: `\"/proc` belongs in `platform`"
+        ]
+    );
+    assert_none(&marks("src/base/platform/x.rs"));
 }
 
 #[test]
@@ -525,6 +573,20 @@ fn unfinished_marks(source: &Source) -> Vec<String> {
     for (number, line) in numbered(&source.text) {
         for word in UNFINISHED_MARKS.iter().filter(|word| line.contains(**word)) {
             violations.push(format!("{}:{number}: `{word}`", source.path));
+        }
+    }
+    violations
+}
+
+/// Returns a message for each line outside `platform` that is specific to an operating system.
+fn platform_marks(source: &Source) -> Vec<String> {
+    if module_of(&source.path) == Some("platform") {
+        return Vec::new();
+    }
+    let mut violations = Vec::new();
+    for (number, line) in numbered(&source.text).filter(|(_, line)| !is_comment(line)) {
+        for mark in PLATFORM_MARKS.iter().filter(|mark| line.contains(**mark)) {
+            violations.push(format!("{}:{number}: `{mark}` belongs in `platform`", source.path));
         }
     }
     violations

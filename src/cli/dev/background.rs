@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use lictor_base::platform::process::executable_path;
+
 use crate::cli::dev::cluster_dir::ClusterDir;
 use crate::cli::dev::control::{self, ControlRequest};
 use crate::cli::dev::{Flags, foreground, format, servers};
@@ -17,7 +19,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     foreground::validate_flags(flags)?;
     let cluster_dir = ClusterDir::new(flags.place.dir.as_deref());
     foreground::ensure_not_running(&cluster_dir)?;
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(executable_path());
     command.arg("dev");
     let Flags { servers, clients, datacenters, .. } = *flags;
     for (flag, number) in [("servers", servers), ("clients", clients), ("datacenters", datacenters)]

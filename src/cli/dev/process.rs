@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use fs_err::os::unix::fs::OpenOptionsExt as _;
+use lictor_base::platform::process::executable_path;
 use nix::sys::signal::Signal;
 use tokio::process::Command;
 use tokio::sync::{mpsc, watch};
@@ -84,7 +85,7 @@ fn spawn_agent_process(spec: &LaunchSpec) -> Result<ChildProcess, CliError> {
         options.create(true).append(true).mode(0o640).open(&spec.log).map_err(CliError::File)?;
     let log = log.into_parts().0;
     let copy = log.try_clone().map_err(CliError::File)?;
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(executable_path());
     // Use a separate process group, so that Ctrl-C reaches only `lictor dev`, which then stops the
     // agents.
     command.args(&spec.arguments).stdout(log).stderr(copy).process_group(0);

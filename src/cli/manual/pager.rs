@@ -6,7 +6,7 @@ use std::io::{self, Seek as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use lictor_base::platform::files::create_anonymous_file;
 
 /// Shows `text` in `$PAGER` or `less`. The pager replaces this process (`exec`), so it receives
 /// signals directly.
@@ -30,16 +30,16 @@ pub(super) fn exec_pager(text: &str) {
         // Make `less` exit if the text fits on one screen, and leave the text visible.
         command.env("LESS", "FRX");
     }
-    if let Ok(file) = write_to_memfd(text) {
+    if let Ok(file) = write_to_anonymous_file(text) {
         // `exec` returns only if the pager could not be started.
         let _ = command.stdin(file).exec();
     }
 }
 
-/// Writes text to an anonymous in-memory file, which becomes the pager's stdin. A pipe would not
-/// work, because no process is left to write to it after `exec`.
-fn write_to_memfd(text: &str) -> io::Result<File> {
-    let mut file = File::from(memfd_create("manual", MFdFlags::empty())?);
+/// Writes text to an anonymous file, which becomes the pager's stdin. A pipe would not work,
+/// because no process is left to write to it after `exec`.
+fn write_to_anonymous_file(text: &str) -> io::Result<File> {
+    let mut file = create_anonymous_file()?;
     file.write_all(text.as_bytes())?;
     file.write_all(b"\n")?;
     file.rewind()?;

@@ -22,8 +22,8 @@ use std::time::Duration;
 use fs_err::{self as fs, File};
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
 use lictor_base::model::lock::lock;
+use lictor_base::platform::files::disk_usage;
 use lictor_state::cluster::ProposeError;
-use nix::sys::statvfs::statvfs;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -67,8 +67,7 @@ impl DiskHealth {
         let cached = data_dir.clone();
         let health = Self::with_free_space_probe(free_bytes_min, move || {
             // If `statvfs` fails, writes are allowed.
-            let space = statvfs(cached.as_ref()?).ok()?;
-            Some(space.blocks_available().saturating_mul(space.fragment_size()))
+            Some(disk_usage(cached.as_ref()?).ok()?.available_bytes)
         });
         Self { data_dir, ..health }
     }

@@ -4,9 +4,9 @@ use std::fmt::{self, Write};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use fs_err as fs;
 use ipnet::IpNet;
 use lictor_base::model::limits::{INTERFACE_ADDRESSES_LISTED_MAX, INTERFACE_ADDRESSES_MAX};
+use lictor_base::platform::net::default_route_interface;
 use nix::ifaddrs::{InterfaceAddress as Entry, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
@@ -64,12 +64,9 @@ impl NetworkInterfaces {
         addresses.sort_by_key(|(index, _)| *index);
         let addresses =
             addresses.into_iter().map(|(_, address)| address).take(INTERFACE_ADDRESSES_MAX);
-        // This file is missing outside Linux or if a systemd unit hides it. There is then no
-        // default interface.
-        let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
         Self {
             addresses: addresses.collect(),
-            default_interface: find_default_route_interface(&routes).map(Arc::from),
+            default_interface: default_route_interface().map(Arc::from),
         }
     }
 
@@ -139,19 +136,3 @@ fn sockaddr_to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
-
-/// Parses `/proc/net/route` and returns the interface of the first default route that has a
-/// gateway.
-pub(super) fn find_default_route_interface(routes: &str) -> Option<&str> {
-    routes.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace();
-        let (name, destination, gateway) = (fields.next()?, fields.next()?, fields.next()?);
-        let mask = fields.nth(4)?;
-        let is_default =
-            destination == ZERO_ADDRESS && mask == ZERO_ADDRESS && gateway != ZERO_ADDRESS;
-        is_default.then_some(name)
-    })
-}
-
-/// `0.0.0.0` as written in `/proc/net/route`.
-const ZERO_ADDRESS: &str = "00000000";

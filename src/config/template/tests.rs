@@ -13,7 +13,7 @@ use fs_err as fs;
 use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_DEPTH_MAX};
 use nix::net::if_::InterfaceFlags;
 
-use crate::template::interfaces::{FLAG_NAMES, InterfaceAddress, find_default_route_interface};
+use crate::template::interfaces::{FLAG_NAMES, InterfaceAddress};
 use crate::template::{NetworkInterfaces, render_template};
 
 /// Parses interfaces from lines such as `interface eth0 up|broadcast 10.0.0.5/24 …` and
@@ -104,22 +104,6 @@ fn templates_over_limits_are_rejected() {
     assert!(rejected(&" {{ 1 }}".repeat(TEMPLATE_BYTES_MAX)).contains("at most"));
     assert!(rejected("{{ range . }}{{ range $ }}{{ end }}{{ end }}").contains("steps"));
     assert!(rejected("{{ range . }}{{ . | attr \"binary\" }}{{ end }}").contains("bytes"));
-}
-
-/// The fixtures use the format of `/proc/net/route`, which prints addresses in host byte order.
-#[test]
-fn default_interface_is_first_gateway_route() {
-    let routes = |lines: &str| {
-        let head = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\n";
-        find_default_route_interface(&format!("{head}{lines}")).map(str::to_owned)
-    };
-    let through_tun = "tun0\t00000000\t00000000\t0001\t0\t0\t0\t00000000\t0\n";
-    let network = "eth1\t0000000A\t0100000A\t0003\t0\t0\t0\t000000FF\t0\n";
-    let through_eth0 = "eth0\t00000000\t0100000A\t0003\t0\t0\t100\t00000000\t0\n";
-    assert_eq!(routes(""), None);
-    assert_eq!(routes(&format!("{through_tun}{network}")), None);
-    let all = format!("{through_tun}{network}{through_eth0}");
-    assert_eq!(routes(&all).as_deref(), Some("eth0"));
 }
 
 #[test]

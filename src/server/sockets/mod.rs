@@ -13,9 +13,9 @@ mod dual_stack;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use lictor_base::platform::udp::bind_server_sockets;
 use lictor_base::tls::AgentTls;
 use lictor_config::{Config, HttpAddress, JoinSettings};
-use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
@@ -138,10 +138,10 @@ fn bind_unencrypted_dns(
 /// Binds UDP and TCP to the same port. With port 0, retries if the port chosen for UDP is already
 /// in use for TCP.
 fn bind_dns_udp_and_tcp(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerError> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut tries = 0;
     loop {
-        let udp = bind_reuseport_udp_sockets(address, threads)
+        let udp = bind_server_sockets(address)
+            .map(|(sockets, address)| UdpSockets { sockets, address })
             .map_err(|source| ServerError::Bind { purpose: "DNS over UDP", address, source })?;
         match bind_tcp(udp.address) {
             Ok(tcp) => return Ok((udp, tcp)),
@@ -211,43 +211,8 @@ pub(in crate::server) fn bind_exclusive_udp(address: SocketAddr) -> io::Result<S
     Ok(socket)
 }
 
-/// Binds `count` UDP sockets to one address. With port 0, all of them share the port chosen for the
-/// first.
-fn bind_reuseport_udp_sockets(address: SocketAddr, count: usize) -> io::Result<UdpSockets> {
-    let first = bind_reuseport_udp(address)?;
-    let address = first.local_addr()?.as_socket().unwrap_or(address);
-    let mut sockets = vec![first];
-    for _ in 1..count {
-        sockets.push(bind_reuseport_udp(address)?);
-    }
-    Ok(UdpSockets { sockets, address })
-}
-
-fn bind_reuseport_udp(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_reuse_port(true)?;
-    if address.is_ipv6() {
-        socket.set_only_v6(true)?;
-    }
-    // A large buffer absorbs bursts while the thread is busy. Getting less than requested is not an
-    // error.
-    let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
-    if address.ip().is_unspecified() {
-        if address.is_ipv4() {
-            setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?;
-        } else {
-            setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
-        }
-    }
-    socket.bind(&address.into())?;
-    Ok(socket)
-}
-
 /// Maximum number of connections waiting to be accepted.
 const BACKLOG: i32 = 4_096;
 
 /// Maximum number of bind retries when the configured port is 0.
 const BIND_TRIES_MAX: u32 = 16;
-
-/// Requested receive buffer size for each DNS UDP socket.
-const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Provides the agent's logging, metrics, statistics, and process and host information.
+//! Provides the agent's logging, metrics, statistics, and process information.
 
 pub(in crate::server) mod log;
 
@@ -17,5 +17,3 @@ pub(in crate::server) mod statistics;
 pub(in crate::server) mod process;
 
 pub(in crate::server) mod service_health;
-
-pub(in crate::server) mod host;

@@ -4,28 +4,16 @@
 //! Consul's gauges describe the Go runtime, so each is set to its closest equivalent. Allocation
 //! and free counts are not tracked and are omitted.
 
-use fs_err as fs;
 use lictor_api::{Metric, MetricsSnapshot};
 use lictor_base::model::time::Now;
-use nix::sched::{CpuSet, sched_getaffinity};
+use lictor_base::platform::files::open_file_count;
+use lictor_base::platform::process::memory_usage;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
-use nix::unistd::getpid;
-
-/// Memory usage of this process, in bytes.
-#[derive(Default)]
-struct MemoryUsage {
-    /// Virtual memory size.
-    mapped: u64,
-    /// Resident set size.
-    resident: u64,
-    /// Resident memory that is not backed by a file: heap and stacks.
-    anonymous: u64,
-}
 
 /// Sets Consul's runtime gauges. `objects` is the number of objects in the catalog.
 pub(in crate::server) fn set_runtime_gauges(objects: usize) {
-    let memory = read_memory_usage();
+    let memory = memory_usage();
     let set = |name: &'static str, number: u64| metrics::gauge!(name).set(to_f64(number));
     set("consul.runtime.alloc_bytes", memory.anonymous);
     set("consul.runtime.sys_bytes", memory.resident);
@@ -41,7 +29,7 @@ pub(in crate::server) fn set_runtime_gauges(objects: usize) {
 
 /// Adds the standard Prometheus `process_*` metrics to `snapshot`.
 pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, started_at: Now) {
-    let memory = read_memory_usage();
+    let memory = memory_usage();
     let metric = |name: &str, value: f64| Metric { name: name.to_owned(), labels: vec![], value };
     let mut gauges = vec![
         metric("process_resident_memory_bytes", to_f64(memory.resident)),
@@ -51,8 +39,8 @@ pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, sta
     if let Ok((files_max, _)) = getrlimit(Resource::RLIMIT_NOFILE) {
         gauges.push(metric("process_max_fds", to_f64(files_max)));
     }
-    if let Ok(files) = fs::read_dir("/proc/self/fd") {
-        let count = u64::try_from(files.count()).unwrap_or(u64::MAX);
+    if let Some(count) = open_file_count() {
+        let count = u64::try_from(count).unwrap_or(u64::MAX);
         gauges.push(metric("process_open_fds", to_f64(count)));
     }
     snapshot.gauges.extend(gauges);
@@ -69,27 +57,6 @@ pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, sta
 pub(in crate::server) fn task_and_worker_counts() -> (usize, usize) {
     let runtime = tokio::runtime::Handle::try_current().map(|handle| handle.metrics());
     runtime.map_or((0, 1), |it| (it.num_alive_tasks(), it.num_workers()))
-}
-
-/// Returns the number of CPUs in this process's affinity mask.
-pub(in crate::server) fn cpu_count() -> usize {
-    let set = sched_getaffinity(getpid()).unwrap_or_default();
-    (0..CpuSet::count()).filter(|number| set.is_set(*number) == Ok(true)).count()
-}
-
-/// Reads the memory usage from `/proc/self/status`. Returns zeros if that file is unavailable.
-fn read_memory_usage() -> MemoryUsage {
-    let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let bytes = |name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let number = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-        number.unwrap_or_default() * 1_024
-    };
-    MemoryUsage {
-        mapped: bytes("VmSize:"),
-        resident: bytes("VmRSS:"),
-        anonymous: bytes("RssAnon:"),
-    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]

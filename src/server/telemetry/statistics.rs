@@ -237,7 +237,7 @@ fn runtime_section() -> StatsSection {
     };
     vec![
         ("arch", arch.to_owned()),
-        ("cpu_count", process::cpu_count().to_string()),
+        ("cpu_count", lictor_base::platform::process::cpu_count().to_string()),
         ("goroutines", tasks.to_string()),
         ("max_procs", workers.to_string()),
         ("os", std::env::consts::OS.to_owned()),

@@ -17,9 +17,7 @@ use std::net::{TcpListener, UdpSocket};
 
 use fs_err as fs;
 use lictor_dns::responder::{QueryOptions, build_query, text};
-use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::stat::Mode;
-use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use self::target::HttpTarget;
@@ -193,7 +191,11 @@ fn script_exit_code_sets_status() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn threads_and_scripts_may_use_all_processors() {
+    use nix::sched::{CpuSet, sched_getaffinity};
+    use nix::unistd::Pid;
+
     let agent = TestAgent::dev().args(["-enable-script-checks"]).start();
     let allowed = |status: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
+use lictor_base::platform::net::set_tcp_user_timeout;
 use lictor_base::tls::{AgentConnection, AgentTls};
 use lictor_state::cluster::RpcLane;
 use socket2::{SockRef, TcpKeepalive};
@@ -72,7 +73,7 @@ pub(in crate::rpc) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)?;
     // Limit how long sent data may stay unacknowledged. TCP keepalive is inactive during that time,
     // and by default the kernel retransmits for about 15 minutes.
-    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
+    set_tcp_user_timeout(&socket, TCP_USER_TIMEOUT)
 }
 
 /// Opens a connection to a server for HTTP/2. If the host does not respond, keeps trying until the

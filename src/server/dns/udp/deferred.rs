@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
+use lictor_base::platform::udp::{ReceivedQuery, send_single_reply};
 use socket2::Socket;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-use crate::server::dns::udp::batch::{ReceivedQuery, send_single_reply};
 
 /// The queries of one socket whose answers are still pending.
 pub(in crate::server::dns::udp) struct DeferredReplies {

@@ -4,7 +4,8 @@
 //! All sockets bind the same address with SO_REUSEPORT, and the kernel distributes clients across
 //! them. Each batch of datagrams is read with one system call, answered, and sent with another. On
 //! a wildcard address, packet info is used to reply from the address that was queried, because
-//! resolvers drop replies from any other (RFC 2181 §4.1).
+//! resolvers drop replies from any other (RFC 2181 §4.1). Other systems than Linux use one socket
+//! and batches of one datagram; see [`lictor_base::platform::udp`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,16 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use lictor_base::platform::udp::{QueryBatch, ReplyBatch};
 use lictor_base::supervise::TaskSupervisor;
 use lictor_dns::responder::{DnsTransport, IncomingQuery, QueryDisposition};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::responder::DnsResponder;
-use crate::server::dns::udp::batch::{QueryBatch, ReplyBatch};
 use crate::server::dns::udp::deferred::DeferredReplies;
-
-mod batch;
 
 mod deferred;
 
@@ -65,9 +64,9 @@ impl UdpThreads {
     /// Stops the threads and waits for them to exit.
     pub(in crate::server) fn stop(self) {
         self.is_stopping.store(true, Ordering::Release);
-        // Do not shut down a socket that has a read timeout. The timeout is only set on sockets
-        // that systemd passes to the next process, which must stay usable. Their threads notice the
-        // stop when the timeout expires.
+        // Do not shut down a socket that has a read timeout: its thread notices the stop when the
+        // timeout expires. A socket has one if systemd passes it to the next process, so that it
+        // must stay usable, or if `shutdown` wakes no thread on this platform.
         for socket in self.sockets.iter().filter(|it| !matches!(it.read_timeout(), Ok(Some(_)))) {
             // This wakes a blocked receive. The "not connected" error is expected for a datagram
             // socket.
@@ -91,7 +90,7 @@ fn serve(
 ) {
     let mut worker = responder.new_worker();
     let mut metrics = responder.new_metrics(DnsTransport::Udp);
-    let (mut inbox, mut outbox) = (QueryBatch::new(), ReplyBatch::new());
+    let (mut inbox, mut outbox) = (QueryBatch::default(), ReplyBatch::default());
     while !is_stopping.load(Ordering::Acquire) {
         let received = inbox.receive(socket, |datagrams| {
             let snapshot = responder.snapshot();

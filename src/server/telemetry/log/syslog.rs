@@ -3,6 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::{fmt, io, process};
 
+use lictor_base::platform::files::SYSLOG_SOCKET_PATH;
 use lictor_config::SyslogFacility;
 use tracing::{Event, Level};
 use tracing_subscriber::Registry;
@@ -55,10 +56,10 @@ impl SyslogWriter {
 
 impl io::Write for SyslogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let sent = self.socket.send_to(line, SOCKET_PATH);
+        let sent = self.socket.send_to(line, SYSLOG_SOCKET_PATH);
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, sent.is_err()), &sent)
         {
-            tracing::warn!(%error, "failed to write to syslog at {SOCKET_PATH}");
+            tracing::warn!(%error, "failed to write to syslog at {SYSLOG_SOCKET_PATH}");
         }
         sent
     }
@@ -67,5 +68,3 @@ impl io::Write for SyslogWriter {
         Ok(())
     }
 }
-
-const SOCKET_PATH: &str = "/dev/log";

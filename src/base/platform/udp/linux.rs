@@ -5,65 +5,44 @@
 //! one call share a source address. Replies from different source addresses need separate calls,
 //! which only happens on a socket bound to a wildcard address.
 
-use std::io::{IoSlice, IoSliceMut};
-use std::net::{IpAddr, SocketAddr};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, MultiHeaders, RecvMsg, SockaddrStorage,
-    recvmmsg, sendmmsg, sendmsg,
+    ControlMessage, MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmmsg,
 };
 use socket2::Socket;
 
-pub(in crate::server::dns::udp) struct ReceivedQuery<'b> {
-    pub(in crate::server::dns::udp) bytes: &'b [u8],
-    pub(in crate::server::dns::udp) source: SocketAddr,
-    /// The datagram's destination address. Only set if the socket is bound to a wildcard address.
-    pub(in crate::server::dns::udp) local: Option<PacketInfo>,
-}
+use crate::platform::udp::{
+    DATAGRAM_BYTES_MAX, PacketInfo, ReceivedQuery, bind_socket, parse_metadata,
+};
 
-/// The local address that a query was sent to.
-#[derive(Clone, Copy)]
-pub(in crate::server::dns::udp) enum PacketInfo {
-    V4(libc::in_pktinfo),
-    V6(libc::in6_pktinfo),
-}
-
-impl PacketInfo {
-    /// Returns the control message that makes the kernel send a reply from this address.
-    fn control_message(&self) -> ControlMessage<'_> {
-        match self {
-            Self::V4(info) => ControlMessage::Ipv4PacketInfo(info),
-            Self::V6(info) => ControlMessage::Ipv6PacketInfo(info),
-        }
+/// Binds one socket per CPU with `SO_REUSEPORT`, and returns them with their address. With port 0,
+/// all of them share the port chosen for the first.
+/// # Errors
+/// Returns an error if a socket cannot be configured or bound.
+pub fn bind_server_sockets(address: SocketAddr) -> io::Result<(Vec<Socket>, SocketAddr)> {
+    let bind = |address| bind_socket(address, |socket| socket.set_reuse_port(true));
+    let (first, address) = bind(address)?;
+    let mut sockets = vec![first];
+    for _ in 1..std::thread::available_parallelism().map_or(1, usize::from) {
+        sockets.push(bind(address)?.0);
     }
-
-    /// Returns whether replies for `self` and `other` have the same source address.
-    fn has_same_address(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::V4(one), Self::V4(other)) => {
-                one.ipi_spec_dst.s_addr == other.ipi_spec_dst.s_addr
-            }
-            (Self::V6(one), Self::V6(other)) => {
-                one.ipi6_addr.s6_addr == other.ipi6_addr.s6_addr
-                    && one.ipi6_ifindex == other.ipi6_ifindex
-            }
-            (Self::V4(_), Self::V6(_)) | (Self::V6(_), Self::V4(_)) => false,
-        }
-    }
+    Ok((sockets, address))
 }
 
 /// The buffers for receiving one batch of queries.
-pub(in crate::server::dns::udp) struct QueryBatch {
+pub struct QueryBatch {
     buffers: Box<[[u8; DATAGRAM_BYTES_MAX]; BATCH_SIZE]>,
     /// Per-datagram headers, filled in by the kernel.
     headers: MultiHeaders<SockaddrStorage>,
 }
 
-impl QueryBatch {
-    pub(in crate::server::dns::udp) fn new() -> Self {
+impl Default for QueryBatch {
+    fn default() -> Self {
         #[expect(
             clippy::large_stack_arrays,
             reason = "128 KiB, once per thread, and moved to the heap"
@@ -71,9 +50,13 @@ impl QueryBatch {
         let buffers = Box::new([[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE]);
         Self { buffers, headers: allocate_receive_headers() }
     }
+}
 
+impl QueryBatch {
     /// Blocks until at least one datagram has arrived, then passes the batch to `handle`.
-    pub(in crate::server::dns::udp) fn receive(
+    /// # Errors
+    /// Returns the error of `recvmmsg`, which is `EAGAIN` after a read timeout.
+    pub fn receive(
         &mut self,
         socket: &Socket,
         handle: impl FnOnce(&mut dyn Iterator<Item = ReceivedQuery<'_>>),
@@ -87,7 +70,8 @@ impl QueryBatch {
             let received = recvmmsg(fd, &mut self.headers, slices.iter_mut(), flags, None)?;
             let mut datagrams = received.filter_map(|message| {
                 is_control_lost |= message.flags.contains(MsgFlags::MSG_CTRUNC);
-                parse_datagram(&message)
+                let (source, local) = parse_metadata(&message)?;
+                Some(ReceivedQuery { bytes: message.iovs().next()?, source, local })
             });
             handle(&mut datagrams);
         }
@@ -105,33 +89,25 @@ fn allocate_receive_headers() -> MultiHeaders<SockaddrStorage> {
     MultiHeaders::preallocate(BATCH_SIZE, Some(nix::cmsg_space!(libc::in6_pktinfo)))
 }
 
-/// Converts a received message. Returns `None` if it was truncated, since no query is that long.
-fn parse_datagram<'b>(message: &RecvMsg<'_, 'b, SockaddrStorage>) -> Option<ReceivedQuery<'b>> {
-    if message.flags.contains(MsgFlags::MSG_TRUNC) {
-        return None;
-    }
-    let local = message.cmsgs().ok()?.find_map(|message| match message {
-        // `ipi_spec_dst` is the address the packet arrived at, and becomes the reply's source.
-        // Clear the interface index, which would override the routing table.
-        ControlMessageOwned::Ipv4PacketInfo(info) => {
-            Some(PacketInfo::V4(libc::in_pktinfo { ipi_ifindex: 0, ..info }))
+impl PacketInfo {
+    /// Returns whether replies for `self` and `other` have the same source address.
+    #[inline]
+    fn has_same_address(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::V4(one), Self::V4(other)) => {
+                one.ipi_spec_dst.s_addr == other.ipi_spec_dst.s_addr
+            }
+            (Self::V6(one), Self::V6(other)) => {
+                one.ipi6_addr.s6_addr == other.ipi6_addr.s6_addr
+                    && one.ipi6_ifindex == other.ipi6_ifindex
+            }
+            (Self::V4(_), Self::V6(_)) | (Self::V6(_), Self::V4(_)) => false,
         }
-        ControlMessageOwned::Ipv6PacketInfo(info) => Some(PacketInfo::V6(info)),
-        _ => None,
-    });
-    let source = message.address.as_ref().and_then(to_std_socket_addr)?;
-    Some(ReceivedQuery { bytes: message.iovs().next()?, source, local })
-}
-
-fn to_std_socket_addr(storage: &SockaddrStorage) -> Option<SocketAddr> {
-    if let Some(v4) = storage.as_sockaddr_in() {
-        return Some(SocketAddr::new(IpAddr::V4(v4.ip()), v4.port()));
     }
-    storage.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into()))
 }
 
 /// Replies queued to be sent with one system call.
-pub(in crate::server::dns::udp) struct ReplyBatch {
+pub struct ReplyBatch {
     /// The reply currently being written.
     draft: Vec<u8>,
     /// The encoded replies. Buffers past `addresses.len()` are empty and kept for reuse.
@@ -147,8 +123,8 @@ pub(in crate::server::dns::udp) struct ReplyBatch {
     headers_with_source: MultiHeaders<SockaddrStorage>,
 }
 
-impl ReplyBatch {
-    pub(in crate::server::dns::udp) fn new() -> Self {
+impl Default for ReplyBatch {
+    fn default() -> Self {
         Self {
             draft: Vec::new(),
             replies: Box::new([const { Vec::new() }; BATCH_SIZE]),
@@ -158,21 +134,20 @@ impl ReplyBatch {
             headers_with_source: allocate_receive_headers(),
         }
     }
+}
 
+impl ReplyBatch {
     /// Returns the buffer to encode the next reply into. Call `push` afterwards to queue the reply
     /// for sending.
-    pub(in crate::server::dns::udp) fn draft(&mut self) -> &mut Vec<u8> {
+    #[inline]
+    pub fn draft(&mut self) -> &mut Vec<u8> {
         &mut self.draft
     }
 
     /// Queues the reply in the `draft` buffer for `destination`, to be sent from `local`. Flushes
     /// the batch if it is full or the source address changes.
-    pub(in crate::server::dns::udp) fn push(
-        &mut self,
-        destination: SocketAddr,
-        local: Option<PacketInfo>,
-        socket: &Socket,
-    ) {
+    #[inline]
+    pub fn push(&mut self, destination: SocketAddr, local: Option<PacketInfo>, socket: &Socket) {
         let is_same = match (self.local, local) {
             (None, None) => true,
             (Some(one), Some(other)) => one.has_same_address(other),
@@ -191,7 +166,9 @@ impl ReplyBatch {
         }
     }
 
-    pub(in crate::server::dns::udp) fn send(&mut self, socket: &Socket) {
+    /// Sends the queued replies.
+    #[inline]
+    pub fn send(&mut self, socket: &Socket) {
         let mut sent = 0;
         while let Some(addresses) = self.addresses.get(sent..).filter(|rest| !rest.is_empty()) {
             let slices = self.replies.each_ref().map(|reply| [IoSlice::new(reply)]);
@@ -227,18 +204,6 @@ impl ReplyBatch {
     }
 }
 
-pub(in crate::server::dns::udp) fn send_single_reply(
-    socket: &Socket,
-    reply: &[u8],
-    destination: SocketAddr,
-    local: Option<PacketInfo>,
-) -> Result<(), Errno> {
-    let from = local.as_ref().map(PacketInfo::control_message);
-    let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
-    let address = SockaddrStorage::from(destination);
-    sendmsg(fd, &[IoSlice::new(reply)], from.as_slice(), flags, Some(&address)).map(drop)
-}
-
 /// A socket bound to a specific address needs no control messages.
 const NO_CONTROL: [ControlMessage<'static>; 0] = [];
 
@@ -247,6 +212,3 @@ const BATCH_SIZE: usize = 32;
 
 /// Capacity that each reply buffer may keep between batches.
 const REPLY_BYTES_RETAINED: usize = 4_096;
-
-/// Size of the largest UDP query accepted. Queries are small, and large updates use TCP.
-const DATAGRAM_BYTES_MAX: usize = 4_096;

@@ -1,8 +1,9 @@
 use expect_test::{Expect, expect};
-use lictor_base::model::time::Now;
 use serde_json::{Value, json};
 
-use crate::server::telemetry::host::{
+use crate::model::time::Now;
+use crate::platform::IS_LINUX;
+use crate::platform::host::{
     collect_host_info, os_release_value, parse_cpuinfo, parse_meminfo, root_fs_type,
 };
 
@@ -53,7 +54,7 @@ fn parsers_find_values_and_accept_empty_input() {
 #[test]
 fn host_info_reports_memory_and_disk() {
     let host = collect_host_info(Now(1_000));
-    assert!(0 < host["Memory"]["total"].as_u64().unwrap());
+    assert_eq!(host["Memory"]["total"].as_u64().is_some_and(|total| 0 < total), IS_LINUX);
     assert!(0 < host["Disk"]["total"].as_u64().unwrap());
     assert_eq!(host["CollectionTime"], json!(1_000_000_000));
 }

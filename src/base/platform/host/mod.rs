@@ -1,14 +1,19 @@
 //! Collects host information from `/proc` for `/v1/agent/host`, using Consul's field names.
 //!
 //! Values that the system does not provide are omitted or 0. Read failures are listed under
-//! `Errors`.
+//! `Errors`. Without `/proc`, only the host name, system, architecture and disk usage are known.
+
+use std::path::Path;
 
 use fs_err as fs;
-use lictor_base::model::time::Now;
-use nix::sys::statvfs::statvfs;
 use serde_json::{Map, Value, json};
 
-pub(in crate::server) fn collect_host_info(now: Now) -> Value {
+use crate::model::time::Now;
+use crate::platform::files::disk_usage;
+
+/// Returns the body of `/v1/agent/host`.
+#[must_use]
+pub fn collect_host_info(now: Now) -> Value {
     let mut errors = Vec::new();
     let mut file = |path: &str| match fs::read_to_string(path) {
         Ok(text) => text,
@@ -125,11 +130,10 @@ fn os_release_value<'a>(text: &'a str, name: &str) -> &'a str {
 
 /// Returns usage statistics for the root file system.
 fn root_disk_usage(mounts: &str) -> nix::Result<Value> {
-    let stats = statvfs("/")?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
-    let (total, free) = (bytes(stats.blocks()), bytes(stats.blocks_available()));
-    let used = total.saturating_sub(bytes(stats.blocks_free()));
-    let (inodes, inodes_free) = (stats.files(), stats.files_free());
+    let usage = disk_usage(Path::new("/"))?;
+    let (total, free) = (usage.total_bytes, usage.available_bytes);
+    let used = total.saturating_sub(usage.free_bytes);
+    let (inodes, inodes_free) = (usage.inodes, usage.free_inodes);
     let inodes_used = inodes.saturating_sub(inodes_free);
     Ok(json!({
         "path": "/",
