@@ -1,13 +1,10 @@
 //! Implements a minimal single-threaded UDP echo server with batched I/O, as a performance
 //! baseline.
 
-use std::io::{self, IoSlice, IoSliceMut, Write};
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, UdpSocket};
-use std::os::fd::AsRawFd;
 
-use nix::sys::socket::{
-    ControlMessage, MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, sendmmsg, setsockopt, sockopt,
-};
+use nix::sys::socket::{setsockopt, sockopt};
 
 /// Prints the bound port and serves until killed. A non-zero `size` makes each reply that long,
 /// starting with the query's header.
@@ -16,6 +13,18 @@ pub(crate) fn serve(size: usize) -> io::Result<()> {
     let _ = setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES);
     let port = socket.local_addr()?.port();
     writeln!(io::stdout(), "{port}")?;
+    echo(&socket, size)
+}
+
+#[cfg(target_os = "linux")]
+fn echo(socket: &UdpSocket, size: usize) -> io::Result<()> {
+    use std::io::{IoSlice, IoSliceMut};
+    use std::os::fd::AsRawFd;
+
+    use nix::sys::socket::{
+        ControlMessage, MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, sendmmsg,
+    };
+
     let fd = socket.as_raw_fd();
     let mut buffers = vec![[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE];
     let mut replies = vec![vec![0; size]; BATCH_SIZE];
@@ -59,7 +68,18 @@ pub(crate) fn serve(size: usize) -> io::Result<()> {
     }
 }
 
+#[cfg(not(target_os = "linux"))]
+fn echo(socket: &UdpSocket, size: usize) -> io::Result<()> {
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX.max(size)];
+    loop {
+        let (length, source) = socket.recv_from(&mut buffer)?;
+        let reply = buffer.get(..if 0 < size { size } else { length }).unwrap_or(&[]);
+        let _ = socket.send_to(reply, source);
+    }
+}
+
 /// Datagrams per system call, the same as in lictor.
+#[cfg(target_os = "linux")]
 const BATCH_SIZE: usize = 32;
 
 const DATAGRAM_BYTES_MAX: usize = 4_096;

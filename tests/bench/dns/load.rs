@@ -1,15 +1,14 @@
 //! Generates batched UDP query load, and counts and validates the responses.
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
-use nix::sys::socket::{
-    ControlMessage, MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, sendmmsg, setsockopt, sockopt,
-};
+use nix::sys::socket::{setsockopt, sockopt};
 
+use crate::batch::{BATCH_SIZE, BatchIo};
 use crate::query::{self, ExpectedResponse};
 use crate::scenarios::QuerySource;
 
@@ -81,19 +80,13 @@ struct UdpClient {
 /// I/O buffers shared by all clients.
 struct BatchBuffers {
     queries: Vec<Vec<u8>>,
-    answers: Vec<Vec<u8>>,
-    headers: MultiHeaders<SockaddrIn>,
+    io: BatchIo,
     received: usize,
 }
 
 impl BatchBuffers {
     fn new() -> Self {
-        Self {
-            queries: vec![Vec::new(); BATCH_SIZE],
-            answers: vec![vec![0; ANSWER_BYTES_MAX]; BATCH_SIZE],
-            headers: MultiHeaders::preallocate(BATCH_SIZE, None),
-            received: 0,
-        }
+        Self { queries: vec![Vec::new(); BATCH_SIZE], io: BatchIo::new(), received: 0 }
     }
 }
 
@@ -116,24 +109,20 @@ impl UdpClient {
         if self.in_flight == 0 {
             return Ok(0);
         }
-        let mut slices: Vec<_> = buffers.answers.iter_mut().map(|a| [IoSliceMut::new(a)]).collect();
-        let (fd, flags) = (self.socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
-        let received = match recvmmsg(fd, &mut buffers.headers, slices.iter_mut(), flags, None) {
-            Ok(received) => received,
-            // A query that caused an ICMP error is counted as lost when it times out.
-            Err(Errno::EAGAIN | Errno::ECONNREFUSED | Errno::EINTR) => return Ok(0),
-            Err(errno) => return Err(errno.into()),
-        };
-        let mut count = 0;
-        for message in received {
+        let mut count = 0_usize;
+        let received = buffers.io.receive(self.socket.as_raw_fd(), |answer| {
             count += 1;
-            stats.bytes += message.bytes as u64;
+            stats.bytes += answer.len() as u64;
             buffers.received += 1;
             if buffers.received.is_multiple_of(VALIDATE_EVERY) {
-                let answer = message.iovs().next().unwrap_or(&[]);
                 let sent = generator.query_for(answer);
                 stats.invalid += u64::from(!query::is_expected(answer, sent, expected));
             }
+        });
+        match received {
+            // A query that caused an ICMP error is counted as lost when it times out.
+            Ok(()) | Err(Errno::EAGAIN | Errno::ECONNREFUSED | Errno::EINTR) => {}
+            Err(errno) => return Err(errno.into()),
         }
         stats.answers += count as u64;
         self.in_flight = self.in_flight.saturating_sub(count);
@@ -155,17 +144,11 @@ impl UdpClient {
             }
             count += 1;
         }
-        let slices: Vec<_> =
-            buffers.queries.iter().take(count).map(|query| [IoSlice::new(query)]).collect();
-        let addresses = [None; BATCH_SIZE];
         let mut sent = 0;
         while sent < count {
-            let rest = addresses.get(sent..count).unwrap_or(&[]);
-            let (fd, flags) = (self.socket.as_raw_fd(), MsgFlags::empty());
-            let control: [ControlMessage<'_>; 0] = [];
-            let slices = slices.iter().skip(sent);
-            match sendmmsg(fd, &mut buffers.headers, slices, rest, control, flags) {
-                Ok(results) => sent += results.count().max(1),
+            let rest = buffers.queries.get(sent..count).unwrap_or(&[]);
+            match buffers.io.send(self.socket.as_raw_fd(), rest) {
+                Ok(accepted) => sent += accepted.max(1),
                 Err(Errno::ECONNREFUSED | Errno::EINTR) => {}
                 Err(errno) => return Err(errno.into()),
             }
@@ -219,13 +202,8 @@ impl QueryGenerator<'_> {
     }
 }
 
-/// Datagrams per system call.
-const BATCH_SIZE: usize = 64;
-
 /// Only one in this many responses is validated.
 const VALIDATE_EVERY: usize = 64;
-
-const ANSWER_BYTES_MAX: usize = 4_096;
 
 /// Size of each socket's kernel receive buffer.
 const RECEIVE_BUFFER_BYTES: usize = 1024 * 1024;

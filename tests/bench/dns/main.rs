@@ -31,6 +31,8 @@ mod process;
 
 mod echo;
 
+mod batch;
+
 mod load;
 
 mod stream;

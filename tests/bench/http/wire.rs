@@ -4,6 +4,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
+#[cfg(target_os = "linux")]
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use socket2::{Domain, Socket, Type};
 
@@ -28,6 +29,7 @@ pub(crate) struct HttpResponse {
 /// A set of connections that are polled together.
 pub(crate) struct ConnectionPool {
     pub(crate) connections: Vec<HttpConnection>,
+    #[cfg(target_os = "linux")]
     epoll: Epoll,
 }
 
@@ -97,15 +99,18 @@ impl HttpConnection {
 impl ConnectionPool {
     /// Opens `count` connections, cycling through the source addresses.
     pub(crate) fn open(target: SocketAddr, count: usize, sources: &[Ipv4Addr]) -> io::Result<Self> {
-        let epoll = Epoll::new(EpollCreateFlags::empty())?;
-        let mut connections = Vec::with_capacity(count);
-        for (number, source) in sources.iter().cycle().take(count).enumerate() {
-            let connection = HttpConnection::open(target, *source)?;
-            let number = u64::try_from(number).map_err(io::Error::other)?;
-            epoll.add(&connection.stream, EpollEvent::new(EpollFlags::EPOLLIN, number))?;
-            connections.push(connection);
+        let sources = sources.iter().cycle().take(count);
+        let connections = sources.map(|source| HttpConnection::open(target, *source));
+        let pool = Self {
+            connections: connections.collect::<io::Result<_>>()?,
+            #[cfg(target_os = "linux")]
+            epoll: Epoll::new(EpollCreateFlags::empty())?,
+        };
+        #[cfg(target_os = "linux")]
+        for (number, connection) in (0..).zip(&pool.connections) {
+            pool.epoll.add(&connection.stream, EpollEvent::new(EpollFlags::EPOLLIN, number))?;
         }
-        Ok(Self { connections, epoll })
+        Ok(pool)
     }
 
     /// Waits up to `wait_ms` for data. Calls `on_response` for each complete response, with the
@@ -115,14 +120,11 @@ impl ConnectionPool {
         wait_ms: u16,
         mut on_response: impl FnMut(&mut HttpConnection, usize, u16, u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut events = [EpollEvent::empty(); 256];
-        let count = match self.epoll.wait(&mut events, EpollTimeout::from(wait_ms)) {
-            Ok(count) => count,
-            Err(nix::errno::Errno::EINTR) => 0,
-            Err(errno) => return Err(errno.into()),
+        let readable = match self.wait_until_readable(wait_ms) {
+            Err(nix::errno::Errno::EINTR) => return Ok(()),
+            result => result?,
         };
-        for event in events.iter().take(count) {
-            let number = usize::try_from(event.data()).map_err(io::Error::other)?;
+        for number in readable {
             let Some(connection) = self.connections.get_mut(number) else { continue };
             connection.fill_buffer()?;
             while let Some((status, index)) = connection.skip_response()? {
@@ -130,6 +132,28 @@ impl ConnectionPool {
             }
         }
         Ok(())
+    }
+
+    /// Returns the positions of the connections that have data.
+    #[cfg(target_os = "linux")]
+    fn wait_until_readable(&self, wait_ms: u16) -> nix::Result<Vec<usize>> {
+        let mut events = [EpollEvent::empty(); 256];
+        let count = self.epoll.wait(&mut events, EpollTimeout::from(wait_ms))?;
+        Ok(events.iter().take(count).filter_map(|event| event.data().try_into().ok()).collect())
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn wait_until_readable(&self, wait_ms: u16) -> nix::Result<Vec<usize>> {
+        use std::os::fd::AsFd as _;
+
+        use nix::poll::{PollFd, PollFlags, poll};
+
+        let fds =
+            self.connections.iter().map(|it| PollFd::new(it.stream.as_fd(), PollFlags::POLLIN));
+        let mut fds: Vec<_> = fds.collect();
+        poll(&mut fds, wait_ms)?;
+        let readable = fds.iter().enumerate().filter(|(_, fd)| fd.any() == Some(true));
+        Ok(readable.map(|(number, _)| number).collect())
     }
 }
 
