@@ -35,6 +35,7 @@
 //! - `dnssec`: signed zones, with BIND's tools and a validating unbound.
 //! - `lookups`: real DNS clients, directly and behind resolvers, against every shape of service.
 //! - `cluster`: the programs in `tests/cluster`.
+//! - `containers`: the tests in `tests/containers`, with Docker and Podman. They need root.
 //! - `page`: the web UI in a browser.
 //! - `prometheus`: that the alerts in the manual fire.
 //! - `disk`, `power`, `open_files`, `operations` and `tests/compat/files`: the agent alone. They
@@ -76,6 +77,8 @@ mod resolver;
 mod snippets;
 
 mod cluster;
+
+mod containers;
 
 mod moving;
 
