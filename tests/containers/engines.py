@@ -168,18 +168,18 @@ class Engine:
             with self.request("DELETE", f"/containers/{container['Id']}?force=1&v=1") as response:
                 response.read()
 
-    def api(self, method, path, body=None):
+    def api(self, method, path, body=None, timeout=machines.PATIENCE):
         """Calls the Docker-compatible API, and returns the decoded response."""
-        with self.request(method, path, body) as response:
+        with self.request(method, path, body, timeout) as response:
             content = response.read()
         assert response.status < 400, (self.name, method, path, response.status, content)
         return json.loads(content or "null")
 
     @contextlib.contextmanager
-    def request(self, method, path, body=None):
+    def request(self, method, path, body=None, timeout=machines.PATIENCE):
         with contextlib.closing(http.client.HTTPConnection("engine")) as connection:
             connection.sock = socket.socket(socket.AF_UNIX)
-            connection.sock.settimeout(machines.PATIENCE)
+            connection.sock.settimeout(timeout)
             connection.sock.connect(str(self.socket))
             connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
             yield connection.getresponse()
