@@ -40,7 +40,12 @@ IMAGE = "localhost/busybox"
 HTTPD = "httpd -f -p 80 -h /www"
 
 
-def main():
+def main(*parallel_classes):
+    """Runs the program's tests. Without arguments, each of `parallel_classes` runs in a process of its own."""
+    if parallel_classes and len(sys.argv) == 1:
+        processes = [subprocess.Popen([sys.executable, sys.argv[0], cls.__name__]) for cls in parallel_classes]
+        exit_codes = [process.wait() for process in processes]
+        sys.exit(int(any(exit_codes)))
     isolate()
     unittest.main()
 
@@ -128,10 +133,20 @@ class Engine:
         return self.process is not None and self.process.poll() is None
 
     def close(self):
-        if self.is_running():
-            self.remove_containers()
-            self.stop()
-        for parent in [*Path("/sys/fs/cgroup").glob(f"*/{self.cgroup}"), Path("/sys/fs/cgroup", self.cgroup)]:
+        try:
+            if self.is_running():
+                self.remove_containers()
+                self.stop()
+        finally:
+            self.remove_cgroups()
+
+    def remove_cgroups(self):
+        root = Path("/sys/fs/cgroup")
+        # With cgroup v1, a frozen process cannot be killed, and would keep the PID namespace from exiting.
+        for state in root.glob(f"freezer/{self.cgroup}/*/freezer.state"):
+            with contextlib.suppress(OSError):
+                state.write_text("THAWED")
+        for parent in [*root.glob(f"*/{self.cgroup}"), root / self.cgroup]:
             for directory, _, _ in os.walk(parent, topdown=False):
                 with contextlib.suppress(OSError):
                     os.rmdir(directory)

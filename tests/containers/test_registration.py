@@ -104,7 +104,7 @@ class Registration:
         self.wait_for_deregistration(agent, "web")
         self.assertEqual(agent.get("agent/checks"), {})
 
-    def test_starting_unhealthy_and_paused_containers_are_not_in_dns(self):
+    def test_starting_and_unhealthy_containers_are_not_in_dns(self):
         agent = self.start_server()
         port = self.run_service("web", *HEALTHCHECK)
 
@@ -119,10 +119,19 @@ class Registration:
         found(lambda: agent.get("health/checks/web"), "the check of the starting container")
         self.assertEqual(ports_in_dns(agent, "web"), [])
         step("exec web touch /tmp/healthy", port)
-        step("pause web")
-        step("unpause web", port)
         step("exec web rm /tmp/healthy")
         step("exec web touch /tmp/healthy", port)
+
+    def test_paused_container_is_not_in_dns(self):
+        agent = self.start_server()
+        # No HEALTHCHECK: Docker 20.10 deadlocks if a container is paused while its HEALTHCHECK starts.
+        port = self.run_service("web")
+        self.wait_for_dns(agent, "web", port)
+        self.engine.cli("pause", "web")
+        self.wait_for_dns(agent, "web")
+        self.assertEqual([check["Status"] for check in agent.get("health/checks/web")], ["critical"])
+        self.engine.cli("unpause", "web")
+        self.wait_for_dns(agent, "web", port)
 
     def test_stop_signal_removes_container_from_dns_and_sighup_does_not(self):
         agent = self.start_server()
@@ -268,4 +277,4 @@ class WithPodman(Registration, engines.EngineTest):
 
 
 if __name__ == "__main__":
-    engines.main()
+    engines.main(WithDocker, WithPodman)
