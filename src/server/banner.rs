@@ -54,6 +54,8 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
 /// `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
 pub(in crate::server) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
     log_listeners(http, dns);
+    // Testcontainers' Consul module waits for exactly this text.
+    print_and_flush_stdout("==> Consul agent running!\n");
     print_and_flush_stdout(&format!(
         "==> ready:{}{}\n",
         format_listener_key_values("http", http),

@@ -344,6 +344,7 @@ fn dev_mode_writes_no_files() {
         .unwrap();
     let mut child = child;
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(child.stdout.take().unwrap()));
+    assert!(lines.any(|line| line.unwrap() == "==> Consul agent running!"));
     assert!(lines.any(|line| line.unwrap().contains("==> ready:")));
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     child.kill().unwrap();
