@@ -78,3 +78,7 @@ pub const DNS_PORT: u16 = 53;
 
 /// The configuration value that selects [`Recursor::System`].
 pub const SYSTEM_RECURSOR: &str = "system";
+
+/// The resolver in Docker's containers. A NAT rule takes its queries to the engine, so they never
+/// reach an agent that listens on port 53 of all addresses.
+pub const DOCKER_RESOLVER: std::net::Ipv4Addr = std::net::Ipv4Addr::new(127, 0, 0, 11);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::forward_config::{
-    DNS_PORT, ForwardConfig, Recursor, RecursorStrategy, SYSTEM_RECURSOR,
+    DNS_PORT, DOCKER_RESOLVER, ForwardConfig, Recursor, RecursorStrategy, SYSTEM_RECURSOR,
 };
 use lictor_base::model::limits::{RECURSOR_TIMEOUT_MAX_MS, RECURSORS_MAX};
 
@@ -65,6 +65,7 @@ pub(crate) fn reject_recursor_loops(
             *listener == address.ip()
                 || (listener.is_unspecified()
                     && address.ip().is_loopback()
+                    && address.ip() != DOCKER_RESOLVER
                     && listener.is_ipv4() == address.is_ipv4())
         };
         if config.ports.dns == Some(address.port()) && config.dns_addrs().iter().any(is_local) {

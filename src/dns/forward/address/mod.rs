@@ -76,7 +76,7 @@ impl ResolverContext {
         self.listeners.iter().any(|listener| {
             let listener_ip = listener.ip().to_canonical();
             let is_reached = if listener_ip.is_unspecified() {
-                is_local && listener_ip.is_ipv4() == ip.is_ipv4()
+                is_local && ip != DOCKER_RESOLVER && listener_ip.is_ipv4() == ip.is_ipv4()
             } else {
                 listener_ip == ip || (ip.is_unspecified() && listener_ip.is_loopback())
             };
