@@ -128,6 +128,11 @@ class Bench:
                 outcomes[self.request_page("web")] += 1
             return outcomes
 
+        if self.engine.name == "podman":
+            # With netavark 1.4, the bridge's MAC address changes as containers come and go, and requests to the other
+            # containers then time out. A container without a service keeps the bridge alive.
+            self.engine.run("idle")
+            engines.isolation.run("ip link set podman0 address 02:00:00:00:00:01")
         old_containers, is_done = [add() for _ in range(3)], threading.Event()
         with ThreadPoolExecutor(1) as pool:
             client = pool.submit(send_requests)
