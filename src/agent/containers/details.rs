@@ -13,7 +13,7 @@ use crate::probe::ProbeResult;
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ContainerSummary {
     pub(super) id: String,
-    /// `running` or `paused`.
+    /// `running`, `paused` or, in Podman, `stopping`.
     #[serde(default)]
     pub(super) state: String,
 }
@@ -123,8 +123,8 @@ impl ContainerDetails {
         self.name.trim_start_matches('/')
     }
 
-    pub(super) fn is_running_or_paused(&self) -> bool {
-        matches!(self.state.status.as_str(), "running" | "paused")
+    pub(super) fn has_process(&self) -> bool {
+        matches!(self.state.status.as_str(), "running" | "paused" | "stopping")
     }
 
     /// Returns the result of the check that mirrors this container.
@@ -136,8 +136,8 @@ impl ContainerDetails {
         };
         let health = self.state.health.as_ref();
         match health.map_or("", |health| &health.status) {
-            _ if self.state.status == "paused" => {
-                ProbeResult::critical(format!("{name} is paused"))
+            _ if self.state.status != "running" => {
+                ProbeResult::critical(format!("{name} is {}", self.state.status))
             }
             "" | "none" => passing("running"),
             "healthy" => passing("healthy"),

@@ -162,8 +162,12 @@ impl ContainerInventory {
     pub(super) fn registrations(&self, now: Now) -> Vec<ContainerRegistration> {
         let registration = |container: &TrackedContainer| {
             let mut registration = container.run.as_ref()?.registration.clone();
-            if container.stop_requested_at.is_some_and(|at| now < at.after(STOP_DURATION_MAX)) {
-                let output = format!("{} is stopping", registration.name);
+            let is_stopping =
+                container.stop_requested_at.is_some_and(|at| now < at.after(STOP_DURATION_MAX));
+            // The list is enough to exclude a container, even if its inspection hangs.
+            let state = if is_stopping { "stopping" } else { &container.listed_state };
+            if matches!(state, "paused" | "stopping") {
+                let output = format!("{} is {state}", registration.name);
                 registration.state = ProbeResult::critical(output);
             }
             Some(registration)
@@ -178,7 +182,7 @@ impl ContainerInventory {
 
 impl ContainerRun {
     fn new(details: ContainerDetails, context: &LabelContext) -> Option<Self> {
-        if !details.is_running_or_paused() {
+        if !details.has_process() {
             return None;
         }
         let services = match build_services(&details, context) {

@@ -200,6 +200,15 @@ fn response_from_before_an_exit_is_discarded() {
 }
 
 #[test]
+fn paused_container_is_critical_although_its_inspection_hangs() {
+    let mut engine = ScriptedEngine::default();
+    engine.list(&["a"]);
+    engine.inspect("a", &container(WEB));
+    engine.0.compare_with_list(vec![ContainerSummary { id: "a".into(), state: "paused".into() }]);
+    assert_eq!(engine.outputs(Now(0)), ["c1 is paused"]);
+}
+
+#[test]
 fn failed_inspection_removes_nothing() {
     let mut engine = ScriptedEngine::default();
     engine.list(&["a"]);

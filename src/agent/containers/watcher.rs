@@ -26,7 +26,7 @@ use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent
 use crate::containers::inventory::ContainerInventory;
 use crate::containers::labels::LabelContext;
 use crate::containers::{ContainerFeed, ContainerList};
-use crate::probe::engine::{DOCKER_SOCKET, EngineClient, EngineKind, join_url};
+use crate::probe::engine::{DOCKER_SOCKET, EngineApi, EngineClient, EngineKind, join_url};
 
 impl ContainerFeed {
     /// Follows the engine until `stop` is cancelled. Returns after the first comparison or failure,
@@ -124,7 +124,7 @@ impl EngineWatcher {
                         self.inventory.expire_registered();
                     }
                     schedule.list_due = schedule.full_comparison_due;
-                    listing.push(list_containers(client, &api.root));
+                    listing.push(list_containers(client, &api));
                 }
                 Some(result) = listing.next() => {
                     let (list, elapsed) = result?;
@@ -196,16 +196,18 @@ fn find_engine(configured: &str) -> String {
     format!("unix://{}", socket.unwrap_or_else(|| DOCKER_SOCKET.into()).display())
 }
 
-/// Lists the running and paused containers, and returns how long the engine took.
+/// Lists the containers that have a process, and returns how long the engine took.
 async fn list_containers(
     client: &EngineClient,
-    root: &Url,
+    api: &EngineApi,
 ) -> Result<(Vec<ContainerSummary>, Duration), String> {
-    let mut url = join_url(root, &["containers", "json"]);
+    let filters = match api.kind {
+        EngineKind::Docker => r#"{"status":["running","paused"]}"#,
+        EngineKind::Podman => r#"{"status":["running","paused","stopping"]}"#,
+    };
+    let mut url = join_url(&api.root, &["containers", "json"]);
     // Without `all`, Podman omits paused containers.
-    url.query_pairs_mut()
-        .append_pair("all", "1")
-        .append_pair("filters", r#"{"status":["running","paused"]}"#);
+    url.query_pairs_mut().append_pair("all", "1").append_pair("filters", filters);
     let started = Instant::now();
     Ok((fetch_json(client, url).await?, started.elapsed()))
 }
@@ -259,11 +261,11 @@ const LIST_DELAY: Duration = Duration::from_millis(50);
 
 const FULL_COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
 
-const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-/// The pause between polls as a multiple of the time that a list takes. It keeps the engine 98 %
+/// The pause between polls as a multiple of the time that a list takes. It keeps the engine 95 %
 /// idle however many containers there are.
-const POLL_IDLE_FACTOR: u32 = 50;
+const POLL_IDLE_FACTOR: u32 = 20;
 
 const INSPECTIONS_RUNNING_MAX: usize = 16;
 
