@@ -104,7 +104,27 @@ fn published_ports_follow_registrator() {
         "80/tcp>:8080 $SERVICE_NAME=web SERVICE_NAME=",
         "host 80/tcp SERVICE_NAME=web SERVICE_CHECK_HTTPS=/ SERVICE_CHECK_HTTPS_METHOD=head",
     ];
-    expect![[r#""#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
+    expect![[r#"
+        80/tcp>0.0.0.0:8080
+        80/tcp>0.0.0.0:8080 SERVICE_NAME=web SERVICE_TAGS=a,b\,c, traefik.enable=true
+          n1:c1:80 web :8080 #a #b,c #traefik.enable=true
+        80/tcp>:8080 443/tcp>127.0.0.1:8443 SERVICE_NAME=web SERVICE_ID=w SERVICE_443_NAME=tls
+          w:443 tls 127.0.0.1:8443
+          w:80 web-80 :8080
+        80/tcp>:8080 81/tcp>:8081 SERVICE_NAME=web SERVICE_81_IGNORE=true SERVICE_CHECK_HTTP=/up
+          n1:c1:80 web-80 :8080 GET http://10.0.0.1:8080/up
+        53/tcp>:5353 53/udp>:5354 SERVICE_53_NAME=dns SERVICE_CHECK_TCP=true
+          n1:c1:53 dns :5353 tcp 10.0.0.1:5353
+          n1:c1:53:udp dns :5354 #udp
+        80/tcp>:8080 $SERVICE_NAME=old service_name=new $SERVICE_PASSWORD=x SERVICE_Region=eu
+          n1:c1:80 new :8080 region=eu
+        80/tcp>:8080 $SERVICE_NAME=web $SERVICE_CHECK_GRPC=true SERVICE_CHECK_TTL=30s
+          n1:c1:80 web :8080 grpc 10.0.0.1:8080 Ttl { ttl: 30s }
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_IGNORE=yes
+        80/tcp>:8080 $SERVICE_NAME=web SERVICE_NAME=
+        host 80/tcp SERVICE_NAME=web SERVICE_CHECK_HTTPS=/ SERVICE_CHECK_HTTPS_METHOD=head
+          n1:c1:80 web :80 HEAD https://10.0.0.1:80/
+    "#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
 }
 
 #[test]
@@ -115,7 +135,16 @@ fn internal_addresses_use_exposed_and_named_ports() {
         "SERVICE_NAME=worker",
         "SERVICE_NAME=worker SERVICE_CHECK_TCP=true",
     ];
-    expect![[r#""#]].assert_eq(&format_cases(ContainerAddress::Internal, &cases));
+    expect![[r#"
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTTP=/
+          n1:c1:80 web 172.17.0.2:80 GET http://172.17.0.2:80/
+        80/tcp SERVICE_9000_NAME=admin
+          n1:c1:9000 admin 172.17.0.2:9000
+        SERVICE_NAME=worker
+          n1:c1:0 worker 172.17.0.2:0
+        SERVICE_NAME=worker SERVICE_CHECK_TCP=true
+          skipped: its check needs a port; name one with `SERVICE_<port>_NAME`
+    "#]].assert_eq(&format_cases(ContainerAddress::Internal, &cases));
 }
 
 #[test]
@@ -131,7 +160,26 @@ fn bad_label_skips_the_container() {
         "80/tcp>:8080 SERVICE_NAME=web SERVICE_A.B=c",
         "80/tcp>:8080 SERVICE_NAME=Consul",
     ];
-    expect![[r#""#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
+    expect![[r#"
+        80/tcp SERVICE_NAME=web
+          skipped: it has a service name, but no published port for it; publish one with `-p`, or set `containers.address` to `internal`
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_SCRIPT=true
+          skipped: `SERVICE_CHECK_SCRIPT` would run a program; use a HEALTHCHECK instead
+        80/tcp>:8080 SERVICE_NAME=web $SERVICE_80_CHECK_CMD=true
+          skipped: `SERVICE_80_CHECK_CMD` would run a program; use a HEALTHCHECK instead
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTTP=@127.0.0.1:1/
+          skipped: `SERVICE_CHECK_HTTP` must be a path that starts with `/`
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTPP=/
+          skipped: `SERVICE_CHECK_HTPP` is not a known check setting
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_TCP=1 SERVICE_CHECK_INTERVAL=5
+          skipped: `SERVICE_CHECK_INTERVAL` must be a duration such as `10s`
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_TCP=1 SERVICE_CHECK_INITIAL_STATUS=up
+          skipped: Status for checks must 'passing', 'warning', 'critical'
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_A.B=c
+          skipped: Invalid Service Meta: Couldn't load metadata pair ('a.b', 'c'): Key contains invalid characters
+        80/tcp>:8080 SERVICE_NAME=Consul
+          skipped: the service `consul` is reserved for the servers
+    "#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
     let range: Vec<String> = (1..=129).map(|port| format!("{port}/tcp>:{port}")).collect();
     let many = details(&container(&format!("SERVICE_NAME=web {}", range.join(" "))));
     let error = build_services(&many, &context(ContainerAddress::Published)).unwrap_err();
