@@ -14,8 +14,8 @@ use crate::{AgentError, AgentOptions, DefinitionSource, LocalCheck, LocalView, S
 /// Makes the view's container services match `list`, and returns a message for each container that
 /// is skipped. The services register with `token`.
 ///
-/// A service that is already registered keeps its ID and the results of its checks. A restarted
-/// container starts over, because earlier results say nothing about its new process.
+/// A service that is already registered keeps its ID and the results of its checks. The checks of a
+/// restarted container are reset, because earlier results do not apply to the new process.
 pub(crate) fn apply_containers(
     local: &mut LocalView,
     list: &ContainerList,

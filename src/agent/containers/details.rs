@@ -26,7 +26,7 @@ pub(super) struct ContainerDetails {
     name: String,
     pub(super) state: RunState,
     pub(super) config: ImageSettings,
-    pub(super) host_config: HostSettings,
+    host_config: HostSettings,
     pub(super) network_settings: NetworkSettings,
 }
 
@@ -69,8 +69,8 @@ pub(super) struct ImageSettings {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct HostSettings {
-    pub(super) network_mode: String,
+struct HostSettings {
+    network_mode: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -121,6 +121,10 @@ pub(super) struct EventActor {
 impl ContainerDetails {
     pub(super) fn name(&self) -> &str {
         self.name.trim_start_matches('/')
+    }
+
+    pub(super) fn is_on_host_network(&self) -> bool {
+        self.host_config.network_mode == "host"
     }
 
     pub(super) fn has_process(&self) -> bool {

@@ -28,6 +28,8 @@ struct TrackedContainer {
     run: Option<ContainerRun>,
     /// When the container was sent its stop signal.
     stop_requested_at: Option<Now>,
+    /// The latest signal, if it arrived before an inspection revealed the stop signal.
+    early_signal: Option<(u64, Now)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +49,7 @@ struct ContainerRun {
 }
 
 impl ContainerInventory {
-    /// Records an event, and returns whether it calls for a comparison with the engine's list.
+    /// Records an event, and returns whether it requires a comparison with the engine's list.
     ///
     /// A stop signal takes effect at once, because neither the list nor an inspection shows it. An
     /// exit does too, because the engine may be slow to answer while it cleans up.
@@ -74,11 +76,13 @@ impl ContainerInventory {
                 let signal = attribute("signal").and_then(|signal| signal.parse().ok());
                 if signal.is_some() && [Some(SIGKILL), Some(SIGTERM), own].contains(&signal) {
                     container.stop_requested_at = Some(now);
+                } else if container.run.is_none() {
+                    container.early_signal = signal.map(|signal| (signal, now));
                 }
             }
             // Podman reports a restart when it begins, Docker when it is complete.
             "restart" if engine == EngineKind::Podman => container.stop_requested_at = Some(now),
-            "start" => container.stop_requested_at = None,
+            "start" => (container.stop_requested_at, container.early_signal) = (None, None),
             "die" | "died" => {
                 (container.run, container.stop_requested_at) = (None, None);
                 if container.inspection == Inspection::InProgress {
@@ -143,6 +147,11 @@ impl ContainerInventory {
                 let before = container.run.as_ref();
                 if before.is_some_and(|run| run.started_at != details.state.started_at) {
                     container.stop_requested_at = None;
+                }
+                if let Some((signal, at)) = container.early_signal.take()
+                    && details.stop_signal() == Some(signal)
+                {
+                    container.stop_requested_at = Some(at);
                 }
                 (container.run, container.failures) = (ContainerRun::new(details, context), 0);
             }

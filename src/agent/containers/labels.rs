@@ -36,28 +36,27 @@ pub(super) fn build_services(
     context: &LabelContext,
 ) -> Result<Vec<ServiceDefinition>, String> {
     let settings = ContainerSettings::read(container);
-    let is_named = |port: &Option<u16>| settings.for_port(*port).is_registered();
-    if !settings.0.keys().any(is_named) {
+    if !settings.0.keys().any(|port| settings.is_registered(*port)) {
         return Ok(Vec::new());
+    }
+    if SETTINGS_MAX < settings.0.values().map(|port| port.0.len()).sum() {
+        return Err(format!("it has more than {SETTINGS_MAX} `SERVICE_*` settings"));
     }
     let endpoints = find_endpoints(container, &settings, context)?;
     let mut services = Vec::new();
-    for endpoint in &endpoints {
-        let settings = settings.for_port(Some(endpoint.port.number));
-        if !settings.is_registered() {
-            continue;
-        }
+    for endpoint in endpoints.iter().filter(|it| settings.is_registered(Some(it.port.number))) {
         if services.len() == CONTAINER_SERVICES_MAX {
             return Err(format!(
                 "it defines more than {CONTAINER_SERVICES_MAX} services; name single ports with \
                  `SERVICE_<port>_NAME`"
             ));
         }
+        let settings = settings.for_port(endpoint.port.number);
         let has_siblings = 1 < endpoints.len();
         let source = ServiceSource { container, context, endpoint, settings, has_siblings };
         services.push(source.build()?);
     }
-    let is_ignored = |it: &Endpoint| settings.for_port(Some(it.port.number)).is_on("ignore");
+    let is_ignored = |it: &Endpoint| settings.is_ignored(Some(it.port.number));
     if services.is_empty() && !endpoints.iter().any(is_ignored) {
         return Err("it has a service name, but no published port for it; publish one with `-p`, \
                     or set `containers.address` to `internal`"
@@ -86,27 +85,36 @@ impl<'a> ContainerSettings<'a> {
     /// Reads the settings. A label overrides a variable, and an empty value clears an image's.
     fn read(container: &'a ContainerDetails) -> Self {
         let variables = container.config.env.iter().flatten().filter_map(|it| it.split_once('='));
-        let variables = variables.filter(|(name, _)| name.starts_with("SERVICE_"));
-        let labels = container.config.labels.iter().flatten();
+        // In reverse order, `SERVICE_NAME` overrides an image's `SERVICE_name`.
+        let labels = container.config.labels.iter().flatten().rev();
         let all = (variables.map(|(name, text)| (name, text, false)))
             .chain(labels.map(|(name, text)| (name.as_str(), text.as_str(), true)));
         let mut by_port: BTreeMap<_, PortSettings<'_>> = BTreeMap::new();
         for (name, text, is_label) in all {
-            let lowercase = name.to_ascii_lowercase();
-            let Some(key) = lowercase.strip_prefix("service_") else { continue };
+            let Some(key) = name.strip_prefix("SERVICE_") else { continue };
             let (port, key) = (key.split_once('_'))
                 .and_then(|(port, rest)| Some((Some(port.parse().ok()?), rest)))
                 .unwrap_or((None, key));
             let is_per_port = port.is_some();
             let value = LabelValue { name, text: text.trim(), is_label, is_per_port };
-            by_port.entry(port).or_default().0.insert(key.to_owned(), value);
+            by_port.entry(port).or_default().0.insert(key.to_ascii_lowercase(), value);
         }
         Self(by_port)
     }
 
-    fn for_port(&self, port: Option<u16>) -> PortSettings<'a> {
+    fn is_registered(&self, port: Option<u16>) -> bool {
+        let name = [port, None].iter().find_map(|port| self.0.get(port)?.text("name"));
+        name.is_some_and(|name| !name.is_empty()) && !self.is_ignored(port)
+    }
+
+    /// A per-port setting of an image cannot undo the operator's `SERVICE_IGNORE`.
+    fn is_ignored(&self, port: Option<u16>) -> bool {
+        [port, None].iter().any(|port| self.0.get(port).is_some_and(|it| it.is_on("ignore")))
+    }
+
+    fn for_port(&self, port: u16) -> PortSettings<'a> {
         let mut merged = self.0.get(&None).cloned().unwrap_or_default();
-        merged.0.extend(self.0.get(&port).cloned().unwrap_or_default().0);
+        merged.0.extend(self.0.get(&Some(port)).cloned().unwrap_or_default().0);
         merged.0.retain(|_, value| !value.text.is_empty());
         merged
     }
@@ -119,23 +127,19 @@ impl<'a> PortSettings<'a> {
 
     fn is_on(&self, key: &str) -> bool {
         let is_off =
-            |text: &str| ["false", "no", "0"].iter().any(|it| text.eq_ignore_ascii_case(it));
+            |text: &str| ["", "false", "no", "0"].iter().any(|it| text.eq_ignore_ascii_case(it));
         self.text(key).is_some_and(|text| !is_off(text))
-    }
-
-    fn is_registered(&self) -> bool {
-        self.0.contains_key("name") && !self.is_on("ignore")
     }
 }
 
 /// A port inside a container.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct InnerPort {
+struct ContainerPort {
     number: u16,
     is_udp: bool,
 }
 
-impl InnerPort {
+impl ContainerPort {
     /// Parses a string such as `80/tcp`.
     fn parse(text: &str) -> Option<Self> {
         let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
@@ -146,10 +150,10 @@ impl InnerPort {
 
 /// The address at which clients reach a port of a container.
 struct Endpoint {
-    port: InnerPort,
+    port: ContainerPort,
     /// `None` for the node's address.
     address: Option<IpAddr>,
-    outer_port: u16,
+    service_port: u16,
 }
 
 fn find_endpoints(
@@ -159,35 +163,38 @@ fn find_endpoints(
 ) -> Result<Vec<Endpoint>, String> {
     let bindings = container.network_settings.ports.iter().flatten();
     let address = match context.config.address {
-        _ if container.host_config.network_mode == "host" => None,
+        _ if container.is_on_host_network() => None,
         ContainerAddress::Internal => Some(internal_address(container, &context.config.network)?),
         ContainerAddress::Published => {
             let published = bindings.filter_map(|(port, bindings)| {
-                published_endpoint(InnerPort::parse(port)?, bindings.as_ref()?, context)
+                published_endpoint(ContainerPort::parse(port)?, bindings.as_ref()?, context)
             });
             return Ok(published.collect());
         }
     };
     let exposed = container.config.exposed_ports.iter().flatten().map(|(port, _)| port);
     let exposed = exposed.chain(bindings.map(|(port, _)| port));
-    let mut ports: BTreeSet<_> = exposed.filter_map(|port| InnerPort::parse(port)).collect();
+    let mut ports: BTreeSet<_> = exposed.filter_map(|port| ContainerPort::parse(port)).collect();
     for (port, port_settings) in &settings.0 {
         if let Some(number) = *port
             && port_settings.0.contains_key("name")
-            && !ports.contains(&InnerPort { number, is_udp: true })
+            && !ports.contains(&ContainerPort { number, is_udp: true })
         {
-            ports.insert(InnerPort { number, is_udp: false });
+            ports.insert(ContainerPort { number, is_udp: false });
         }
     }
     if ports.is_empty() {
-        ports.insert(InnerPort { number: 0, is_udp: false });
+        ports.insert(ContainerPort { number: 0, is_udp: false });
     }
-    Ok(ports.into_iter().map(|port| Endpoint { port, address, outer_port: port.number }).collect())
+    Ok(ports
+        .into_iter()
+        .map(|port| Endpoint { port, address, service_port: port.number })
+        .collect())
 }
 
 /// Chooses among the bindings of a port. Docker has one for each address family.
 fn published_endpoint(
-    port: InnerPort,
+    port: ContainerPort,
     bindings: &[PortBinding],
     context: &LabelContext,
 ) -> Option<Endpoint> {
@@ -195,10 +202,10 @@ fn published_endpoint(
         Some((binding.host_ip.parse::<IpAddr>().ok(), binding.host_port.parse().ok()?))
     });
     let is_other_family = |ip: IpAddr| ip.is_ipv4() != context.node_address.is_ipv4();
-    let (ip, outer_port) = parsed.min_by_key(|(ip, _)| {
+    let (ip, service_port) = parsed.min_by_key(|(ip, _)| {
         (ip.is_some_and(|ip| ip.is_loopback()), ip.is_some_and(is_other_family))
     })?;
-    Some(Endpoint { port, address: ip.filter(|ip| !ip.is_unspecified()), outer_port })
+    Some(Endpoint { port, address: ip.filter(|ip| !ip.is_unspecified()), service_port })
 }
 
 fn internal_address(container: &ContainerDetails, network: &str) -> Result<IpAddr, String> {
@@ -224,7 +231,7 @@ struct ServiceSource<'a> {
 
 impl ServiceSource<'_> {
     fn build(&self) -> Result<ServiceDefinition, String> {
-        let InnerPort { number, is_udp } = self.endpoint.port;
+        let ContainerPort { number, is_udp } = self.endpoint.port;
         let udp = if is_udp { ":udp" } else { "" };
         let with_suffix = |key: &str, suffix: String| {
             let value = self.settings.0.get(key)?;
@@ -239,7 +246,7 @@ impl ServiceSource<'_> {
             "ID": id,
             "Name": with_suffix("name", format!("-{number}")),
             "Address": self.endpoint.address,
-            "Port": self.endpoint.outer_port,
+            "Port": self.endpoint.service_port,
             "Tags": self.tags(),
             "Meta": self.meta()?,
             "Checks": self.checks()?,
@@ -296,7 +303,7 @@ impl ServiceSource<'_> {
     fn checks(&self) -> Result<Vec<Value>, String> {
         let settings = &self.settings;
         let ip = self.endpoint.address.unwrap_or(self.context.node_address);
-        let target = SocketAddr::new(ip, self.endpoint.outer_port);
+        let target = SocketAddr::new(ip, self.endpoint.service_port);
         let mut checks = Vec::new();
         for scheme in ["http", "https"] {
             let Some(path) = settings.0.get(&format!("check_{scheme}")) else { continue };
@@ -305,8 +312,13 @@ impl ServiceSource<'_> {
                 return Err(format!("`{}` must be a path that starts with `/`", path.name));
             }
             let method = settings.text(&format!("check_{scheme}_method"));
+            let method = method.unwrap_or("GET").to_ascii_uppercase();
+            // On the host's network, a label can name the port of any program.
+            if self.container.is_on_host_network() && !matches!(method.as_str(), "GET" | "HEAD") {
+                return Err("on the host's network, a check must use GET or HEAD".to_owned());
+            }
             let url = format!("{scheme}://{target}{}", path.text);
-            checks.push(json!({ "HTTP": url, "Method": method.map(str::to_ascii_uppercase) }));
+            checks.push(json!({ "HTTP": url, "Method": method }));
         }
         if settings.is_on("check_tcp") {
             checks.push(json!({ "TCP": target }));
@@ -403,5 +415,8 @@ const CHECK_KEYS: [&str; 13] = [
     "deregister_after",
     "tls_skip_verify",
 ];
+
+/// Enough for several settings on each port of the largest container.
+const SETTINGS_MAX: usize = 8 * CONTAINER_SERVICES_MAX;
 
 const CHECK_INTERVAL_DEFAULT: &str = "10s";

@@ -98,9 +98,9 @@ fn published_ports_follow_registrator() {
         "80/tcp>:8080 443/tcp>127.0.0.1:8443 SERVICE_NAME=web SERVICE_ID=w SERVICE_443_NAME=tls",
         "80/tcp>:8080 81/tcp>:8081 SERVICE_NAME=web SERVICE_81_IGNORE=true SERVICE_CHECK_HTTP=/up",
         "53/tcp>:5353 53/udp>:5354 SERVICE_53_NAME=dns SERVICE_CHECK_TCP=true",
-        "80/tcp>:8080 $SERVICE_NAME=old service_name=new $SERVICE_PASSWORD=x SERVICE_Region=eu",
+        "80/tcp>:8080 $SERVICE_NAME=old SERVICE_NAME=new SERVICE_name=image $SERVICE_PASSWORD=x SERVICE_Region=eu",
         "80/tcp>:8080 $SERVICE_NAME=web $SERVICE_CHECK_GRPC=true SERVICE_CHECK_TTL=30s",
-        "80/tcp>:8080 SERVICE_NAME=web SERVICE_IGNORE=yes",
+        "80/tcp>:8080 SERVICE_NAME=web SERVICE_IGNORE=yes $SERVICE_80_IGNORE=false",
         "80/tcp>:8080 $SERVICE_NAME=web SERVICE_NAME=",
         "host 80/tcp SERVICE_NAME=web SERVICE_CHECK_HTTPS=/ SERVICE_CHECK_HTTPS_METHOD=head",
     ];
@@ -116,11 +116,11 @@ fn published_ports_follow_registrator() {
         53/tcp>:5353 53/udp>:5354 SERVICE_53_NAME=dns SERVICE_CHECK_TCP=true
           n1:c1:53 dns :5353 tcp 10.0.0.1:5353
           n1:c1:53:udp dns :5354 #udp
-        80/tcp>:8080 $SERVICE_NAME=old service_name=new $SERVICE_PASSWORD=x SERVICE_Region=eu
+        80/tcp>:8080 $SERVICE_NAME=old SERVICE_NAME=new SERVICE_name=image $SERVICE_PASSWORD=x SERVICE_Region=eu
           n1:c1:80 new :8080 region=eu
         80/tcp>:8080 $SERVICE_NAME=web $SERVICE_CHECK_GRPC=true SERVICE_CHECK_TTL=30s
           n1:c1:80 web :8080 grpc 10.0.0.1:8080 Ttl { ttl: 30s }
-        80/tcp>:8080 SERVICE_NAME=web SERVICE_IGNORE=yes
+        80/tcp>:8080 SERVICE_NAME=web SERVICE_IGNORE=yes $SERVICE_80_IGNORE=false
         80/tcp>:8080 $SERVICE_NAME=web SERVICE_NAME=
         host 80/tcp SERVICE_NAME=web SERVICE_CHECK_HTTPS=/ SERVICE_CHECK_HTTPS_METHOD=head
           n1:c1:80 web :80 HEAD https://10.0.0.1:80/
@@ -144,7 +144,8 @@ fn internal_addresses_use_exposed_and_named_ports() {
           n1:c1:0 worker 172.17.0.2:0
         SERVICE_NAME=worker SERVICE_CHECK_TCP=true
           skipped: its check needs a port; name one with `SERVICE_<port>_NAME`
-    "#]].assert_eq(&format_cases(ContainerAddress::Internal, &cases));
+    "#]]
+    .assert_eq(&format_cases(ContainerAddress::Internal, &cases));
 }
 
 #[test]
@@ -158,6 +159,7 @@ fn bad_label_skips_the_container() {
         "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_TCP=1 SERVICE_CHECK_INTERVAL=5",
         "80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_TCP=1 SERVICE_CHECK_INITIAL_STATUS=up",
         "80/tcp>:8080 SERVICE_NAME=web SERVICE_A.B=c",
+        "host SERVICE_8500_NAME=a SERVICE_CHECK_HTTP=/ SERVICE_CHECK_HTTP_METHOD=PUT",
         "80/tcp>:8080 SERVICE_NAME=Consul",
     ];
     expect![[r#"
@@ -177,6 +179,8 @@ fn bad_label_skips_the_container() {
           skipped: Status for checks must 'passing', 'warning', 'critical'
         80/tcp>:8080 SERVICE_NAME=web SERVICE_A.B=c
           skipped: Invalid Service Meta: Couldn't load metadata pair ('a.b', 'c'): Key contains invalid characters
+        host SERVICE_8500_NAME=a SERVICE_CHECK_HTTP=/ SERVICE_CHECK_HTTP_METHOD=PUT
+          skipped: on the host's network, a check must use GET or HEAD
         80/tcp>:8080 SERVICE_NAME=Consul
           skipped: the service `consul` is reserved for the servers
     "#]].assert_eq(&format_cases(ContainerAddress::Published, &cases));
@@ -223,6 +227,15 @@ fn only_a_stop_signal_makes_a_container_critical() {
         assert_eq!(engine.outputs(Now(599_000)), [format!("c1 is {output}")]);
         assert_eq!(engine.outputs(Now(600_000)), ["c1 is running"]);
     }
+}
+
+#[test]
+fn stop_signal_before_the_first_inspection_is_noticed() {
+    let mut engine = ScriptedEngine::default();
+    engine.list(&["a"]);
+    engine.event("kill", "3");
+    engine.inspect("a", &container(WEB));
+    assert_eq!(engine.outputs(Now(0)), ["c1 is stopping"]);
 }
 
 #[test]
@@ -385,6 +398,20 @@ async fn restart_keeps_results_and_maintenance_but_no_definition() {
 
     let (harness, _update) = start_agent(&[], options());
     assert_eq!(*harness.agent.local(), crate::LocalView::default());
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn container_does_not_take_a_persisted_check_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = || HarnessOptions { data_dir: Some(dir.path()), ..HarnessOptions::default() };
+    let (harness, _update) = start_agent(&[], options());
+    harness.agent.register_check(ttl_check("service:w", 10)).await.unwrap();
+    harness.shutdown().await;
+    let (harness, _update) = start_agent(&[&container(WEB)], options());
+    let local = harness.agent.local();
+    assert_eq!(local.checks[&check_id("service:w")].origin, DefinitionSource::Http);
+    assert!(local.services.is_empty());
     harness.shutdown().await;
 }
 

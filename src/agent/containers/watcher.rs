@@ -87,7 +87,7 @@ impl EngineWatcher {
             let Err(error) = self.follow(&EngineClient::for_containers(&host)).await;
             let error = format!("cannot reach the container engine at {host}: {error}");
             if self.is_connected.replace(false) != Some(false) {
-                tracing::warn!("{error}; its services stay as they are");
+                tracing::warn!("{error}; its services remain registered");
             }
             self.publish(Some(error));
             sleep(RECONNECT_DELAY).await;
@@ -109,7 +109,7 @@ impl EngineWatcher {
             queue: VecDeque::new(),
         };
         let (mut listing, mut inspections) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let mut has_list = false;
+        let (mut has_list, partial_list_due) = (false, Instant::now() + STARTUP_WAIT_MAX * 4 / 5);
         loop {
             tokio::select! {
                 batch = events.next_batch() => {
@@ -131,11 +131,14 @@ impl EngineWatcher {
                     schedule.queue.extend(self.inventory.compare_with_list(list));
                     has_list = true;
                     // Podman sends no event when a container is asked to stop, so poll.
-                    let is_in_use = self.inventory.has_services() || !schedule.queue.is_empty();
+                    let is_in_use = self.inventory.has_services() || !schedule.queue.is_empty()
+                        || !inspections.is_empty();
                     if api.kind == EngineKind::Podman && is_in_use {
-                        schedule.list_within(POLL_INTERVAL_MIN.max(elapsed * POLL_IDLE_FACTOR));
+                        let pause = (elapsed * POLL_IDLE_FACTOR).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
+                        schedule.list_within(pause);
                     }
                 }
+                () = sleep_until(partial_list_due), if has_list && self.is_connected.is_none() => {}
                 Some((id, result)) = inspections.next() => {
                     let (id, result): (String, Result<_, _>) = (id, result);
                     let delay = if result.is_ok() { LIST_DELAY } else { RECONNECT_DELAY };
@@ -149,8 +152,10 @@ impl EngineWatcher {
             {
                 inspections.push(inspect_container(client, &api.root, id));
             }
-            // The very first list must be complete, because it replaces what the catalog has.
-            if has_list && (inspections.is_empty() || self.is_connected.is_some()) {
+            // The very first list replaces what the catalog has, so wait for its inspections, but
+            // not for so long that one hung container makes the agent start without the others.
+            let is_due = self.is_connected.is_some() || partial_list_due <= Instant::now();
+            if has_list && (inspections.is_empty() || is_due) {
                 if self.is_connected.replace(true) != Some(true) {
                     let engine = api.kind.as_str();
                     tracing::info!(
@@ -164,7 +169,7 @@ impl EngineWatcher {
         }
     }
 
-    /// Returns whether any of the events calls for a comparison.
+    /// Returns whether any of the events requires a comparison.
     fn record_events(&mut self, events: &[EngineEvent]) -> bool {
         let mut is_relevant = false;
         for event in events {
@@ -227,7 +232,7 @@ async fn fetch_json<T: DeserializeOwned>(client: &EngineClient, url: Url) -> Res
 
 async fn within_timeout<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let result = timeout(REQUEST_TIMEOUT, request).await;
-    result.unwrap_or_else(|_| Err(format!("no answer within {}", GoDuration(REQUEST_TIMEOUT))))
+    result.unwrap_or_else(|_| Err(format!("no response within {}", GoDuration(REQUEST_TIMEOUT))))
 }
 
 /// The response to `GET /events`, which has one JSON object per line.
@@ -261,10 +266,12 @@ const LIST_DELAY: Duration = Duration::from_millis(50);
 
 const FULL_COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
 
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// The pause between polls as a multiple of the time that a list takes. It keeps the engine 95 %
-/// idle however many containers there are.
+/// Half of the default grace period of a stop.
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The pause between polls as a multiple of the time that a list takes.
 const POLL_IDLE_FACTOR: u32 = 20;
 
 const INSPECTIONS_RUNNING_MAX: usize = 16;

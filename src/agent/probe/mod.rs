@@ -79,6 +79,8 @@ pub(crate) struct NetworkProber {
 #[derive(Debug)]
 struct ProbeClients {
     connector: ProbeConnector,
+    /// For the HTTP checks of containers, whose labels must not make use of the agent's certificate.
+    anonymous_connector: ProbeConnector,
     docker: DockerClient,
     /// Name or path of the `systemctl` program, used by OS service checks.
     systemctl: String,
@@ -98,6 +100,10 @@ impl NetworkProber {
         let shared = ProbeClients {
             docker: DockerClient::new(docker_host, connector.resolver.clone()),
             systemctl: systemctl.to_owned(),
+            anonymous_connector: ProbeConnector {
+                resolver: connector.resolver.clone(),
+                agent_tls: lictor_base::tls::AgentTls::default(),
+            },
             connector,
         };
         Self { shared: Arc::new(shared) }
@@ -149,6 +155,8 @@ impl ProbeClients {
                     timeout: time_limit,
                     output_bytes_max,
                 };
+                let connector =
+                    if *stays_at_origin { &self.anonymous_connector } else { connector };
                 http::run(&request, connector).await
             }
             Probe::Tcp { address, tls, .. } => {

@@ -357,13 +357,23 @@ fn restore_local_view(
     // take precedence over persisted API registrations.
     local::upsert_configured_services(&mut view, files.services, options.script_policy)?;
     restore_services(&mut view, persisted.services, options);
+    // Containers come after all other definitions, whose IDs they must not take, except for the
+    // checks that need a container's service, such as its maintenance check.
+    let is_ready = |check: &CheckDefinition| {
+        check.service_id.as_ref().is_none_or(|id| view.services.contains_key(id))
+    };
+    let (file_checks, late_file_checks): (Vec<_>, _) = files.checks.into_iter().partition(is_ready);
+    let (api_checks, late_api_checks): (Vec<_>, _) =
+        persisted.checks.into_iter().partition(is_ready);
+    local::upsert_configured_checks(&mut view, file_checks, options.script_policy)?;
+    restore_checks(&mut view, api_checks, options);
     apply_containers(&mut view, containers, &files.container_token, options);
     warn_about_orphaned_checks(&local::upsert_configured_checks(
         &mut view,
-        files.checks,
+        late_file_checks,
         options.script_policy,
     )?);
-    restore_checks(&mut view, persisted.checks, options);
+    restore_checks(&mut view, late_api_checks, options);
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
         if let Some(check) = view.checks.get_mut(&id).filter(|_| state.has_passed_before) {

@@ -20,7 +20,7 @@ pub fn default_route_interface() -> Option<String> {
     }
 }
 
-/// Limits how long sent data may stay unacknowledged (`TCP_USER_TIMEOUT`). Other systems than Linux
+/// Limits how long sent data may stay unacknowledged (`TCP_USER_TIMEOUT`). Systems other than Linux
 /// lack the option, and keep their default retransmission limit.
 /// # Errors
 /// Returns the error of `setsockopt`.

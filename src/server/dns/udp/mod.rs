@@ -4,7 +4,7 @@
 //! All sockets bind the same address with SO_REUSEPORT, and the kernel distributes clients across
 //! them. Each batch of datagrams is read with one system call, answered, and sent with another. On
 //! a wildcard address, packet info is used to reply from the address that was queried, because
-//! resolvers drop replies from any other (RFC 2181 §4.1). Other systems than Linux use one socket
+//! resolvers drop replies from any other (RFC 2181 §4.1). Systems other than Linux use one socket
 //! and batches of one datagram; see [`lictor_base::platform::udp`].
 
 use std::io;
