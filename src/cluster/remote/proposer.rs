@@ -220,10 +220,14 @@ impl Proposer for RemoteProposer {
 
 /// Decodes the body of an [`RpcMethod::ClientRequest`] call.
 ///
+/// A request without a token is anonymous, whichever principal it claims. The agent's own
+/// principals bypass ACLs, which is only safe for requests from within this process.
+///
 /// # Errors
 /// Returns `RpcError::Refused` if the body is malformed.
 pub fn decode_client_request(body: &[u8]) -> Result<ClientRequest, RpcError> {
-    decode_message(body)
+    let ClientRequest { principal, kind } = decode_message(body)?;
+    Ok(ClientRequest { principal: Principal::from_secret(principal.secret()), kind })
 }
 
 /// Executes a client agent's [`RpcMethod::ClientRequest`] on a server, if `authorize` allows it.
@@ -265,3 +269,23 @@ pub async fn handle_client_request(
 /// Timeout for a write. It covers the time that a server may spend forwarding the write to the
 /// leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caller_cannot_claim_a_principal_that_bypasses_acls() {
+        let token = Principal::from_secret(Some("secret"));
+        for (claimed, expected) in [
+            (Principal::Agent, Principal::Anonymous),
+            (Principal::Services, Principal::Anonymous),
+            (Principal::Dns, Principal::Anonymous),
+            (token.clone(), token),
+        ] {
+            let kind = ClientRequestKind::ChangePeers(PeerChange::Lead(None));
+            let body = encode_message(&ClientRequest { principal: claimed, kind });
+            assert_eq!(decode_client_request(&body).unwrap().principal, expected);
+        }
+    }
+}

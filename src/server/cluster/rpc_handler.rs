@@ -91,13 +91,7 @@ impl ServerRpcHandler {
     /// Returns whether `principal` may propose `command`. Requests without a command require
     /// `operator` write access.
     fn is_request_allowed(&self, principal: &Principal, command: Option<&Command>) -> bool {
-        let tokens = self.dns.token.tokens();
-        // `Principal::Agent` bypasses ACLs, which is only safe for requests from within this
-        // process. If an RPC caller claims it while ACLs are enabled, treat the caller as
-        // anonymous.
-        let is_agent = tokens.is_acl_enabled() && *principal == Principal::Agent;
-        let principal = if is_agent { &Principal::Anonymous } else { principal };
-        let Ok(acl) = tokens.authorizer(principal) else { return false };
+        let Ok(acl) = self.dns.token.tokens().authorizer(principal) else { return false };
         match command {
             Some(command) => lictor_api::is_command_allowed(&acl, &self.reader.load(), command),
             None => acl.can_write_operator(),
