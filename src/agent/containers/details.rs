@@ -13,7 +13,6 @@ use crate::probe::ProbeResult;
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ContainerSummary {
     pub(super) id: String,
-    /// `running`, `paused` or, in Podman, `stopping`.
     #[serde(default)]
     pub(super) state: String,
 }
@@ -33,7 +32,7 @@ pub(super) struct ContainerDetails {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct RunState {
-    status: String,
+    pub(super) status: String,
     /// Changes when the container restarts.
     pub(super) started_at: String,
     health: Option<HealthState>,
@@ -118,6 +117,11 @@ pub(super) struct EventActor {
     pub(super) attributes: Option<BTreeMap<String, String>>,
 }
 
+/// Returns whether a container in this state has services. Only Podman reports `stopping`.
+pub(super) fn has_process(state: &str) -> bool {
+    matches!(state, "running" | "paused" | "stopping")
+}
+
 impl ContainerDetails {
     pub(super) fn name(&self) -> &str {
         self.name.trim_start_matches('/')
@@ -125,10 +129,6 @@ impl ContainerDetails {
 
     pub(super) fn is_on_host_network(&self) -> bool {
         self.host_config.network_mode == "host"
-    }
-
-    pub(super) fn has_process(&self) -> bool {
-        matches!(self.state.status.as_str(), "running" | "paused" | "stopping")
     }
 
     /// Returns the result of the check that mirrors this container.

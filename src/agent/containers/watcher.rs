@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::AgentClock;
-use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent};
+use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent, has_process};
 use crate::containers::inventory::ContainerInventory;
 use crate::containers::labels::LabelContext;
 use crate::containers::{ContainerFeed, ContainerList};
@@ -206,15 +206,13 @@ async fn list_containers(
     client: &EngineClient,
     api: &EngineApi,
 ) -> Result<(Vec<ContainerSummary>, Duration), String> {
-    let filters = match api.kind {
-        EngineKind::Docker => r#"{"status":["running","paused"]}"#,
-        EngineKind::Podman => r#"{"status":["running","paused","stopping"]}"#,
-    };
     let mut url = join_url(&api.root, &["containers", "json"]);
-    // Without `all`, Podman omits paused containers.
-    url.query_pairs_mut().append_pair("all", "1").append_pair("filters", filters);
+    // Podman's default omits paused and stopping containers, and its filter rejects `stopping`.
+    url.set_query((api.kind == EngineKind::Podman).then_some("all=1"));
     let started = Instant::now();
-    Ok((fetch_json(client, url).await?, started.elapsed()))
+    let mut list: Vec<ContainerSummary> = fetch_json(client, url).await?;
+    list.retain(|container| has_process(&container.state));
+    Ok((list, started.elapsed()))
 }
 
 async fn inspect_container(
