@@ -11,6 +11,7 @@ import argparse
 import collections
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import random
@@ -38,6 +39,8 @@ TIMEOUT_S = 900
 class Bench:
     def __init__(self, engine, agent):
         self.engine, self.agent = engine, agent
+        # Podman picks a random port when it creates a container, and another socket may take it before the start.
+        self.host_ports = itertools.count(20000)
         # The time of each event, by action and container ID.
         self.events = collections.defaultdict(dict)
         threading.Thread(target=self.record_events, daemon=True).start()
@@ -56,12 +59,13 @@ class Bench:
 
     def create(self, service, drain_s=0, **labels):
         """Creates a web server that keeps serving for `drain_s` seconds after SIGTERM."""
+        binding = {"HostPort": str(next(self.host_ports))}
         return self.engine.api("POST", "/containers/create", {
             "Image": engines.IMAGE,
             "Cmd": ["sh", "-c", f"trap 'sleep {drain_s}; exit' TERM; {engines.HTTPD} & wait"],
             "Labels": {"SERVICE_NAME": service, **labels},
             "ExposedPorts": {"80/tcp": {}},
-            "HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": ""}]}, "CgroupParent": f"/{self.engine.cgroup}"},
+            "HostConfig": {"PortBindings": {"80/tcp": [binding]}, "CgroupParent": f"/{self.engine.cgroup}"},
         })["Id"]
 
     def start(self, container):

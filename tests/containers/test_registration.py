@@ -150,7 +150,8 @@ class Registration:
         self.addCleanup(stop.kill)
         self.wait_for_dns(agent, "web")
         self.assertEqual(fetch(agent.ip, port), b"hello\n")
-        self.assertEqual([check["Status"] for check in agent.get("health/checks/web")], ["critical"])
+        statuses = [check["Status"] for check in agent.get("health/checks/web")]
+        self.assertEqual(statuses, ["critical"] if self.engine.name == "docker" else [])
         self.engine.cli("kill", "web")
         self.wait_for_deregistration(agent, "web")
 

@@ -117,11 +117,6 @@ pub(super) struct EventActor {
     pub(super) attributes: Option<BTreeMap<String, String>>,
 }
 
-/// Returns whether a container in this state has services. Only Podman reports `stopping`.
-pub(super) fn has_process(state: &str) -> bool {
-    matches!(state, "running" | "paused" | "stopping")
-}
-
 impl ContainerDetails {
     pub(super) fn name(&self) -> &str {
         self.name.trim_start_matches('/')

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lictor_base::model::time::Now;
 
 use crate::containers::ContainerRegistration;
-use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent, has_process};
+use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent};
 use crate::containers::labels::{LabelContext, build_services};
 use crate::probe::ProbeResult;
 use crate::probe::engine::EngineKind;
@@ -191,7 +191,7 @@ impl ContainerInventory {
 
 impl ContainerRun {
     fn new(details: ContainerDetails, context: &LabelContext) -> Option<Self> {
-        if !has_process(&details.state.status) {
+        if !matches!(details.state.status.as_str(), "running" | "paused") {
             return None;
         }
         let services = match build_services(&details, context) {

@@ -22,11 +22,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::AgentClock;
-use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent, has_process};
+use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent};
 use crate::containers::inventory::ContainerInventory;
 use crate::containers::labels::LabelContext;
 use crate::containers::{ContainerFeed, ContainerList};
-use crate::probe::engine::{DOCKER_SOCKET, EngineApi, EngineClient, EngineKind, join_url};
+use crate::probe::engine::{DOCKER_SOCKET, EngineClient, EngineKind, join_url};
 
 impl ContainerFeed {
     /// Follows the engine until `stop` is cancelled. Returns after the first comparison or failure,
@@ -124,7 +124,7 @@ impl EngineWatcher {
                         self.inventory.expire_registered();
                     }
                     schedule.list_due = schedule.full_comparison_due;
-                    listing.push(list_containers(client, &api));
+                    listing.push(list_containers(client, &api.root));
                 }
                 Some(result) = listing.next() => {
                     let (list, elapsed) = result?;
@@ -201,18 +201,19 @@ fn find_engine(configured: &str) -> String {
     format!("unix://{}", socket.unwrap_or_else(|| DOCKER_SOCKET.into()).display())
 }
 
-/// Lists the containers that have a process, and returns how long the engine took.
+/// Lists the running and paused containers, and returns how long the engine took.
 async fn list_containers(
     client: &EngineClient,
-    api: &EngineApi,
+    root: &Url,
 ) -> Result<(Vec<ContainerSummary>, Duration), String> {
-    let mut url = join_url(&api.root, &["containers", "json"]);
-    // Podman's default omits paused and stopping containers, and its filter rejects `stopping`.
-    url.set_query((api.kind == EngineKind::Podman).then_some("all=1"));
+    let mut url = join_url(root, &["containers", "json"]);
+    // Podman's default omits paused containers. Without the filter, exited ones slow it down. The
+    // filter has no value for stopping containers, so Podman's are deregistered at once.
+    url.query_pairs_mut()
+        .append_pair("all", "1")
+        .append_pair("filters", r#"{"status":["running","paused"]}"#);
     let started = Instant::now();
-    let mut list: Vec<ContainerSummary> = fetch_json(client, url).await?;
-    list.retain(|container| has_process(&container.state));
-    Ok((list, started.elapsed()))
+    Ok((fetch_json(client, url).await?, started.elapsed()))
 }
 
 async fn inspect_container(
@@ -270,7 +271,7 @@ const POLL_PAUSE_MIN: Duration = Duration::from_millis(500);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The pause between polls as a multiple of the time that a list takes.
-const POLL_IDLE_FACTOR: u32 = 20;
+const POLL_IDLE_FACTOR: u32 = 10;
 
 const INSPECTIONS_RUNNING_MAX: usize = 16;
 
