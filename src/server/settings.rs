@@ -11,6 +11,7 @@ use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::{AgentTls, ServerCertNames};
 use lictor_cluster::leader::RAFT_ID_TAG;
@@ -117,7 +118,7 @@ pub(in crate::server) fn configured_services_and_checks(config: &Config) -> File
         .tokens
         .file_services
         .as_ref()
-        .map(|token| token.as_str()));
+        .map(TokenSecret::as_str));
     FileDefinitions { services, checks, container_token: container_token.unwrap_or("").to_owned() }
 }
 

@@ -6,6 +6,7 @@ use crate::program::require_program;
 use crate::transcript::repository_root;
 
 #[test]
+#[expect(clippy::print_stderr, reason = "reports that the test is skipped")]
 fn docker_and_podman_tests_pass() {
     if !is_root() {
         // The engines do not start in a user namespace with a single mapped user.

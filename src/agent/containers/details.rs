@@ -61,7 +61,7 @@ pub(super) struct ImageSettings {
     /// Variables as `NAME=value`.
     pub(super) env: Option<Vec<String>>,
     /// Keyed like [`NetworkSettings::ports`].
-    pub(super) exposed_ports: Option<BTreeMap<String, serde::de::IgnoredAny>>,
+    pub(super) exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
     /// A signal's name or number.
     stop_signal: serde_json::Value,
 }

@@ -29,13 +29,18 @@ use std::sync::Arc;
 
 use lictor_base::model::definition::ServiceDefinition;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 pub(crate) use self::apply::{apply_containers, reject_if_container_owns};
 use crate::probe::ProbeResult;
 
 /// The agent's source of [`ContainerList`]s. The default feed has no containers and never changes.
 #[derive(Clone, Debug, Default)]
-pub struct ContainerFeed(Option<watch::Receiver<Option<Arc<ContainerList>>>>);
+pub struct ContainerFeed {
+    lists: Option<watch::Receiver<Option<Arc<ContainerList>>>>,
+    /// Aborts the watcher when the last clone is dropped.
+    _watcher: Arc<JoinSet<()>>,
+}
 
 /// The running containers that define services.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -59,18 +64,18 @@ pub(crate) struct ContainerRegistration {
 impl ContainerFeed {
     /// Returns the latest list and marks it as seen.
     pub(crate) fn latest(&mut self) -> Arc<ContainerList> {
-        self.0.as_mut().and_then(|lists| lists.borrow_and_update().clone()).unwrap_or_default()
+        self.lists.as_mut().and_then(|lists| lists.borrow_and_update().clone()).unwrap_or_default()
     }
 
     /// Returns whether any container defines a service, whether or not it is skipped.
     pub(crate) fn has_services(&self) -> bool {
         let is_in_use = |list: &Arc<ContainerList>| !list.containers.is_empty();
-        self.0.as_ref().is_some_and(|lists| lists.borrow().as_ref().is_some_and(is_in_use))
+        self.lists.as_ref().is_some_and(|lists| lists.borrow().as_ref().is_some_and(is_in_use))
     }
 
     /// Waits for a list that [`latest`](Self::latest) has not returned yet.
     pub(crate) async fn changed(&mut self) {
-        if let Some(lists) = &mut self.0
+        if let Some(lists) = &mut self.lists
             && lists.changed().await.is_ok()
         {
             return;

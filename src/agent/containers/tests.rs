@@ -297,11 +297,11 @@ fn start_agent(
 ) -> (AgentHarness, impl Fn(&[&Value]) + use<>) {
     let (sender, receiver) = watch::channel(Some(container_list(containers)));
     let harness = AgentHarness::start(HarnessOptions {
-        containers: ContainerFeed(Some(receiver)),
+        containers: ContainerFeed { lists: Some(receiver), ..ContainerFeed::default() },
         ..options
     });
     (harness, move |containers: &[&Value]| {
-        drop(sender.send_replace(Some(container_list(containers))))
+        sender.send_replace(Some(container_list(containers)));
     })
 }
 

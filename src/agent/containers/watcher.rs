@@ -18,6 +18,7 @@ use lictor_base::supervise::TaskSupervisor;
 use reqwest::{Response, Url};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -46,12 +47,15 @@ impl ContainerFeed {
             is_connected: None,
         };
         let mut supervisor = TaskSupervisor::new("containers", &stop);
-        tokio::spawn(stop.run_until_cancelled_owned(async move {
-            while supervisor.run_and_back_off_on_panic(watcher.run()).await {}
-        }));
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let supervised =
+                async { while supervisor.run_and_back_off_on_panic(watcher.run()).await {} };
+            stop.run_until_cancelled(supervised).await;
+        });
         // A hung engine must not keep the agent from starting.
         let _ = timeout(STARTUP_WAIT_MAX, receiver.wait_for(Option::is_some)).await;
-        Self(Some(receiver))
+        Self { lists: Some(receiver), _watcher: Arc::new(task) }
     }
 }
 
