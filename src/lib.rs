@@ -40,6 +40,7 @@
 //! | forwarding a write to the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides on retries |
 //! | detecting a dead server | `cluster/gossip/membership/failure.rs` marks it failed; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
 //! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
+//! | finding servers in a cloud | `config/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
 //! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |
 //! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
 //! | clusters with mixed versions | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |

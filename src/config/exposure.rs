@@ -11,7 +11,7 @@ use lictor_state::acl::DefaultPolicy;
 
 use crate::config::Config;
 use crate::http::HttpAddress;
-use crate::read::get_str;
+use crate::read::{as_str, get_list, get_str};
 use crate::value::{ConfigValue, ValueKind};
 
 impl Config {
@@ -104,6 +104,12 @@ fn find_secret_keys(document: &ConfigValue) -> Vec<String> {
         && tokens.iter().any(|token| token.value.kind != ValueKind::Text(String::new()))
     {
         found.push("`acl.tokens`".to_owned());
+    }
+    for key in ["retry_join", "retry_join_wan"] {
+        let mut entries = get_list(document, key).iter().filter_map(as_str);
+        if entries.any(|entry| entry.contains("secret_access_key")) {
+            found.push(format!("`{key}`"));
+        }
     }
     for key in ["service", "services", "check", "checks", "watches", "dns_keys"] {
         let Some(configured) = document.get(key) else { continue };

@@ -1,5 +1,6 @@
 //! Reads the settings for joining the LAN and WAN gossip pools.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use ipnet::IpNet;
 
 use crate::build::set_if_some;
 use crate::error::ConfigError;
+use crate::join_provider::{JoinProvider, strip_exec_prefix};
 use crate::network::render_template_or_report_error;
 use crate::read::{self, Diagnostics};
 use crate::template;
@@ -20,6 +22,8 @@ pub struct JoinSettings {
     pub start_join: Vec<SeedAddress>,
     /// Agents to join, retrying until one responds.
     pub retry_join: Vec<SeedAddress>,
+    /// The `exec=` and `provider=` entries of `retry_join`, which discover further agents.
+    pub providers: Vec<JoinProvider>,
     /// The networks that members may join from. Empty means all networks.
     pub allowed_cidrs: Vec<IpNet>,
     /// Delay between join attempts.
@@ -35,7 +39,14 @@ pub struct JoinSettings {
 impl JoinSettings {
     #[must_use]
     pub fn has_no_join_addresses(&self) -> bool {
-        self.start_join.is_empty() && self.retry_join.is_empty()
+        self.start_join.is_empty() && self.retry_join.is_empty() && self.providers.is_empty()
+    }
+
+    /// Returns the addresses and providers of `retry_join`, without credentials.
+    #[must_use]
+    pub fn retry_join_entries(&self) -> Vec<String> {
+        let addresses = self.retry_join.iter().map(ToString::to_string);
+        addresses.chain(self.providers.iter().map(ToString::to_string)).collect()
     }
 }
 
@@ -52,6 +63,7 @@ impl Default for JoinSettings {
         Self {
             start_join: Vec::new(),
             retry_join: Vec::new(),
+            providers: Vec::new(),
             allowed_cidrs: Vec::new(),
             retry_interval: Duration::from_secs(30),
             retry_max: 0,
@@ -75,14 +87,12 @@ impl SeedAddress {
     /// Parses `host`, `host:port`, `::1`, `[::1]` or `[::1]:port`.
     ///
     /// # Errors
-    /// Returns a message if the address is malformed or uses cloud auto-join.
+    /// Returns a message if the address is malformed or is an `exec=` or `provider=` entry.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        if text.starts_with("provider=") || text.contains(" provider=") {
-            return Err(format!(
-                "`{text}` uses cloud auto-join, which lictor does not support: list the addresses \
-                 of some servers, or a DNS name that resolves to all of them"
-            ));
+        if text.contains('=') {
+            // The message does not quote the entry, which may contain credentials.
+            return Err(PROVIDER_NOT_ALLOWED.to_owned());
         }
         let invalid = || format!("`{text}` is neither `host` nor `host:port`");
         let without_port = |host: &str| Self { host: host.to_owned(), port: None };
@@ -174,9 +184,17 @@ fn read_pool_join_settings(
     keys: &JoinKeyNames,
     is_lenient: bool,
 ) -> JoinSettings {
+    let mut providers = Vec::new();
     let mut join = JoinSettings {
-        start_join: read_join_addresses(diagnostics, root, keys.start, is_lenient),
-        retry_join: read_join_addresses(diagnostics, root, keys.retry, is_lenient),
+        start_join: read_join_addresses(diagnostics, root, keys.start, is_lenient, None),
+        retry_join: read_join_addresses(
+            diagnostics,
+            root,
+            keys.retry,
+            is_lenient,
+            Some(&mut providers),
+        ),
+        providers,
         allowed_cidrs: read_allowed_cidrs(diagnostics, root, keys.allowed),
         ..JoinSettings::default()
     };
@@ -207,17 +225,22 @@ fn read_pool_join_settings(
 /// Reads the addresses of the agents to join from `key`, such as `retry_join`.
 ///
 /// An invalid address is an error, or only a warning if `is_lenient` is set because the agent can
-/// work without joining.
+/// work without joining. `exec=` and `provider=` entries are added to `providers`, and are invalid
+/// if it is `None`.
 fn read_join_addresses(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     key: &str,
     is_lenient: bool,
+    mut providers: Option<&mut Vec<JoinProvider>>,
 ) -> Vec<SeedAddress> {
     let mut seeds = Vec::new();
     for item in read::get_list(root, key) {
         let text = read::as_str(item).unwrap_or_default();
+        // Braces in a program's arguments are not an address template.
+        let is_exec = strip_exec_prefix(text).is_some();
         if is_lenient
+            && !is_exec
             && template::is_template(text)
             && template::render_template(text, diagnostics.interfaces())
                 .is_ok_and(|text| text.trim().is_empty())
@@ -228,28 +251,43 @@ fn read_join_addresses(
             );
             continue;
         }
-        let Some(text) = render_template_or_report_error(diagnostics, &item.location, key, text)
-        else {
-            continue;
+        let rendered = if is_exec {
+            Some(Cow::Borrowed(text))
+        } else {
+            render_template_or_report_error(diagnostics, &item.location, key, text)
         };
-        // A string may contain several addresses, for example from a template.
-        let is_discovery = text.contains("provider=");
-        let words = if is_discovery { vec![&*text] } else { text.split_whitespace().collect() };
-        for word in words {
-            match SeedAddress::parse(word) {
-                Ok(seed) => seeds.push(seed),
-                Err(reason) if is_lenient => {
-                    diagnostics.warn(&item.location, format!("`{key}`: {reason}"));
+        let Some(text) = rendered else { continue };
+        let mut errors = Vec::new();
+        match (text.contains('='), providers.as_deref_mut()) {
+            (true, Some(providers)) => match JoinProvider::parse(&text) {
+                Ok(provider) => providers.push(provider),
+                Err(reason) => errors.push(reason),
+            },
+            (true, None) => errors.push(PROVIDER_NOT_ALLOWED.to_owned()),
+            // A string may contain several addresses, for example from a template.
+            (false, _) => {
+                for word in text.split_whitespace() {
+                    match SeedAddress::parse(word) {
+                        Ok(seed) => seeds.push(seed),
+                        Err(reason) => errors.push(reason),
+                    }
                 }
-                Err(reason) => {
-                    diagnostics
-                        .report(ConfigError::at(&item.location, format!("`{key}`: {reason}")), "");
-                }
+            }
+        }
+        for reason in errors {
+            let message = format!("`{key}`: {reason}");
+            if is_lenient {
+                diagnostics.warn(&item.location, message);
+            } else {
+                diagnostics.report(ConfigError::at(&item.location, message), "");
             }
         }
     }
     seeds
 }
+
+const PROVIDER_NOT_ALLOWED: &str =
+    "`exec` and `provider` entries are accepted only in `retry_join` and `retry_join_wan`";
 
 const LAN_KEYS: JoinKeyNames = JoinKeyNames {
     start: "start_join",
@@ -311,7 +349,7 @@ mod tests {
         check(
             "provider=aws tag_key=role tag_value=consul",
             expect![
-                "`provider=aws tag_key=role tag_value=consul` uses cloud auto-join, which lictor does not support: list the addresses of some servers, or a DNS name that resolves to all of them"
+                "`exec` and `provider` entries are accepted only in `retry_join` and `retry_join_wan`"
             ],
         );
     }

@@ -82,6 +82,8 @@ mod web_ui;
 
 mod join;
 
+mod join_provider;
+
 mod log;
 
 mod encryption;
@@ -119,6 +121,7 @@ pub use self::encryption::GossipEncryption;
 pub use self::error::{ConfigError, ConfigLoadError, SourceLocation};
 pub use self::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 pub use self::join::{JoinSettings, SeedAddress};
+pub use self::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
 pub use self::keys::is_supported_key;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
 pub use self::mesh::{MeshError, parse_service_mesh_config};

@@ -55,9 +55,7 @@ pub(in crate::server) async fn wait_until_ready(
     if tokio::time::timeout(READY_TIMEOUT, ready).await.is_ok() {
         return;
     }
-    let has_peers = !config.join.start_join.is_empty()
-        || !config.join.retry_join.is_empty()
-        || 1 < members.members().len();
+    let has_peers = !config.join.has_no_join_addresses() || 1 < members.members().len();
     let remote =
         if let CatalogBackend::Remote(remote) = &catalog.backend { Some(remote) } else { None };
     if let Some(reason) = Unavailability::diagnose(members, remote) {

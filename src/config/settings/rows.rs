@@ -50,7 +50,8 @@ settings! {
         "import_dir": Text, "none", Restart => import_dir: Option<PathBuf>, "ImportDir";
         /// agents to join at startup, as `host` or `host:port`; startup fails if none responds
         "start_join": Texts, "none", Restart;
-        /// agents to join, retrying until one responds; also used whenever no other server is left
+        /// agents to join, or [providers](clusters.md#cloud-auto-join) of them, retrying until
+        /// one responds; also used whenever no other server is left
         "retry_join": Texts, "none", Restart;
         /// maximum delay between `retry_join` attempts, capped at 4 s
         "retry_interval": Duration, "`30s`", Restart;
@@ -62,7 +63,7 @@ settings! {
         "reconnect_timeout": Duration, "`72h`", Restart;
         /// equivalent to `retry_join_wan`; startup never waits for another datacenter
         "start_join_wan": Texts, "none", Restart;
-        /// servers of other datacenters to join, retrying until one responds
+        /// servers of other datacenters to join, or providers of them, retrying until one responds
         "retry_join_wan": Texts, "none", Restart;
         /// maximum delay between `retry_join_wan` attempts, capped at 4 s
         "retry_interval_wan": Duration, "`30s`", Restart;

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::api_backend::MainLoopRequest;
+use crate::server::cluster::discovery::SeedDiscovery;
 use crate::server::cluster::pool::PoolHandle;
 
 /// Joins a gossip pool at startup, and keeps retrying in the background.
@@ -80,13 +81,15 @@ impl PoolJoiner {
     /// return at new addresses under the same host names.
     pub(super) async fn run(self, stop: CancellationToken) {
         let work = async {
-            if !self.settings.retry_join.is_empty() && self.retry_join().await {
+            let mut discovery = SeedDiscovery::new(&self.settings.providers);
+            let has_entries = !self.settings.retry_join_entries().is_empty();
+            if has_entries && self.retry_join(&mut discovery).await {
                 let mut pool = self.pool.clone();
                 loop {
-                    self.join_until_server_found().await;
+                    self.join_until_server_found(&mut discovery).await;
                     tokio::select! {
                         () = pool.wait_until_no_other_servers() => {}
-                        () = self.join_missing_seeds_periodically() => {}
+                        () = self.join_missing_seeds_periodically(&mut discovery) => {}
                     }
                 }
             }
@@ -96,14 +99,15 @@ impl PoolJoiner {
 
     /// Retries until a seed responds, and returns `false` if the retries are exhausted. The first
     /// retries are fast, so that servers that start together find each other quickly.
-    async fn retry_join(&self) -> bool {
-        let JoinSettings { retry_join: seeds, retry_interval, retry_max, .. } = &self.settings;
+    async fn retry_join(&self, discovery: &mut SeedDiscovery) -> bool {
+        let JoinSettings { retry_interval, retry_max, .. } = &self.settings;
+        let entries = self.settings.retry_join_entries().join(", ");
         let tries = u32::try_from(*retry_max).ok().filter(|tries| 0 < *tries);
         let deadline = tries.map(|tries| Instant::now() + retry_interval.saturating_mul(tries));
         let (mut delays, mut warn_at) =
             (backoff_delays(*retry_interval), Instant::now() + WARN_AFTER);
         loop {
-            let reason = match self.pool.join_and_record(seeds).await {
+            let reason = match self.try_join(discovery).await {
                 Ok(_) if !self.pool.is_lan_or_has_remote_member() => {
                     "no server of another datacenter answered".to_owned()
                 }
@@ -114,10 +118,7 @@ impl PoolJoiner {
                 Err(reason) => reason,
             };
             if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-                let reason = format!(
-                    "cannot join {} within {retry_max} tries: {reason}",
-                    format_seeds(seeds)
-                );
+                let reason = format!("cannot join {entries} within {retry_max} tries: {reason}");
                 match &self.requests {
                     Some(requests) => drop(requests.send(MainLoopRequest::Fail(reason)).await),
                     None => tracing::error!("{reason}"),
@@ -126,34 +127,61 @@ impl PoolJoiner {
             }
             if warn_at <= Instant::now() {
                 warn_at = Instant::now() + *retry_interval;
-                tracing::warn!(reason, "cannot join {} yet; retrying", format_seeds(seeds));
+                tracing::warn!(reason, "cannot join {entries} yet; retrying");
             } else {
-                tracing::debug!(reason, "cannot join {} yet", format_seeds(seeds));
+                tracing::debug!(reason, "cannot join {entries} yet");
             }
             sleep(delays.next().unwrap_or_default()).await;
         }
     }
 
     /// Retries joining until the pool contains another server.
-    async fn join_until_server_found(&self) {
-        let JoinSettings { retry_join: seeds, retry_interval, .. } = &self.settings;
-        let mut delays = backoff_delays(*retry_interval);
+    async fn join_until_server_found(&self, discovery: &mut SeedDiscovery) {
+        let entries = self.settings.retry_join_entries().join(", ");
+        let mut delays = backoff_delays(self.settings.retry_interval);
         while !self.pool.has_other_servers() {
-            if let Err(reason) = self.pool.join_and_record(seeds).await {
-                tracing::debug!(reason, "no other server is at {} yet", format_seeds(seeds));
+            if let Err(reason) = self.try_join(discovery).await {
+                tracing::debug!(reason, "no other server is at {entries} yet");
             }
             sleep(delays.next().unwrap_or_default()).await;
         }
     }
 
+    /// Joins the configured and the discovered addresses once, and returns how many responded. Both
+    /// run concurrently, so that a slow provider does not delay the configured addresses.
+    async fn try_join(&self, discovery: &mut SeedDiscovery) -> Result<usize, String> {
+        let join_discovered = async {
+            let seeds = discovery.discover(DISCOVERY_INTERVAL_MIN).await;
+            self.join_unless_empty(&seeds).await
+        };
+        let (configured, discovered) =
+            tokio::join!(self.join_unless_empty(&self.settings.retry_join), join_discovered);
+        let (mut answered, mut errors) = (0, discovery.errors());
+        for result in [configured, discovered] {
+            match result {
+                Ok(count) => answered += count,
+                Err(reason) => errors.push(reason),
+            }
+        }
+        let error = (answered == 0).then(|| errors.join("; "));
+        self.pool.set_join_error(error.clone());
+        error.map_or(Ok(answered), Err)
+    }
+
+    async fn join_unless_empty(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
+        if seeds.is_empty() { Ok(0) } else { self.pool.join(seeds).await }
+    }
+
     /// On a server, periodically joins the `retry_join` addresses that are not live pool members.
     /// If the servers' IP addresses changed during a network partition, gossip alone could not
     /// reconnect the two sides.
-    async fn join_missing_seeds_periodically(&self) {
+    async fn join_missing_seeds_periodically(&self, discovery: &mut SeedDiscovery) {
         let mut known = BTreeSet::new();
         while self.pool.members().first().is_some_and(Member::is_server) {
             sleep(PARTITION_REPAIR_INTERVAL).await;
-            self.pool.join_seeds_missing_from_pool(&self.settings.retry_join, &mut known).await;
+            let mut seeds = discovery.discover(DISCOVERY_INTERVAL_JOINED).await;
+            seeds.extend_from_slice(&self.settings.retry_join);
+            self.pool.join_seeds_missing_from_pool(&seeds, &mut known).await;
         }
         std::future::pending::<()>().await;
     }
@@ -226,6 +254,12 @@ const WARN_AFTER: Duration = Duration::from_secs(8);
 /// How often a server tries to join the `retry_join` addresses that are not live members of its
 /// gossip pool.
 const PARTITION_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The minimum time between two queries of a provider, because cloud APIs have rate limits.
+const DISCOVERY_INTERVAL_MIN: Duration = Duration::from_secs(3);
+
+/// How often a server queries its providers while the pool has other servers.
+const DISCOVERY_INTERVAL_JOINED: Duration = Duration::from_secs(60);
 
 /// How often to look for local servers that have not joined the WAN pool.
 const WAN_JOIN_INTERVAL: Duration = Duration::from_secs(10);

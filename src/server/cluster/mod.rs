@@ -21,6 +21,8 @@ pub(in crate::server) mod unavailability;
 
 mod join;
 
+mod discovery;
+
 mod autopilot;
 
 mod disconnects;

@@ -175,12 +175,10 @@ impl PoolHandle {
         }
     }
 
-    /// Joins the `retry_join` addresses like [`Self::join`], and records the result for
+    /// Records the result of an attempt to join the `retry_join` addresses, for
     /// [`Self::join_error`].
-    pub(super) async fn join_and_record(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
-        let result = self.join(seeds).await;
-        *lock(&self.join_error) = result.as_ref().err().cloned();
-        result
+    pub(super) fn set_join_error(&self, error: Option<String>) {
+        *lock(&self.join_error) = error;
     }
 
     /// Returns why the latest attempt to join the `retry_join` addresses failed.

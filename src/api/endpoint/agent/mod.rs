@@ -16,6 +16,7 @@ use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::Meta;
+use lictor_base::model::redact::redact;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_state::catalog::View;
 
@@ -177,7 +178,9 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
     let address = call.path_suffix()?;
-    let error = |reason| ApiError::Refused(format!("Failed to join {address}: {reason}"));
+    // A rejected `provider=` entry may contain credentials.
+    let error =
+        |reason| ApiError::Refused(format!("Failed to join {}: {reason}", redact(&address)));
     let is_wan = call.params.has("wan");
     api.services.backend.join_gossip_pool(address.clone(), is_wan).await.map_err(error)?;
     Ok(empty_ok_response())

@@ -15,7 +15,7 @@ use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::alive_servers;
 use lictor_cluster::remote::{RemoteQueryError, ResolveRequest, ServerRoute};
 use lictor_cluster::rpc::TcpDialer;
-use lictor_config::{Config, JoinSettings};
+use lictor_config::Config;
 use lictor_state::cluster::{RpcError, RpcTransport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -62,8 +62,7 @@ impl DatacenterRouter {
         stop: CancellationToken,
     ) -> Self {
         let (local, hold_timeout) = (config.datacenter.clone(), config.settings.leader_hold);
-        let JoinSettings { start_join: start, retry_join: retry, .. } = &config.join_wan;
-        let joins_wan = !start.is_empty() || !retry.is_empty();
+        let joins_wan = !config.join_wan.has_no_join_addresses();
         let primary = config
             .remote_primary_datacenter()
             .map(|name| (name.clone(), new_randomized_server_route()));

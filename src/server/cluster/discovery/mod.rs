@@ -1,0 +1,157 @@
+//! Queries the providers in `retry_join` for addresses, and caches the results.
+//!
+//! Only the agent's own configuration creates a [`JoinProvider`], so no API request can run a
+//! program. Errors reach the log and the API: they never quote a program's output or a response.
+
+mod exec;
+
+mod aws;
+
+mod aws_credentials;
+
+mod aws_http;
+
+mod sigv4;
+
+use std::time::Duration;
+
+use lictor_config::{JoinProvider, SeedAddress};
+use tokio::time::{Instant, timeout};
+
+/// The providers of one gossip pool, with their latest results.
+pub(super) struct SeedDiscovery {
+    providers: Vec<CachedProvider>,
+}
+
+struct CachedProvider {
+    provider: JoinProvider,
+    /// When the latest query ended.
+    queried_at: Option<Instant>,
+    /// The result of the latest successful query, which stays in use while the provider fails.
+    seeds: Vec<SeedAddress>,
+    /// Why the latest query yielded no address.
+    error: Option<String>,
+}
+
+impl SeedDiscovery {
+    pub(super) fn new(providers: &[JoinProvider]) -> Self {
+        let providers = providers.iter().map(|provider| CachedProvider {
+            provider: provider.clone(),
+            queried_at: None,
+            seeds: Vec::new(),
+            error: None,
+        });
+        Self { providers: providers.collect() }
+    }
+
+    /// Returns the addresses of all providers. Queries those whose result is older than `age_max`.
+    pub(super) async fn discover(&mut self, age_max: Duration) -> Vec<SeedAddress> {
+        let mut seeds = Vec::new();
+        for cached in &mut self.providers {
+            if cached.queried_at.is_none_or(|at| age_max <= at.elapsed()) {
+                cached.refresh().await;
+            }
+            seeds.extend_from_slice(&cached.seeds);
+        }
+        seeds
+    }
+
+    /// Returns a message for each provider whose latest query yielded no address.
+    pub(super) fn errors(&self) -> Vec<String> {
+        let errors = self.providers.iter().filter_map(|cached| {
+            Some(format!("`{}`: {}", cached.provider, cached.error.as_ref()?))
+        });
+        errors.collect()
+    }
+}
+
+impl CachedProvider {
+    /// Queries the provider, and logs the result if it has changed.
+    async fn refresh(&mut self) {
+        let error = match query_provider(&self.provider, QUERY_TIMEOUT).await {
+            Ok(mut seeds) => {
+                seeds.sort_by_cached_key(ToString::to_string);
+                seeds.dedup();
+                seeds.truncate(SEEDS_MAX);
+                if seeds != self.seeds {
+                    let count = seeds.len();
+                    tracing::info!(count, "discovered addresses with `{}`", self.provider);
+                }
+                self.seeds = seeds;
+                self.seeds.is_empty().then(|| "found no address".to_owned())
+            }
+            Err(reason) => Some(reason),
+        };
+        if error != self.error
+            && let Some(reason) = error.as_deref()
+        {
+            tracing::warn!(reason, "cannot discover addresses with `{}`", self.provider);
+        }
+        self.error = error;
+        self.queried_at = Some(Instant::now());
+    }
+}
+
+async fn query_provider(
+    provider: &JoinProvider,
+    limit: Duration,
+) -> Result<Vec<SeedAddress>, String> {
+    let result = match provider {
+        JoinProvider::Exec { program, args } => timeout(limit, exec::run(program, args)).await,
+        JoinProvider::Aws(aws) => timeout(limit, Box::pin(aws::find_instances(aws))).await,
+    };
+    result.map_err(|_| format!("timed out after {limit:?}"))?
+}
+
+/// The time limit for one query, including all its requests.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The limit on the addresses used from one provider. One reachable agent is enough to join.
+const SEEDS_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use fs_err as fs;
+
+    use super::*;
+
+    fn shell(script: &str) -> JoinProvider {
+        let args = vec!["-c".to_owned(), script.to_owned()];
+        JoinProvider::Exec { program: "sh".to_owned(), args }
+    }
+
+    #[tokio::test]
+    async fn result_is_cached_and_survives_a_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("addresses");
+        let script = format!("echo progress >&2; cat '{}'", file.display());
+        let mut discovery = SeedDiscovery::new(&[shell(&script)]);
+        fs::write(&file, "b:2 a\nb:2\n").unwrap();
+        let first = ["a", "b:2"].map(|text| SeedAddress::parse(text).unwrap());
+        assert_eq!(discovery.discover(Duration::MAX).await, first);
+        fs::write(&file, "c").unwrap();
+        assert_eq!(discovery.discover(Duration::MAX).await, first);
+        let second = [SeedAddress::parse("c").unwrap()];
+        assert_eq!(discovery.discover(Duration::ZERO).await, second);
+        fs::remove_file(&file).unwrap();
+        assert_eq!(discovery.discover(Duration::ZERO).await, second);
+        assert_eq!(discovery.errors(), ["`exec=sh`: the program failed (exit status: 1)"]);
+    }
+
+    #[tokio::test]
+    async fn invalid_or_endless_output_is_rejected() {
+        for (script, expected) in [
+            ("echo a exec=b", "word 2 of the output is neither `host` nor `host:port`"),
+            ("yes", "the program printed more than 65536 bytes"),
+        ] {
+            let result = query_provider(&shell(script), QUERY_TIMEOUT).await;
+            assert_eq!(result.unwrap_err(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_program_times_out() {
+        let result = query_provider(&shell("sleep 600"), QUERY_TIMEOUT).await;
+        assert_eq!(result.unwrap_err(), "timed out after 30s");
+    }
+}
