@@ -29,6 +29,7 @@
 //!
 //! The other modules test the following:
 //! - `clients`: the Consul API clients in `node`, `python3-consul`, `crates` and `py-consul`.
+//! - `aws`: `provider=aws` in `retry_join`, against moto.
 //! - `resolver`: how `lictor resolver` sets up, checks and repairs a host's resolvers.
 //! - `names`: secondaries, dynamic update clients and encrypted DNS clients, configured as in the
 //!   manual.
@@ -71,6 +72,8 @@ mod sample_data;
 mod program;
 
 mod clients;
+
+mod aws;
 
 mod resolver;
 

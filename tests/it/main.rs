@@ -40,6 +40,8 @@ mod lifecycle;
 
 mod gossip_pool;
 
+mod discovery;
+
 mod dual_stack;
 
 mod monitor;
