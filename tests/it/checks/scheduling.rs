@@ -25,6 +25,10 @@ fn check_runs_are_spread_over_their_interval() {
     let path = dir.path().join("services.json");
     fs_err::write(path, json!({ "services": services }).to_string()).unwrap();
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    // After a slow startup, a whole round of connections can be waiting already.
+    listener.set_nonblocking(true).unwrap();
+    while listener.accept().is_ok() {}
+    listener.set_nonblocking(false).unwrap();
     // Checks keep their phase, so all 1000 connect once before any connects twice.
     listener.accept().unwrap();
     let before = beat.requests.try_iter().count();
