@@ -2,8 +2,9 @@
 
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::definition::{CheckDefinition, Probe};
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
+
+use crate::local::build_agent_owned_check;
 
 /// Builds the maintenance check that marks a service as unavailable.
 ///
@@ -43,20 +44,8 @@ pub(crate) fn node_maintenance_check_id() -> Result<CheckId, NameError> {
 }
 
 fn build_check(id: CheckId, name: &str, reason: &str, reason_default: &str) -> CheckDefinition {
-    CheckDefinition {
-        id,
-        name: name.to_owned(),
-        notes: if reason.is_empty() { reason_default } else { reason }.to_owned(),
-        service_id: None,
-        initial_status: Some(HealthStatus::Critical),
-        probe: Probe::Maintenance,
-        success_before_passing: 0,
-        failures_before_warning: 0,
-        failures_before_critical: 0,
-        output_bytes_max: None,
-        deregister_after: None,
-        token: String::new(),
-    }
+    let notes = if reason.is_empty() { reason_default } else { reason };
+    build_agent_owned_check(id, name, notes.to_owned(), Probe::Maintenance)
 }
 
 /// Consul's default reason for service maintenance, which dashboards display.

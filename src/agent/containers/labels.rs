@@ -8,7 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::CONTAINER_SERVICES_MAX;
 use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::service::CONSUL_SERVICE;
@@ -16,6 +15,7 @@ use lictor_base::model::time::parse_duration;
 use serde_json::{Value, json};
 
 use crate::containers::details::{ContainerDetails, PortBinding};
+use crate::local::build_agent_owned_check;
 use crate::probe::engine::EngineKind;
 
 /// The inputs, apart from the container, that determine its services.
@@ -358,20 +358,9 @@ impl ServiceSource<'_> {
     fn state_check(&self, service: &ServiceDefinition) -> Result<CheckDefinition, String> {
         let id = CheckId::new(&format!("container:{}", service.id)).map_err(|it| it.to_string())?;
         let ContainerDetails { id: container, state, .. } = self.container;
-        Ok(CheckDefinition {
-            id,
-            name: "Container state".to_owned(),
-            notes: format!("Container {container:.12}, started at {}", state.started_at),
-            service_id: Some(service.id.clone()),
-            initial_status: Some(HealthStatus::Critical),
-            probe: Probe::Container,
-            success_before_passing: 0,
-            failures_before_warning: 0,
-            failures_before_critical: 0,
-            output_bytes_max: None,
-            deregister_after: None,
-            token: String::new(),
-        })
+        let notes = format!("Container {container:.12}, started at {}", state.started_at);
+        let check = build_agent_owned_check(id, "Container state", notes, Probe::Container);
+        Ok(CheckDefinition { service_id: Some(service.id.clone()), ..check })
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 use lictor_base::model::name::{CheckId, ServiceId};
@@ -108,6 +108,29 @@ pub(crate) fn apply_catalog_tag_overrides(local: &mut LocalView, adopted: &[Adop
         if Arc::ptr_eq(&service.definition, before) {
             service.definition = Arc::clone(after);
         }
+    }
+}
+
+/// Builds a node-level check that the agent itself defines. It starts as critical.
+pub(crate) fn build_agent_owned_check(
+    id: CheckId,
+    name: &str,
+    notes: String,
+    probe: Probe,
+) -> CheckDefinition {
+    CheckDefinition {
+        id,
+        name: name.to_owned(),
+        notes,
+        service_id: None,
+        initial_status: Some(HealthStatus::Critical),
+        probe,
+        success_before_passing: 0,
+        failures_before_warning: 0,
+        failures_before_critical: 0,
+        output_bytes_max: None,
+        deregister_after: None,
+        token: String::new(),
     }
 }
 
