@@ -13,6 +13,7 @@
 //! | [`mod@diagnostics`] | records the event history and collects it from the servers |
 //! | [`mod@watches`] | runs the configured watches |
 //! | [`mod@cluster`] | gossip pools, RPC and cluster membership |
+//! | [`mod@enrolment`] | obtains, renews and issues certificates of the cluster CA |
 //! | [`mod@tokens`] | resolves ACL tokens to permissions |
 //! | [`mod@leading`] | leader duties: expires sessions and handles failed members |
 //!
@@ -78,6 +79,8 @@ mod clock;
 
 mod certificates;
 
+mod enrolment;
+
 #[cfg(test)]
 pub(crate) mod fixture;
 
@@ -127,12 +130,19 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
             // is not missed.
             let config_watcher =
                 loaded.config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone()));
+            let starting = async {
+                let mut loaded = loaded;
+                if enrolment::enrol_at_first_start(&loaded.config).await? {
+                    loaded = lictor_config::load(sources)?.reject_disabled_script_checks()?;
+                }
+                start::start(loaded, sources.clone(), inherited).await
+            };
             let running = tokio::select! {
                 // A stop signal aborts startup, which can be slow if the Raft log is long. Aborting
                 // is safe, because the data on disk must survive a kill at any moment anyway.
                 biased;
                 () = signals.wait_for_stop_signal() => return Ok(ExitCode::FAILURE),
-                running = start::start(loaded, sources.clone(), inherited) => running?,
+                running = Box::pin(starting) => running?,
             };
             Ok::<_, ServerError>(Box::pin(running.run_until_stopped(signals, config_watcher)).await)
         })
@@ -191,6 +201,9 @@ pub enum ServerError {
     /// No agent in `start_join` responded.
     #[error("cannot join the other agents: {0}")]
     Join(String),
+    /// `-init` or `-join-token` failed.
+    #[error("cannot enrol this machine: {0}")]
+    Enrolment(String),
     /// The gossip pool cannot start.
     #[error(transparent)]
     Gossip(#[from] GossipError),

@@ -33,19 +33,25 @@ pub(in crate::server) async fn wait_until_ready(
     let reader = &catalog.reader;
     let ready = async {
         agent.wait_for_catalog_sync().await;
-        let topics =
-            vec![Topic::Node(node.clone()), Topic::NodeCoordinates(node.clone()), Topic::Acl];
+        let topics = vec![
+            Topic::Node(node.clone()),
+            Topic::NodeCoordinates(node.clone()),
+            Topic::Acl,
+            Topic::Pki,
+        ];
         let mut changed = reader.register_waiter(topics);
         let reports_coordinates = config.server && !config.settings.disable_coordinates;
         let initial_token = config.acl.tokens.initial_management.as_ref();
         let initial_token = initial_token.filter(|_| config.server && config.acl.enabled);
         let initial_token = initial_token.map(|secret| SecretHash::from_secret(secret.as_str()));
+        let needs_machine = config.server && config.enrolment.is_enrolled;
         let serf_health = SERF_HEALTH.to_ascii_lowercase();
         let is_known_to_leader = || {
             let view = reader.load();
             let entry = view.node(node.folded());
             entry.is_some_and(|entry| entry.checks.contains_key(serf_health.as_str()))
                 && (!reports_coordinates || view.node_coordinates(node.folded()).is_some())
+                && (!needs_machine || view.pki().machine(node).is_some())
                 && initial_token.is_none_or(|secret| view.acl_token_by_secret(secret).is_some())
         };
         while !is_known_to_leader() {

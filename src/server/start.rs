@@ -28,6 +28,7 @@ use crate::server::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::server::coordinates::CoordinateReporter;
 use crate::server::dns::DnsServer;
 use crate::server::dns::responder::DnsResponder;
+use crate::server::enrolment::{self, CertificateRenewer};
 use crate::server::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
 use crate::server::leading::LeaderLoop;
 use crate::server::open_files::OpenFileBudget;
@@ -82,6 +83,7 @@ async fn start_components(
     let metrics = MetricsRecorder::install(config.metric_names.clone());
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut rng = create_root_rng();
+    let credentials = enrolment::load_certificate(&config, &tls)?;
     let rpc = RpcEndpoint::new(&config, identity.advertised, &sockets.cluster, tls.clone());
     let (shutdown, seed) = (ShutdownTokens::default(), rng.u64(..));
     let catalog =
@@ -113,6 +115,10 @@ async fn start_components(
     let debug_json = Arc::clone(&handle.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(&config)));
     let mut tasks = spawn_maintenance_tasks(&handle, &tls, &shutdown.http);
+    let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
+    if let Some(renewer) = renewer {
+        tasks.spawn(renewer.run_until_stopped(shutdown.http.clone()));
+    }
     statsd::spawn_statsd_senders(&config.statsd, &handle, &shutdown.http, &mut tasks);
     let services = handle.build_api_services(
         &rules,

@@ -62,6 +62,7 @@ use crate::server::cluster::pool::{PoolHandle, PoolKind};
 use crate::server::cluster::rpc_handler::ServerRpcHandler;
 use crate::server::cluster::sockets::ClusterSockets;
 use crate::server::dns::DnsServer;
+use crate::server::enrolment::CertificateIssuer;
 use crate::server::open_files::OpenFileBudget;
 use crate::server::relay::RelayHandler;
 use crate::server::settings::{self, AgentIdentity};
@@ -137,6 +138,7 @@ impl RpcEndpoint {
             limiter: Arc::new(limiter),
             on_disconnect: self.on_disconnect.clone(),
             http: Some(self.relay_handler.clone()),
+            enrolment: None,
         };
         (Arc::new(ServerRpcHandler::new(raft, catalog, dns, stop)), options)
     }
@@ -228,12 +230,14 @@ impl ClusterService {
         let server = settings::build_wan_member(config, identity, &sockets, &member);
         let tag = backend.cluster_tag().to_tag_value().filter(|_| sockets.lan.is_some());
         Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
-        if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
-            let (handler, options) = endpoint.build_rpc_server_handler(context, raft, files, &stop);
-            tasks.spawn(rpc::serve(listener, endpoint.tls, handler, options, stop.clone()));
-        }
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
+        if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
+            let (handler, mut options) =
+                endpoint.build_rpc_server_handler(context, raft, files, &stop);
+            options.enrolment = CertificateIssuer::new(context, &lan_pool).map(|it| it as _);
+            tasks.spawn(rpc::serve(listener, endpoint.tls, handler, options, stop.clone()));
+        }
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup().await.map_err(ServerError::Join)?;
         spawn_with_restart_on_panic("joining", &stop, &mut tasks, move |stop| {

@@ -1,0 +1,169 @@
+//! Gives a data directory its identity: `-init` creates a cluster, and `-join-token` joins one.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use lictor_base::durable;
+use lictor_base::model::enrolment::{AgentCredentials, Founding, Membership, ServerAddress};
+use lictor_base::model::gossip_key::GossipKey;
+use lictor_base::model::invitation::Invitation;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
+use lictor_cluster::raft::DataDir;
+use lictor_cluster::rpc::ServerTrust;
+use lictor_config::Config;
+
+use crate::server::enrolment::{
+    CertificateError, CertificateGrant, CertificateRequest, RequestProof, accept_certificate,
+    generate_secret, request_certificate, save_credentials,
+};
+use crate::server::{ServerError, clock, identity, settings};
+
+/// Enrols this agent if the configuration requests it and the data directory has no identity.
+/// Returns whether it did, in which case the caller must load the configuration again.
+pub(in crate::server) async fn enrol_at_first_start(config: &Config) -> Result<bool, ServerError> {
+    let settings = &config.enrolment;
+    let is_requested = !settings.is_enrolled && (settings.init || settings.join_token.is_some());
+    let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(false) };
+    let _lock = DataDir::open(path)?;
+    if path.join("raft").exists() {
+        return Err(ServerError::Enrolment(format!(
+            "{} belongs to a cluster that was set up without join tokens; use a new data directory",
+            path.display()
+        )));
+    }
+    let node = identity::resolve_node_name(config.node_name.as_ref())?;
+    let node_id = identity::load_or_create_node_id(config.node_id.as_deref(), Some(path))?.text;
+    // Fail before a join token is used up.
+    let ip = identity::resolve_advertise_addr(config.advertise_addr, config.bind_addr)?;
+    let mut credentials = load_or_create_key(path)?;
+    let grant = match &settings.join_token {
+        Some(source) => {
+            let invitation = source.read().map_err(ServerError::Enrolment)?;
+            let (secret, is_server) = (invitation.secret.clone(), config.server);
+            let request = CertificateRequest {
+                node,
+                signing_request: authority::signing_request(&credentials.key)?,
+                proof: RequestProof::Join { secret, node_id, is_server },
+            };
+            let joined = join_cluster(config, &invitation, &request).await;
+            joined.map_err(|error| ServerError::Enrolment(error.to_string()))?
+        }
+        None => {
+            let (rpc_port, gossip_port) = (config.ports.server, config.ports.serf_lan);
+            let (Some(rpc_port @ 1..), Some(gossip_port @ 1..)) = (rpc_port, gossip_port) else {
+                let reason = "`init` needs fixed values for `ports.server` and `ports.serf_lan`";
+                return Err(ServerError::Enrolment(reason.to_owned()));
+            };
+            let address = ServerAddress { ip, rpc_port, gossip_port };
+            create_cluster(config, node, address, &mut credentials)?
+        }
+    };
+    let Some(membership) = grant.membership else {
+        return Err(ServerError::Enrolment("the server sent no membership".to_owned()));
+    };
+    write_secret_files(path, &membership, credentials.founding.as_ref())
+        .map_err(ServerError::File)?;
+    credentials.membership = Some(membership);
+    accept_certificate(&mut credentials, grant.certificate);
+    save_credentials(path, &credentials).map_err(ServerError::File)?;
+    Ok(true)
+}
+
+/// Returns the stored credentials, or stores a new key. A retry after a crash or a lost response
+/// presents the same key, and therefore does not use the join token again.
+pub(super) fn load_or_create_key(data_dir: &Path) -> Result<AgentCredentials, ServerError> {
+    if let Some(stored) = lictor_config::read_credentials(data_dir).map_err(ServerError::File)? {
+        return Ok(stored);
+    }
+    let credentials = AgentCredentials {
+        key: authority::generate_key()?,
+        certificate: None,
+        renew_at: Now::default(),
+        membership: None,
+        founding: None,
+    };
+    save_credentials(data_dir, &credentials).map_err(ServerError::File)?;
+    Ok(credentials)
+}
+
+/// Creates the secrets of a new cluster. The renewal task later stores them in the catalog.
+fn create_cluster(
+    config: &Config,
+    node: NodeName,
+    address: ServerAddress,
+    credentials: &mut AgentCredentials,
+) -> Result<CertificateGrant, ServerError> {
+    let now = clock::now();
+    let authority = authority::create_authority(now)?;
+    let key = RequestedKey::from_signing_request(&authority::signing_request(&credentials.key)?)?;
+    let (names, lifetime) = (settings::server_cert_names(config), config.enrolment.certificate_ttl);
+    let role = AgentRole::Server;
+    let order = CertificateOrder { key: &key, node: &node, role, names: &names, now, lifetime };
+    let certificate = authority::issue_certificate(&authority, order)?;
+    let gossip_key = GossipKey::from_bytes(&rand::random::<[u8; 32]>())
+        .map_err(|error| ServerError::Enrolment(error.to_string()))?;
+    credentials.founding = Some(Founding { authority, management_token: generate_secret() });
+    let membership = Membership {
+        node,
+        is_server: true,
+        datacenter: config.datacenter.clone(),
+        domain: config.domain.clone(),
+        gossip_keys: vec![gossip_key],
+        agent_token: generate_secret(),
+        servers: vec![address],
+    };
+    Ok(CertificateGrant { certificate, membership: Some(membership) })
+}
+
+/// Asks the token's servers in turn until one decides. Machines often start before their servers.
+async fn join_cluster(
+    config: &Config,
+    invitation: &Invitation,
+    request: &CertificateRequest,
+) -> Result<CertificateGrant, CertificateError> {
+    let mut reported = Vec::new();
+    loop {
+        let mut reasons = Vec::new();
+        for server in &invitation.servers {
+            let trust = ServerTrust::CaHash(invitation.ca_hash);
+            match request_certificate(*server, config.bind_addr, trust, request).await {
+                Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
+                // Another cluster may have taken over just one of the addresses.
+                Err(CertificateError::OtherCluster) => {}
+                decided => return decided,
+            }
+        }
+        if reasons.is_empty() {
+            return Err(CertificateError::OtherCluster);
+        }
+        if reasons != reported {
+            // The log starts only after the enrolment has completed the configuration.
+            let _ =
+                writeln!(io::stderr(), "==> cannot enrol yet; retrying: {}", reasons.join("; "));
+            reported = reasons;
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Writes the gossip keyrings and, on the first server, the management token.
+fn write_secret_files(
+    data_dir: &Path,
+    membership: &Membership,
+    founding: Option<&Founding>,
+) -> io::Result<()> {
+    fs_err::create_dir_all(data_dir.join("serf"))?;
+    let keys = serde_json::to_vec(&membership.gossip_keys)?;
+    durable::write_atomically(&data_dir.join("serf/local.keyring"), &keys)?;
+    if membership.is_server {
+        durable::write_atomically(&data_dir.join("serf/remote.keyring"), &keys)?;
+    }
+    let Some(founding) = founding else { return Ok(()) };
+    let line = format!("{}\n", founding.management_token.as_str());
+    durable::write_atomically(&data_dir.join("management.token"), line.as_bytes())
+}
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);

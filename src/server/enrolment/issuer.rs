@@ -1,0 +1,216 @@
+//! Decides on other agents' certificate requests, and signs them with the cluster CA.
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::enrolment::{EnrolmentError, IssuedCertificate, Membership};
+use lictor_base::model::gossip_key::KeyringOperation;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::tls_config::Issuance;
+use lictor_base::tls::ServerCertNames;
+use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
+use lictor_cluster::rpc::{EnrolmentHandler, LogThrottle};
+use lictor_state::acl::stored::ANONYMOUS_SECRET;
+use lictor_state::catalog::command::Enrolment;
+use lictor_state::catalog::reply::Rejection;
+use lictor_state::catalog::{Command, Reply};
+use lictor_state::cluster::{Proposer, ReadConsistency};
+use lictor_state::publish::ViewReader;
+
+use crate::server::cluster::ClusterContext;
+use crate::server::cluster::pool::PoolHandle;
+use crate::server::dns::responder::DnsResponder;
+use crate::server::enrolment::{
+    CertificateError, CertificateGrant, CertificateRequest, RequestProof, build_agent_token,
+    generate_secret, live_servers,
+};
+use crate::server::{clock, settings};
+
+/// A server's access to the cluster CA.
+pub(in crate::server) struct CertificateIssuer {
+    allows_auto_encrypt: bool,
+    names: ServerCertNames,
+    lifetime: Duration,
+    reader: ViewReader,
+    proposer: Arc<dyn Proposer>,
+    members: PoolHandle,
+    /// Provides the token resolver.
+    dns: Arc<DnsResponder>,
+    refusal_warning: LogThrottle,
+}
+
+impl CertificateIssuer {
+    /// Returns `None` unless this agent is a server that has a cluster CA.
+    pub(in crate::server) fn new(
+        ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
+        members: &PoolHandle,
+    ) -> Option<Arc<Self>> {
+        let has_authority =
+            matches!(config.tls.issuance, Issuance::Enrolled | Issuance::AutoEncryptServer);
+        (config.server && has_authority).then(|| {
+            Arc::new(Self {
+                allows_auto_encrypt: config.tls.issuance == Issuance::AutoEncryptServer,
+                names: settings::server_cert_names(config),
+                lifetime: config.enrolment.certificate_ttl,
+                reader: catalog.reader.clone(),
+                proposer: Arc::clone(&catalog.proposer),
+                members: members.clone(),
+                dns: Arc::clone(&dns.responder),
+                refusal_warning: LogThrottle::default(),
+            })
+        })
+    }
+
+    pub(super) async fn decide(
+        &self,
+        CertificateRequest { node, signing_request, proof }: CertificateRequest,
+    ) -> Result<CertificateGrant, CertificateError> {
+        let key = RequestedKey::from_signing_request(&signing_request).map_err(refused)?;
+        let (role, membership) = match proof {
+            RequestProof::Join { secret, node_id, is_server } => {
+                let enrolment = Enrolment {
+                    secret_hash: Some(secret.hash()),
+                    node: node.clone(),
+                    node_id,
+                    key: key.digest(),
+                    is_server,
+                    agent_token: build_agent_token(
+                        &node,
+                        &self.names.datacenter,
+                        generate_secret(),
+                    ),
+                };
+                (machine_role(is_server), Some(self.enrol(enrolment).await?))
+            }
+            RequestProof::Renew => {
+                let view = self.reader.load();
+                match view.pki().machine(&node).filter(|machine| machine.key == key.digest()) {
+                    Some(machine) => (machine_role(machine.is_server), None),
+                    None if view.pki().is_revoked(&key.digest()) => {
+                        return Err(refused(EnrolmentError::Removed));
+                    }
+                    None => return Err(unavailable("this server does not know the machine")),
+                }
+            }
+            RequestProof::AutoEncrypt { token, dns_names, addresses } => {
+                self.authorize_auto_encrypt(&node, token).await?;
+                (AgentRole::Client { dns_names, addresses }, None)
+            }
+        };
+        Ok(CertificateGrant { certificate: self.sign(&key, &node, role)?, membership })
+    }
+
+    /// Uses the join token, and returns the secrets that the new machine needs.
+    async fn enrol(&self, enrolment: Enrolment) -> Result<Membership, CertificateError> {
+        if uuid::Uuid::try_parse(&enrolment.node_id).is_err() {
+            return Err(refused("the node ID is not a UUID"));
+        }
+        // Check first, so that strangers cannot write to the Raft log. The barrier ensures that
+        // this server knows a token that was just created.
+        self.proposer.read_barrier(ReadConsistency::Lease).await.map_err(unavailable)?;
+        self.reader.load().check_enrolment(&enrolment, clock::now()).map_err(refused)?;
+        let (node, is_server) = (enrolment.node.clone(), enrolment.is_server);
+        let (key, command) = (enrolment.key, Command::Enrol(Box::new(enrolment)));
+        match self.proposer.propose(&Principal::Agent, command).await.map_err(unavailable)? {
+            Reply::Done(_) => {}
+            Reply::Rejected(Rejection::Enrolment(error)) => return Err(refused(error)),
+            _ => return Err(unavailable("the enrolment was not applied")),
+        }
+        tracing::info!(node = node.as_str(), server = is_server, "enrolled a machine");
+        let view = self.reader.load();
+        let machine = view.pki().machine(&node).filter(|machine| machine.key == key);
+        let token = machine.and_then(|machine| view.acl_token(&machine.accessor));
+        let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
+        let (Some(token), Some(keyring)) = (token, keyring) else {
+            return Err(unavailable("this server lacks the agent token or the gossip keys"));
+        };
+        Ok(Membership {
+            node,
+            is_server,
+            datacenter: self.names.datacenter.clone(),
+            domain: self.names.domain.clone(),
+            gossip_keys: keyring.report.keys,
+            agent_token: token.secret.clone(),
+            servers: live_servers(&self.members.members()),
+        })
+    }
+
+    async fn authorize_auto_encrypt(
+        &self,
+        node: &NodeName,
+        token: Option<TokenSecret>,
+    ) -> Result<(), CertificateError> {
+        if !self.allows_auto_encrypt {
+            return Err(refused("`auto_encrypt.allow_tls` is not set on this server"));
+        }
+        // `Principal::Anonymous` would get the permissions of this server's default token.
+        let principal =
+            Principal::Token(token.unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)));
+        let tokens = self.dns.token.tokens();
+        if let Some(lookup) = tokens.fetch_token(&principal) {
+            let _ = lookup.await;
+        }
+        if !tokens.authorizer(&principal).is_ok_and(|acl| acl.can_write_node(node)) {
+            return Err(refused(
+                "Permission denied: the agent token lacks `node:write` on its node",
+            ));
+        }
+        match self.reader.load().pki().machine(node) {
+            Some(_) => Err(refused(EnrolmentError::NameTaken)),
+            None => Ok(()),
+        }
+    }
+
+    fn sign(
+        &self,
+        key: &RequestedKey,
+        node: &NodeName,
+        role: AgentRole,
+    ) -> Result<IssuedCertificate, CertificateError> {
+        let view = self.reader.load();
+        let ca = view.pki().authority().ok_or_else(|| unavailable("the cluster has no CA yet"))?;
+        let (names, lifetime) = (&self.names, self.lifetime);
+        let order = CertificateOrder { key, node, role, names, now: clock::now(), lifetime };
+        authority::issue_certificate(ca, order).map_err(refused)
+    }
+}
+
+impl EnrolmentHandler for CertificateIssuer {
+    fn handle(
+        &self,
+        request: Bytes,
+        peer: SocketAddr,
+    ) -> Pin<Box<dyn Future<Output = Bytes> + Send + '_>> {
+        Box::pin(async move {
+            let result = match serde_json::from_slice(&request) {
+                Ok(request) => self.decide(request).await,
+                Err(_) => Err(refused("this server does not understand the request")),
+            };
+            if let Err(CertificateError::Refused(reason)) = &result
+                && self.refusal_warning.should_log()
+            {
+                tracing::warn!(%peer, reason, "refused a certificate request");
+            }
+            serde_json::to_vec(&result).unwrap_or_default().into()
+        })
+    }
+}
+
+fn machine_role(is_server: bool) -> AgentRole {
+    if is_server {
+        return AgentRole::Server;
+    }
+    AgentRole::Client { dns_names: Vec::new(), addresses: Vec::new() }
+}
+
+fn refused(reason: impl std::fmt::Display) -> CertificateError {
+    CertificateError::Refused(reason.to_string())
+}
+
+fn unavailable(reason: impl std::fmt::Display) -> CertificateError {
+    CertificateError::Unavailable(reason.to_string())
+}

@@ -1,0 +1,152 @@
+//! Obtains and renews this agent's certificate from the cluster CA, and issues those of others.
+//!
+//! ```text
+//!   first_start ─ Join ──┐                    ┌─ Command::Enrol ─► Raft
+//!   renewal ─ Renew ─────┼─ enrolment lane ─► issuer
+//!   renewal ─ AutoEncrypt┘                    └─ signs with the CA key in the catalog
+//! ```
+//!
+//! Invariants:
+//! - The private key never leaves the data directory, and is stored before the first request.
+//! - No request needs a client certificate, so an agent whose certificate has expired recovers.
+//! - Only a join token unlocks secrets. A signing request can be replayed, so a renewal returns
+//!   nothing but certificates.
+
+mod first_start;
+
+mod issuer;
+
+mod renewal;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use lictor_base::durable;
+use lictor_base::model::enrolment::{
+    AgentCredentials, CREDENTIALS_FILE, IssuedCertificate, Membership, ServerAddress,
+};
+use lictor_base::model::invitation::JoinSecret;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::uuid_text::UuidText;
+use lictor_cluster::rpc::{EnrolmentCallError, ServerTrust, call_enrolment};
+use lictor_state::acl::stored::{AclIdentities, AclToken, NodeIdentity};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub(in crate::server) use self::first_start::enrol_at_first_start;
+pub(in crate::server) use self::issuer::CertificateIssuer;
+pub(in crate::server) use self::renewal::{CertificateRenewer, load_certificate};
+use crate::server::clock;
+
+/// The JSON request on the enrolment lane.
+#[derive(Serialize, Deserialize)]
+struct CertificateRequest {
+    node: NodeName,
+    /// A PEM signing request, of which the server uses only the public key.
+    signing_request: String,
+    proof: RequestProof,
+}
+
+/// The reason why a server should issue the certificate.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum RequestProof {
+    Join {
+        secret: JoinSecret,
+        node_id: String,
+        is_server: bool,
+    },
+    /// The key belongs to an enrolled machine.
+    Renew,
+    AutoEncrypt {
+        token: Option<TokenSecret>,
+        dns_names: Vec<String>,
+        addresses: Vec<IpAddr>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct CertificateGrant {
+    certificate: IssuedCertificate,
+    /// Only set in response to [`RequestProof::Join`].
+    membership: Option<Membership>,
+}
+
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+enum CertificateError {
+    /// A retry would get the same result.
+    #[error("{0}")]
+    Refused(String),
+    /// Another server, or a later attempt, may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error(
+        "the join token is for another cluster, or the cluster's CA was replaced after the token \
+         was created"
+    )]
+    OtherCluster,
+}
+
+async fn request_certificate(
+    server: SocketAddr,
+    bind: IpAddr,
+    trust: ServerTrust<'_>,
+    request: &CertificateRequest,
+) -> Result<CertificateGrant, CertificateError> {
+    let unavailable = |reason: String| CertificateError::Unavailable(format!("{server}: {reason}"));
+    let request = serde_json::to_vec(request).map_err(|error| unavailable(error.to_string()))?;
+    match call_enrolment(server, Some(bind), trust, &request).await {
+        // The error of serde_json could quote a secret.
+        Ok(response) => serde_json::from_slice(&response)
+            .map_err(|_| unavailable("its response is invalid".to_owned()))?,
+        Err(EnrolmentCallError::OtherCluster) => Err(CertificateError::OtherCluster),
+        Err(EnrolmentCallError::Failed(reason)) => Err(unavailable(reason)),
+    }
+}
+
+/// Writes the credentials durably: a machine that lost its key could not use its name again.
+fn save_credentials(data_dir: &Path, credentials: &AgentCredentials) -> io::Result<()> {
+    durable::write_atomically(&data_dir.join(CREDENTIALS_FILE), &serde_json::to_vec(credentials)?)?;
+    fs_err::File::open(data_dir)?.sync_all()
+}
+
+/// Stores a new certificate. The local clock times its renewal, so that a skewed clock cannot make
+/// the agent renew continuously.
+fn accept_certificate(credentials: &mut AgentCredentials, certificate: IssuedCertificate) {
+    credentials.renew_at = clock::now().after(certificate.lifetime / 2);
+    credentials.certificate = Some(certificate);
+}
+
+fn live_servers(members: &[Member]) -> Vec<ServerAddress> {
+    let servers = members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive);
+    let address = |server: &Member| {
+        let rpc_port = server.tags.get("port")?.parse().ok()?;
+        Some(ServerAddress { ip: server.address, rpc_port, gossip_port: server.port })
+    };
+    let mut addresses: Vec<ServerAddress> = servers.filter_map(address).collect();
+    addresses.sort_by_key(|server| (server.ip, server.rpc_port));
+    addresses
+}
+
+fn generate_secret() -> TokenSecret {
+    TokenSecret::new(&Uuid::new_v4().to_string())
+}
+
+fn build_agent_token(node: &NodeName, datacenter: &Datacenter, secret: TokenSecret) -> AclToken {
+    let accessor = match UuidText::new(&Uuid::new_v4().to_string()) {
+        Ok(accessor) => accessor,
+        Err(error) => unreachable!("a generated UUID is invalid: {error}"),
+    };
+    let identity = NodeIdentity { node: node.to_string(), datacenter: datacenter.to_string() };
+    AclToken {
+        description: format!("Agent token of machine {node}"),
+        identities: AclIdentities { nodes: vec![identity], ..AclIdentities::default() },
+        is_local: true,
+        created: clock::now(),
+        ..AclToken::new(accessor, secret)
+    }
+}

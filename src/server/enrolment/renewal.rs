@@ -1,0 +1,313 @@
+//! Keeps this agent's certificate and its trust in the cluster CA current.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::enrolment::{AgentCredentials, IssuedCertificate};
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::tls_config::Issuance;
+use lictor_base::supervise::TaskSupervisor;
+use lictor_base::tls::{AgentTls, authority};
+use lictor_cluster::rpc::{LogThrottle, ServerTrust};
+use lictor_config::Config;
+use lictor_state::acl::stored::SecretHash;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::Enrolment;
+use lictor_state::catalog::reply::Topic;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::catalog_access::CatalogAccess;
+use crate::server::cluster::ClusterContext;
+use crate::server::cluster::pool::PoolHandle;
+use crate::server::enrolment::first_start::load_or_create_key;
+use crate::server::enrolment::{
+    CertificateIssuer, CertificateRequest, RequestProof, accept_certificate, build_agent_token,
+    live_servers, request_certificate, save_credentials,
+};
+use crate::server::{ServerError, clock};
+
+/// Installs the stored certificate, so that the agent starts without a server. Returns `None` if
+/// the agent's certificate does not come from the cluster CA.
+pub(in crate::server) fn load_certificate(
+    config: &Config,
+    tls: &AgentTls,
+) -> Result<Option<AgentCredentials>, ServerError> {
+    let is_issued =
+        matches!(config.tls.issuance, Issuance::Enrolled | Issuance::AutoEncryptClient { .. });
+    let Some(data_dir) = config.data_dir.as_deref().filter(|_| is_issued) else { return Ok(None) };
+    let credentials = load_or_create_key(data_dir)?;
+    if let Some(certificate) = &credentials.certificate {
+        tls.install_certificate(&credentials.key, certificate)?;
+    }
+    Ok(Some(credentials))
+}
+
+/// The task that renews the certificate and, on a server, follows the CA in the catalog.
+pub(in crate::server) struct CertificateRenewer {
+    /// `None` on a server with `auto_encrypt`, which has the operator's certificate.
+    credentials: Option<AgentCredentials>,
+    /// `None` on a client agent.
+    issuer: Option<Arc<CertificateIssuer>>,
+    issuance: Issuance,
+    node: NodeName,
+    node_id: String,
+    bind: IpAddr,
+    data_dir: Option<PathBuf>,
+    catalog: CatalogAccess,
+    members: PoolHandle,
+    tls: AgentTls,
+    failure_warning: LogThrottle,
+}
+
+impl CertificateRenewer {
+    /// Returns `None` if this agent does not use the cluster CA.
+    pub(in crate::server) fn new(
+        context: ClusterContext<'_>,
+        members: &PoolHandle,
+        tls: &AgentTls,
+        credentials: Option<AgentCredentials>,
+    ) -> Option<Self> {
+        let ClusterContext { config, identity, catalog, .. } = context;
+        (config.tls.issuance != Issuance::Files).then(|| Self {
+            credentials,
+            issuer: CertificateIssuer::new(context, members),
+            issuance: config.tls.issuance.clone(),
+            node: identity.node.clone(),
+            node_id: identity.id.clone(),
+            bind: config.bind_addr,
+            data_dir: config.data_dir.clone(),
+            catalog: catalog.clone(),
+            members: members.clone(),
+            tls: tls.clone(),
+            failure_warning: LogThrottle::default(),
+        })
+    }
+
+    pub(in crate::server) async fn run_until_stopped(mut self, stop: CancellationToken) {
+        let mut supervisor = TaskSupervisor::new("certificate renewal", &stop);
+        let supervised = async { while supervisor.run_and_back_off_on_panic(self.run()).await {} };
+        stop.run_until_cancelled(supervised).await;
+    }
+
+    async fn run(&mut self) {
+        let mut changed = self.catalog.reader.register_waiter(vec![Topic::Pki]);
+        // The time of the latest renewal in this process.
+        let mut renewed_at: Option<Instant> = None;
+        loop {
+            if self.issuer.is_some() {
+                self.store_new_cluster().await;
+                self.follow_catalog();
+            }
+            self.remember_servers();
+            // Peers may be rejecting this agent because it has missed a rotation.
+            let is_cut_off = !self.catalog.proposer.leader_contact().has_leader;
+            let is_suspect =
+                renewed_at.is_none_or(|at| is_cut_off && CUT_OFF_DELAY <= at.elapsed());
+            if self.credentials.is_some() && (is_suspect || self.is_renewal_due()) {
+                match self.renew(is_cut_off).await {
+                    Ok(()) => renewed_at = Some(Instant::now()),
+                    Err(reason) if self.is_renewal_due() && self.failure_warning.should_log() => {
+                        tracing::warn!(reason, "cannot obtain a certificate yet; retrying");
+                    }
+                    Err(reason) => tracing::debug!(reason, "cannot renew the certificate"),
+                }
+            }
+            let is_founding = self.credentials.as_ref().is_some_and(|it| it.founding.is_some());
+            tokio::select! {
+                () = changed.changed() => {}
+                () = sleep(if is_founding { TICK / 20 } else { TICK }) => {}
+            }
+        }
+    }
+
+    /// Returns the generation of the CA that issued this agent's certificate.
+    fn generation(&self) -> u64 {
+        let certificate = self.credentials.as_ref().and_then(|it| it.certificate.as_ref());
+        certificate.map_or(0, |certificate| certificate.generation)
+    }
+
+    fn is_renewal_due(&self) -> bool {
+        let Some(AgentCredentials { certificate: Some(certificate), renew_at, .. }) =
+            &self.credentials
+        else {
+            return true;
+        };
+        let (view, now) = (self.catalog.reader.load(), clock::now());
+        let is_rotated = view.pki().authority().is_some_and(|it| self.generation() < it.generation);
+        let was_clock_set_back = now.after(certificate.lifetime) < *renew_at;
+        *renew_at <= now || is_rotated || was_clock_set_back
+    }
+
+    /// Returns whether this server's replica has a CA that it may use. After a missed rotation, a
+    /// peer's certificate is newer than the replica. A leader's CA is current even after a restore.
+    fn has_current_authority(&self) -> bool {
+        self.catalog.reader.load().pki().authority().is_some_and(|authority| {
+            self.generation() <= authority.generation
+                || self.catalog.proposer.cluster_status().is_leader
+        })
+    }
+
+    /// Applies the catalog's trusted CAs and revoked keys to this server's connections.
+    fn follow_catalog(&self) {
+        let view = self.catalog.reader.load();
+        self.tls.set_revoked_keys(view.pki().revoked_keys().copied().collect());
+        if let Some(ca) = view.pki().authority().filter(|_| self.has_current_authority())
+            && let Err(error) = self.tls.set_cluster_roots(authority::trusted_roots(ca))
+        {
+            tracing::error!(%error, "cannot use the cluster CA");
+        }
+    }
+
+    /// On the leader, stores what a new cluster lacks: its CA and, after `-init`, this machine.
+    async fn store_new_cluster(&mut self) {
+        if !self.catalog.proposer.cluster_status().is_leader {
+            return;
+        }
+        let view = self.catalog.reader.load_full();
+        let founding = self.credentials.as_ref().and_then(|it| it.founding.as_ref());
+        let command = match (view.pki().authority(), founding) {
+            (None, Some(founding)) => {
+                Some(Command::AuthoritySet(founding.authority.clone().into()))
+            }
+            (None, None) if self.issuance == Issuance::AutoEncryptServer => {
+                let created = authority::create_authority(clock::now());
+                created.ok().map(|authority| Command::AuthoritySet(authority.into()))
+            }
+            (Some(_), Some(_)) if view.pki().machine(&self.node).is_none() => self.own_enrolment(),
+            (Some(_), Some(founding)) => {
+                let secret = SecretHash::from_secret(founding.management_token.as_str());
+                if view.acl_token_by_secret(secret).is_some() {
+                    self.update_credentials(|credentials| credentials.founding = None);
+                }
+                None
+            }
+            (_, None) => None,
+        };
+        if let Some(command) = command
+            && let Err(error) = self.catalog.proposer.propose(&Principal::Agent, command).await
+            && self.failure_warning.should_log()
+        {
+            tracing::warn!(%error, "cannot store the cluster CA yet; retrying");
+        }
+    }
+
+    fn own_enrolment(&self) -> Option<Command> {
+        let credentials = self.credentials.as_ref()?;
+        let membership = credentials.membership.as_ref()?;
+        let secret = membership.agent_token.clone();
+        Some(Command::Enrol(Box::new(Enrolment {
+            secret_hash: None,
+            node: self.node.clone(),
+            node_id: self.node_id.clone(),
+            key: authority::key_digest(&credentials.key).ok()?,
+            is_server: true,
+            agent_token: build_agent_token(&self.node, &membership.datacenter, secret),
+        })))
+    }
+
+    /// Stores the servers' addresses, with which the agent rejoins after a restart. A partial view
+    /// during an outage does not replace them.
+    fn remember_servers(&mut self) {
+        let servers = live_servers(&self.members.members());
+        let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
+        if stored.is_some_and(|stored| stored.servers != servers)
+            && !servers.is_empty()
+            && self.catalog.proposer.leader_contact().has_leader
+        {
+            self.update_credentials(|credentials| {
+                if let Some(membership) = &mut credentials.membership {
+                    membership.servers = servers;
+                }
+            });
+        }
+    }
+
+    /// A server signs for itself, so that a cluster whose certificates have all expired returns.
+    /// If it is cut off, it also asks its peers, whose CA may be newer.
+    async fn renew(&mut self, is_cut_off: bool) -> Result<(), String> {
+        let mut result = Err("no server is known yet".to_owned());
+        if let Some(issuer) = self.issuer.clone().filter(|_| self.has_current_authority()) {
+            let grant = issuer.decide(self.build_request()?).await.map_err(|it| it.to_string());
+            result = grant.and_then(|grant| self.install(grant.certificate));
+            if result.is_ok() && !is_cut_off {
+                return result;
+            }
+        }
+        let request = self.build_request()?;
+        // Another cluster's generations are unrelated, and `auto_encrypt` follows its servers.
+        let generation_min =
+            if self.issuance == Issuance::Enrolled { self.generation() } else { 0 };
+        for server in self.other_servers() {
+            let trust = ServerTrust::Configured(&self.tls);
+            match request_certificate(server, self.bind, trust, &request).await {
+                Ok(grant) if generation_min <= grant.certificate.generation => {
+                    return self.install(grant.certificate);
+                }
+                Ok(_) => result = result.or(Err(format!("{server} has an outdated CA"))),
+                Err(error) => result = result.or(Err(error.to_string())),
+            }
+        }
+        result
+    }
+
+    fn build_request(&self) -> Result<CertificateRequest, String> {
+        let key = &self.credentials.as_ref().ok_or("this agent has no key")?.key;
+        let proof = match &self.issuance {
+            Issuance::AutoEncryptClient { dns_san, ip_san } => {
+                let principal = self.catalog.tokens.principal_with_agent_token(&Principal::Agent);
+                let token = principal.secret().map(TokenSecret::new);
+                let (dns_names, addresses) = (dns_san.clone(), ip_san.clone());
+                RequestProof::AutoEncrypt { token, dns_names, addresses }
+            }
+            Issuance::Files | Issuance::AutoEncryptServer | Issuance::Enrolled => {
+                RequestProof::Renew
+            }
+        };
+        let signing_request = authority::signing_request(key).map_err(|it| it.to_string())?;
+        Ok(CertificateRequest { node: self.node.clone(), signing_request, proof })
+    }
+
+    /// Returns the RPC addresses of the live servers in random order, or else the stored ones.
+    fn other_servers(&self) -> Vec<SocketAddr> {
+        let members = self.members.members();
+        let mut servers = live_servers(members.get(1..).unwrap_or_default());
+        if servers.is_empty() {
+            let stored = self.credentials.iter().filter_map(|it| it.membership.as_ref());
+            servers.extend(stored.flat_map(|membership| &membership.servers));
+        }
+        let first = usize::from(rand::random::<u8>()) % servers.len().max(1);
+        servers.rotate_left(first);
+        servers.iter().map(|server| SocketAddr::new(server.ip, server.rpc_port)).collect()
+    }
+
+    fn install(&mut self, certificate: IssuedCertificate) -> Result<(), String> {
+        let key = &self.credentials.as_ref().ok_or("this agent has no key")?.key;
+        self.tls.install_certificate(key, &certificate).map_err(|error| error.to_string())?;
+        if self.issuer.is_some() {
+            self.tls.set_cluster_roots(certificate.roots.clone()).map_err(|it| it.to_string())?;
+        }
+        metrics::counter!("lictor.certificate.renewals").increment(1);
+        tracing::debug!(generation = certificate.generation, "renewed the certificate");
+        self.update_credentials(|credentials| accept_certificate(credentials, certificate));
+        Ok(())
+    }
+
+    fn update_credentials(&mut self, change: impl FnOnce(&mut AgentCredentials)) {
+        let (Some(credentials), Some(data_dir)) = (&mut self.credentials, &self.data_dir) else {
+            return;
+        };
+        change(credentials);
+        if let Err(error) = save_credentials(data_dir, credentials) {
+            tracing::error!(%error, "cannot store this agent's certificate and servers");
+        }
+    }
+}
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// The time between renewals while this agent has no contact with a leader.
+const CUT_OFF_DELAY: Duration = Duration::from_secs(5);
