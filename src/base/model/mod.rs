@@ -58,6 +58,8 @@ pub mod coordinate;
 
 pub mod gossip_key;
 
+pub mod enrolment;
+
 pub mod event;
 
 pub mod remote_job;

@@ -2,6 +2,8 @@
 
 mod acl;
 
+mod enrolment;
+
 mod gossip;
 
 mod http;
@@ -21,6 +23,7 @@ mod zone;
 use std::time::Duration;
 
 pub use self::acl::*;
+pub use self::enrolment::*;
 pub use self::gossip::*;
 pub use self::http::*;
 pub use self::log::*;
