@@ -12,6 +12,7 @@ use bytes::Bytes;
 use lictor_base::model::address::Address;
 use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::enrolment::Digest;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
@@ -225,6 +226,9 @@ pub struct CommitRestore {
     /// Whether the backup contains a priority, a locality or named ports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_selection_fields: bool,
+    /// Whether the backup contains a cluster CA, join tokens, machines or revoked keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_pki: bool,
     /// Whether the restored checks keep `has_passed_before`. See [`Command::track_check_history`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_check_history: bool,
@@ -269,4 +273,28 @@ pub struct AuthMethodDelete {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AclDelete {
     pub id: UuidText,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct JoinTokenRevoke {
+    pub secret_hash: Digest,
+}
+
+/// Payload of the command that enrols a machine.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Enrolment {
+    /// The hash of the join token's secret. `None` if the first server enrols itself.
+    pub secret_hash: Option<Digest>,
+    pub node: NodeName,
+    pub node_id: String,
+    /// The hash of the machine's public key.
+    pub key: Digest,
+    pub is_server: bool,
+    /// The machine's new agent token. It is ignored if the enrolment is a retry.
+    pub agent_token: AclToken,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MachineRemove {
+    pub node: NodeName,
 }

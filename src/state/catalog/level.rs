@@ -29,8 +29,10 @@ impl CommandLevel {
     /// Adds the fields by which DNS selects instances: priority, locality, named ports, and whether
     /// a critical check has passed before. Supported since version 0.4.0.
     pub const SELECTION: Self = Self(4);
+    /// Adds the cluster CA, join tokens and machines. Supported since version 0.5.0.
+    pub const ENROLMENT: Self = Self(5);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::SELECTION;
+    pub const CURRENT: Self = Self::ENROLMENT;
 }
 
 impl Command {
@@ -41,7 +43,22 @@ impl Command {
         let mut checks = self.registrations().flat_map(|registration| &registration.checks);
         let has_check_history = checks.any(|check| check.has_passed.is_some())
             || matches!(self, Self::Restore(restore) if restore.keeps_check_history);
-        if has_check_history { CommandLevel::SELECTION } else { self.log_entry_level() }
+        let level = self.log_entry_level();
+        if has_check_history { level.max(CommandLevel::SELECTION) } else { level }
+    }
+
+    /// Returns whether the command changes the cluster CA, join tokens or machines. Only servers
+    /// may propose such a command.
+    #[must_use]
+    pub fn is_pki_command(&self) -> bool {
+        matches!(
+            self,
+            Self::AuthoritySet(_)
+                | Self::JoinTokenCreate(_)
+                | Self::JoinTokenRevoke(_)
+                | Self::Enrol(_)
+                | Self::MachineRemove(_)
+        )
     }
 
     /// Returns the level below which a server must stop at this command in its Raft log.
@@ -56,6 +73,12 @@ impl Command {
             return CommandLevel::SELECTION;
         }
         match self {
+            Self::AuthoritySet(_)
+            | Self::JoinTokenCreate(_)
+            | Self::JoinTokenRevoke(_)
+            | Self::Enrol(_)
+            | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
+            Self::Restore(restore) if restore.has_pki => CommandLevel::ENROLMENT,
             Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE

@@ -48,6 +48,8 @@ pub mod coordinates;
 
 pub mod prepared;
 
+pub mod pki;
+
 pub mod selection;
 
 pub mod severity;

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use imbl::OrdSet;
+use lictor_base::model::enrolment::EnrolmentError;
 use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
@@ -123,6 +124,8 @@ pub enum Rejection {
     AuthMethodChanged(String),
     /// ACLs were already bootstrapped at this revision.
     AclBootstrapped(Revision),
+    /// An enrolment or a change to the join tokens was refused.
+    Enrolment(EnrolmentError),
 }
 
 impl fmt::Display for Rejection {
@@ -183,6 +186,7 @@ impl fmt::Display for Rejection {
                 out,
                 "Permission denied: ACL bootstrap no longer allowed (reset index: {revision})"
             ),
+            Self::Enrolment(error) => write!(out, "{error}"),
         }
     }
 }
@@ -227,6 +231,8 @@ pub enum Topic {
     Acl,
     /// The records of any dynamic zone changed.
     Zones,
+    /// The cluster CA, a join token, a machine or a revoked key changed.
+    Pki,
 }
 
 /// What a command changed: the rows to write to disk, the blocking queries to wake, and the events

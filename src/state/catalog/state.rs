@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::acl::AclTables;
 use crate::catalog::backup::BackupDecoder;
 use crate::catalog::coordinates::NodeCoordinates;
+use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
 use crate::catalog::zones::DynamicZone;
 
@@ -74,6 +75,7 @@ pub struct Catalog {
     /// becomes `eu.db`). A range scan then finds the queries below a DNS name.
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
     pub(in crate::catalog) acl: AclTables,
+    pub(in crate::catalog) pki: Pki,
     /// Zones that accept dynamic updates, by apex.
     pub(in crate::catalog) zones: OrdMap<String, DynamicZone>,
     /// Outcomes of the dynamic updates whose signatures are still valid, so that a replay is not

@@ -24,12 +24,15 @@ mod prepared_query;
 
 mod acl;
 
+mod pki;
+
 mod excerpt;
 
 mod serial;
 
 mod zones;
 
+use lictor_base::model::enrolment::{Authority, JoinToken};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::session::Session;
@@ -47,8 +50,9 @@ use crate::acl::stored::{AclPolicy, AclRole, AclToken};
 use crate::catalog::apply::acl::auth_method;
 use crate::catalog::command::{
     AbortRestore, AclBootstrap, AclDelete, AclLogin, AuthMethodDelete, CommitRestore,
-    CoordinateUpdate, Deregistration, KvDelete, KvDeleteTree, KvLock, KvSet, PreparedQueryDelete,
-    ReapTombstones, Registration, SessionDestroy, StageRestorePart, Transaction,
+    CoordinateUpdate, Deregistration, Enrolment, JoinTokenRevoke, KvDelete, KvDeleteTree, KvLock,
+    KvSet, MachineRemove, PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy,
+    StageRestorePart, Transaction,
 };
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
@@ -284,6 +288,34 @@ commands! {
         handler: serial::store_dns_settings_digest(it.digest),
         metrics: None,
         description: "record new DNS settings",
+    }
+    /// Creates or rotates the cluster CA. Its generation must be the stored one plus 1.
+    AuthoritySet(Box<Authority>) {
+        handler: pki::set_authority(it),
+        metrics: None,
+        description: "store the cluster CA",
+    }
+    JoinTokenCreate(Box<JoinToken>) {
+        handler: pki::create_join_token(it),
+        metrics: None,
+        description: format!("create join token {}", it.id()),
+    }
+    JoinTokenRevoke(JoinTokenRevoke) {
+        handler: pki::revoke_join_token(it),
+        metrics: None,
+        description: "revoke a join token",
+    }
+    /// Uses a join token once, and stores the machine and its agent token.
+    Enrol(Box<Enrolment>) {
+        handler: pki::enrol(it),
+        metrics: None,
+        description: format!("enrol machine `{}`", it.node),
+    }
+    /// Deletes a machine, its agent token and its node, and revokes its key.
+    MachineRemove(MachineRemove) {
+        handler: pki::remove_machine(&it.node),
+        metrics: None,
+        description: format!("remove machine `{}`", it.node),
     }
 }
 

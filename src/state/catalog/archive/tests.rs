@@ -127,6 +127,28 @@ fn snapshot_round_trips() {
     }
 }
 
+#[test]
+fn snapshot_contains_the_pki() {
+    use crate::catalog::command::MachineRemove;
+    use crate::catalog::fixture::enrolment::{authority, enrolment, join_token};
+    let removed = enrolment("m1", Some("t"));
+    let node = removed.node.clone();
+    let commands = [
+        Command::AuthoritySet(Box::new(authority(1))),
+        Command::Enrol(Box::new(enrolment("s1", None))),
+        Command::JoinTokenCreate(Box::new(join_token("t", 1))),
+        Command::Enrol(Box::new(removed)),
+        Command::MachineRemove(MachineRemove { node }),
+    ];
+    let mut before = Catalog::default();
+    for (revision, command) in (1..).zip(&commands) {
+        apply(&mut before, Revision(revision), Now(1_000), command);
+    }
+    assert_eq!(before.pki().row_count(), 4);
+    let archive = read_archive(&write_archive(&before)).unwrap();
+    assert!(before.rows().eq(archive.catalog.rows()));
+}
+
 /// Decoding must not depend on how the input is split into reads.
 #[test]
 fn snapshot_can_be_read_byte_by_byte() {

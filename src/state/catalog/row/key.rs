@@ -1,5 +1,6 @@
 //! Encodes row keys as the bytes by which rows are stored and sorted.
 
+use lictor_base::model::enrolment::Digest;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::SessionId;
@@ -37,7 +38,7 @@ key_parts! {
     NodeName, ServiceId, ServiceName, CheckId => folded;
     UuidText, PreparedQueryId => as_str;
     KvKey, String => as_bytes;
-    SessionId => to_string;
+    SessionId, Digest => to_string;
     u32 => to_be_bytes;
 }
 

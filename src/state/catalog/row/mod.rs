@@ -133,7 +133,8 @@ impl Catalog {
         let zones =
             self.zones.values().map(|zone| zone.rdata_bytes + ROW_FIELDS_BYTES * zone.record_count);
         let payload = pairs.chain(parts).chain(zones).sum::<usize>() + self.acl.estimated_bytes();
-        let fields = ROW_FIELDS_BYTES * count + ENTRY_BYTES * entries.sum::<usize>();
+        let fields = ROW_FIELDS_BYTES * count
+            + ENTRY_BYTES * (entries.sum::<usize>() + self.pki.row_count());
         u64::try_from(payload + fields).unwrap_or(u64::MAX)
     }
 
@@ -167,7 +168,7 @@ fn load<'a, T: Deserialize<'a>>(
 /// Estimated overhead of field names and numbers in a row, excluding its key and value.
 const ROW_FIELDS_BYTES: usize = 80;
 
-/// Estimated size of the row of a node, an instance or a check.
+/// Estimated size of the row of a node, an instance, a check, a join token or a machine.
 const ENTRY_BYTES: usize = 300;
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
+use lictor_base::model::enrolment::Digest;
 use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
@@ -110,6 +111,36 @@ tables! {
         keys: catalog.update_receipts.keys().copied().map(RowKey::Receipt),
         value: catalog.update_receipts.get_key_value(receipt)?,
         load: |(receipt, outcome)| catalog.update_receipts.insert(receipt, outcome),
+    }
+    /// The cluster CA, including its private key.
+    Authority {
+        prefix: b'J',
+        label: Some("cluster CA"),
+        keys: [RowKey::Authority],
+        value: catalog.pki.authority()?,
+        load: |authority| catalog.pki.authority = Some(Arc::new(authority)),
+    }
+    JoinToken(secret_hash: Digest) {
+        prefix: b'K',
+        label: Some("join tokens"),
+        keys: catalog.pki.join_tokens.keys().copied().map(RowKey::JoinToken),
+        value: catalog.pki.join_token(secret_hash)?,
+        load: |token| catalog.pki.put_join_token(token),
+    }
+    Machine(node: NodeName) {
+        prefix: b'L',
+        label: Some("machines"),
+        keys: catalog.pki.machines.keys().cloned().map(RowKey::Machine),
+        value: catalog.pki.machine(node)?,
+        load: |machine| catalog.pki.put_machine(machine),
+    }
+    /// The key of a removed machine, and the time of the removal.
+    RevokedKey(key: Digest) {
+        prefix: b'M',
+        label: Some("revoked keys"),
+        keys: catalog.pki.revoked.keys().copied().map(RowKey::RevokedKey),
+        value: catalog.pki.revoked.get_key_value(key)?,
+        load: |(key, removed)| catalog.pki.revoked.insert(key, removed),
     }
     /// A node and its revision.
     Node(name: NodeName) {

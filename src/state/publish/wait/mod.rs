@@ -82,7 +82,8 @@ impl TopicWaiters {
                 | Topic::PreparedQueries
                 | Topic::PreparedQuery(_)
                 | Topic::Acl
-                | Topic::Zones => self.lock().wake(topic),
+                | Topic::Zones
+                | Topic::Pki => self.lock().wake(topic),
             }
         }
     }
@@ -186,7 +187,8 @@ impl WaiterRegistry {
                 | Topic::PreparedQueries
                 | Topic::PreparedQuery(_)
                 | Topic::Acl
-                | Topic::Zones => false,
+                | Topic::Zones
+                | Topic::Pki => false,
             });
         let mut count = 0;
         for (topic, waiting) in below {

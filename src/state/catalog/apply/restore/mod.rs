@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use lictor_base::model::check::Check;
 use lictor_base::model::number::Revision;
 
-use crate::catalog::apply::zones;
+use crate::catalog::apply::{pki, zones};
 use crate::catalog::backup::BackupDecoder;
 use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
@@ -36,7 +36,8 @@ pub(super) fn store_uploaded_backup_chunk(
     Reply::Done(revision)
 }
 
-/// Replaces the entire catalog with the backup whose chunks have been uploaded.
+/// Replaces the entire catalog with the backup whose chunks have been uploaded. An existing
+/// cluster CA and its machines are retained.
 ///
 /// The new revision is higher than that of both the old catalog and the backup. A blocking query
 /// therefore sees its index increase, whether it got that index from this cluster or from the one
@@ -73,7 +74,8 @@ pub(super) fn restore(
     // A secondary DNS server may have the SOA serial of this cluster or of the cluster that made
     // the backup. Continue from the higher one, so that it transfers the zone again in both cases.
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
-    let zones_before = std::mem::replace(catalog, restored).zones;
+    let live = std::mem::replace(catalog, restored);
+    pki::retain_live_pki(catalog, &live);
     catalog.staged = None;
     if !restore.keeps_check_history {
         clear_check_history(catalog);
@@ -100,7 +102,7 @@ pub(super) fn restore(
         dns_serial,
         dns_settings: None,
     };
-    zones::advance_zone_serials_after_restore(catalog, &zones_before);
+    zones::advance_zone_serials_after_restore(catalog, &live.zones);
     // Drop the backup's tombstones. With `tombstones_reaped` set above, every missing key already
     // counts as deleted at the revision of the restore.
     catalog.tombstones = OrdMap::new();
