@@ -6,6 +6,7 @@
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
+use lictor_base::model::principal::Principal;
 use lictor_base::model::service::Service;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::command::{
@@ -17,6 +18,7 @@ use lictor_state::catalog::{Command, View};
 
 use crate::error::ApiError;
 use crate::request::guard::{PermissionExt as _, deny_unless};
+use crate::request::machine::{is_node_id_allowed, is_own_registration};
 use lictor_agent::LocalView;
 
 /// Checks that the caller may make this change to nodes, services or checks.
@@ -37,11 +39,26 @@ pub(crate) fn authorize_catalog_write(
     }
 }
 
-/// Returns whether `acl` permits a write that a client agent has sent to a server as a Raft
-/// command.
-pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> bool {
+/// Returns whether `principal`, whose permissions are `acl`, may make a write that a client agent
+/// has sent to a server as a Raft command.
+#[must_use]
+pub fn is_command_allowed(
+    acl: &Authorizer,
+    view: &View,
+    principal: &Principal,
+    command: &Command,
+) -> bool {
+    // This applies even without ACLs: a client agent could otherwise replace the cluster CA and
+    // issue itself a server certificate.
+    if command.is_pki_command() {
+        return false;
+    }
     acl.allows_all()
         || match command {
+            Command::Register(registration) | Command::Welcome(registration) => {
+                is_own_registration(acl, view, principal, registration)
+                    || authorize_catalog_write(acl, view, command).is_ok()
+            }
             Command::KvSet(set) => acl.can_write_key(set.key.as_bytes()),
             Command::KvAcquire(lock) | Command::KvRelease(lock) => {
                 acl.can_write_key(lock.key.as_bytes())
@@ -76,6 +93,7 @@ pub(crate) fn authorize_registration(
     if acl.allows_all() {
         return Ok(());
     }
+    deny_unless(is_node_id_allowed(acl, view, registration))?;
     let node = &registration.node;
     let entry = view.node(node.folded());
     if registration_modifies_node(entry.map(|entry| &**entry), registration, skip_node_update) {

@@ -21,3 +21,5 @@ pub(crate) mod cross_site;
 pub(crate) mod selection;
 
 pub mod filter;
+
+mod machine;

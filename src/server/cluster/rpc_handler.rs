@@ -93,7 +93,9 @@ impl ServerRpcHandler {
     fn is_request_allowed(&self, principal: &Principal, command: Option<&Command>) -> bool {
         let Ok(acl) = self.dns.token.tokens().authorizer(principal) else { return false };
         match command {
-            Some(command) => lictor_api::is_command_allowed(&acl, &self.reader.load(), command),
+            Some(command) => {
+                lictor_api::is_command_allowed(&acl, &self.reader.load(), principal, command)
+            }
             None => acl.can_write_operator(),
         }
     }
