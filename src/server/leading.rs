@@ -86,12 +86,12 @@ impl LeaderLoop {
         }
     }
 
-    /// Returns a waiter that wakes when the catalog entry of any gossip pool member changes.
+    /// Returns a waiter that wakes when the catalog entry of any gossip pool member changes, or
+    /// when a machine is enrolled or removed.
     fn register_member_node_waiter(&self) -> TopicWaiter {
         let members = self.members.members();
-        self.reader.register_waiter(
-            members.iter().map(|member| Topic::Node(member.name.clone())).collect(),
-        )
+        let nodes = members.iter().map(|member| Topic::Node(member.name.clone()));
+        self.reader.register_waiter(nodes.chain([Topic::Pki]).collect())
     }
 
     /// Registers pool members that are missing from the catalog, and updates the health of the

@@ -7,6 +7,7 @@
 //!   leader writes attributes only for a node that is not registered yet, or whose name another
 //!   node has taken over.
 //! - No command is produced for state that is already up to date.
+//! - In a cluster with machines, gossip members that are not machines are ignored.
 //!
 //! This module does not use tokio or clocks, and the caller proposes the returned commands.
 
@@ -26,11 +27,14 @@ mod acl;
 
 mod replication;
 
+mod machines;
+
 use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{plan_expired_token_deletion, plan_initial_management_token};
 pub use self::autopilot::plan_initial_autopilot_config;
+pub use self::machines::admitted_members;
 pub use self::reconcile::{plan_marking_imports_stale, plan_orphaned_node_removal, reconcile};
 pub use self::replication::{plan_acl_replication, plan_global_token_cleanup};
 pub use self::servers::{

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_cluster::leader::{AutopilotPlanner, alive_servers};
+use lictor_cluster::leader::{AutopilotPlanner, admitted_members, alive_servers};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer};
@@ -90,6 +90,7 @@ impl AutopilotRunner {
             let settings = self.reader.load().autopilot_settings();
             let local = (&self.node, &self.datacenter);
             let members = self.pool.members();
+            let members = admitted_members(&self.reader.load(), &members);
             let Some(change) = servers.plan_next_membership_change(
                 clock::now(),
                 &cluster,

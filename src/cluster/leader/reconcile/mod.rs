@@ -20,15 +20,16 @@ use lictor_state::catalog::command::{
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::is_in_datacenter;
 pub use crate::leader::reconcile::copies::plan_marking_imports_stale;
 pub use crate::leader::reconcile::orphans::plan_orphaned_node_removal;
+use crate::leader::{admitted_members, is_in_datacenter};
 
 /// Returns the commands that bring the catalog in line with the gossip members. They must be
 /// proposed in order.
 #[must_use]
 pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
     let mut commands = Vec::new();
+    let members = admitted_members(view, members);
     for member in members.iter().filter(|member| is_in_datacenter(member, datacenter)) {
         let entry = view.node(member.name.folded()).map(AsRef::as_ref);
         match member.status {

@@ -14,6 +14,7 @@ use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
 use lictor_state::catalog::state::{NodeEntry, TableRevisions};
 use lictor_state::catalog::{Command, View};
 
+use crate::leader::admitted_members;
 use crate::leader::reconcile::{
     CONSUL_SERVICE, build_register_check_command, build_serf_health_check, deregister_node,
     has_matching_check,
@@ -38,6 +39,8 @@ pub fn plan_orphaned_node_removal(
     if time_in_pool < POOL_REJOINED_AFTER {
         return commands;
     }
+    // A removed machine that still gossips must not keep a node that a restore has brought back.
+    let members = admitted_members(view, members);
     let member_names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
     for entry in view.nodes() {
         let had_agent = entry.checks.values().any(|check| check.is_serf_health());
