@@ -15,6 +15,8 @@ mod timing;
 
 mod recovery;
 
+mod enrolment;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
