@@ -1,20 +1,26 @@
 //! Wraps agent RPC, HTTPS and DNS connections in TLS, if the configuration requires it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rustls::ServerConfig;
 use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::tls::{AgentTls, ServerCertNames};
+use crate::model::enrolment::{Digest, ENROLMENT_SERVER_NAME};
+use crate::model::tls_config::{Issuance, TlsFiles};
+use crate::tls::cluster_trust::ClusterVerifier;
+use crate::tls::contexts::TlsContexts;
+use crate::tls::{AgentTls, ServerCertNames, issued};
 
 /// A connection between two agents.
 pub enum AgentConnection {
@@ -23,13 +29,17 @@ pub enum AgentConnection {
 }
 
 /// Records why RPC connections from a peer must be refused after the TLS stage: all of them, or
-/// only those reserved for servers. The default refuses nothing.
+/// only those reserved for servers. The default refuses only enrolment, which needs TLS.
 #[derive(Debug, Default)]
 pub struct PeerRestriction {
     all: Option<&'static str>,
     /// Set if the peer's certificate does not identify it as a server: the error message with which
     /// its server-to-server connections are refused.
     server_only: Option<String>,
+    /// Whether the peer may use the Enrolment lane, to which the other fields do not apply.
+    may_enrol: bool,
+    /// The peer's key, and the revoked keys.
+    revocation: Option<(Digest, watch::Receiver<BTreeSet<Digest>>)>,
 }
 
 impl PeerRestriction {
@@ -38,6 +48,62 @@ impl PeerRestriction {
     #[must_use]
     pub fn refusal_reason(&self, is_for_servers: bool) -> Option<&str> {
         self.all.or_else(|| self.server_only.as_deref().filter(|_| is_for_servers))
+    }
+
+    /// Returns the reason for refusing a connection in the Enrolment lane, if any.
+    #[must_use]
+    pub fn enrolment_refusal_reason(&self) -> Option<&str> {
+        (!self.may_enrol).then_some(self.all.unwrap_or("enrolment requires TLS"))
+    }
+
+    /// Waits until the peer's key is revoked, which may be never.
+    pub async fn wait_until_revoked(&self) {
+        if let Some((key, mut revoked)) = self.revocation.clone() {
+            let is_revoked = revoked.wait_for(|keys| keys.contains(&key)).await.is_ok();
+            if is_revoked {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Determines how an agent verifies the server that it asks for a certificate.
+#[derive(Clone, Copy, Debug)]
+pub enum ServerTrust<'a> {
+    /// Requires a server certificate with a chain to the CA certificate that has this digest.
+    CaHash(Digest),
+    /// Verifies the server as for any other RPC connection.
+    Configured(&'a AgentTls),
+}
+
+impl ServerTrust<'_> {
+    /// Wraps a connection to a server in TLS, without presenting a client certificate.
+    ///
+    /// # Errors
+    /// Returns an error if the handshake fails or the server cannot be authenticated.
+    pub async fn connect_anonymously(
+        self,
+        stream: TcpStream,
+        to: SocketAddr,
+    ) -> io::Result<AgentConnection> {
+        match self {
+            Self::CaHash(hash) => {
+                let verifier = Arc::new(ClusterVerifier::for_hash(hash));
+                let config = issued::client_config(&TlsFiles::default(), verifier, None)
+                    .map_err(io::Error::other)?;
+                let name = ServerName::try_from(ENROLMENT_SERVER_NAME).map_err(io::Error::other)?;
+                let stream = TlsConnector::from(config).connect(name, stream).await?;
+                Ok(AgentConnection::Encrypted(Box::new(TlsStream::Client(stream))))
+            }
+            Self::Configured(tls) => {
+                let contexts = tls.0.contexts.load_full();
+                let Some(config) = &contexts.enrolment else {
+                    return Err(io::Error::other("this agent does not use the cluster CA"));
+                };
+                tls.connect_with(&contexts, config, stream, to).await
+            }
+        }
     }
 }
 
@@ -56,18 +122,44 @@ impl AgentTls {
         let Some(config) = contexts.incoming.as_ref().filter(|_| first == [HANDSHAKE_RECORD_TYPE])
         else {
             let all = contexts.verifies_incoming.then_some(PLAINTEXT_REFUSAL);
-            let restriction = PeerRestriction { all, server_only: None };
+            let restriction = PeerRestriction { all, ..PeerRestriction::default() };
             return Ok((AgentConnection::Plaintext(stream), restriction));
         };
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await?;
-        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let names = contexts.names.as_ref().filter(|_| contexts.verifies_incoming);
-        let server_only = names.and_then(|names| find_server_identity_error(names, certificate));
-        let stream = AgentConnection::Encrypted(Box::new(TlsStream::Server(stream)));
-        Ok((stream, PeerRestriction { all: None, server_only }))
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let restriction = self.restrict_tls_peer(&contexts, chain);
+        Ok((AgentConnection::Encrypted(Box::new(TlsStream::Server(stream))), restriction))
     }
 
-    /// Wraps a connection to a server in TLS if `verify_outgoing` is set.
+    /// Determines what a peer may do after the handshake has verified its `chain`.
+    fn restrict_tls_peer(
+        &self,
+        contexts: &TlsContexts,
+        chain: &[CertificateDer<'_>],
+    ) -> PeerRestriction {
+        let names = contexts.names.as_ref().filter(|_| contexts.verifies_incoming);
+        let server_only = names.and_then(|names| find_server_identity_error(names, chain.first()));
+        let mut restriction =
+            PeerRestriction { server_only, may_enrol: true, ..PeerRestriction::default() };
+        let Some(verifier) = &contexts.cluster_verifier else { return restriction };
+        // This verifier admits peers without a certificate, which may only enrol.
+        let Some(key) = leaf_key_digest(chain) else {
+            return PeerRestriction { all: Some(ANONYMOUS_REFUSAL), ..restriction };
+        };
+        if self.0.revoked_keys.borrow().contains(&key) {
+            return PeerRestriction { all: Some(REVOKED_REFUSAL), may_enrol: false, ..restriction };
+        }
+        restriction.revocation = Some((key, self.0.revoked_keys.subscribe()));
+        if contexts.issuance() != Some(&Issuance::Enrolled)
+            && !verifier.is_issued_by_operator(chain, UnixTime::now())
+        {
+            restriction.server_only = Some(AUTO_ENCRYPT_REFUSAL.to_owned());
+        }
+        restriction
+    }
+
+    /// Wraps a connection to a server in TLS if `verify_outgoing` is set or the agent's
+    /// certificate comes from the cluster CA.
     ///
     /// # Errors
     /// Returns an error if the handshake fails or the server cannot be authenticated.
@@ -80,6 +172,16 @@ impl AgentTls {
         let Some(config) = &contexts.outgoing else {
             return Ok(AgentConnection::Plaintext(stream));
         };
+        self.connect_with(&contexts, config, stream, to).await
+    }
+
+    async fn connect_with(
+        &self,
+        contexts: &TlsContexts,
+        config: &Arc<ClientConfig>,
+        stream: TcpStream,
+        to: SocketAddr,
+    ) -> io::Result<AgentConnection> {
         let name = match &contexts.names {
             None => ServerName::from(to.ip()),
             Some(names) => {
@@ -89,6 +191,12 @@ impl AgentTls {
             }
         };
         let stream = TlsConnector::from(Arc::clone(config)).connect(name, stream).await?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        if contexts.issuance.is_some()
+            && leaf_key_digest(chain).is_none_or(|key| self.0.revoked_keys.borrow().contains(&key))
+        {
+            return Err(io::Error::other("the server was removed from the cluster"));
+        }
         Ok(AgentConnection::Encrypted(Box::new(TlsStream::Client(stream))))
     }
 
@@ -149,7 +257,19 @@ fn find_server_identity_error(
     (!is_server).then(|| format!("this requires a server certificate for {expected}"))
 }
 
+/// Returns the digest of the public key in the first certificate of `chain`.
+fn leaf_key_digest(chain: &[CertificateDer<'_>]) -> Option<Digest> {
+    let leaf = ParsedCertificate::try_from(chain.first()?).ok()?;
+    Some(Digest::of(leaf.subject_public_key_info().as_ref()))
+}
+
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
+
+const ANONYMOUS_REFUSAL: &str = "a connection without a client certificate can only enrol";
+
+const REVOKED_REFUSAL: &str = "this machine was removed from the cluster, and its key is revoked";
+
+const AUTO_ENCRYPT_REFUSAL: &str = "a certificate from `auto_encrypt` does not identify a server";
 
 const PLAINTEXT_REFUSAL: &str = "this agent accepts only encrypted connections (`verify_incoming`); set `verify_outgoing` on yours";
 

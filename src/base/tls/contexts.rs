@@ -5,17 +5,20 @@ use std::sync::Arc;
 use rcgen::CertifiedKey;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
 use rustls::server::NoClientAuth;
 use rustls::{ALL_VERSIONS, ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 
-use crate::model::tls_config::{TlsConfig, TlsFiles};
+use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
+use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::expiry::{self, CertificateExpiry};
 use crate::tls::health_checks::CheckTlsContext;
+use crate::tls::issued::{IssuanceSettings, IssuedState};
 use crate::tls::names::AnyNameVerifier;
 use crate::tls::{ServerCertNames, TlsError, TlsIdentity, files, trust};
 
 /// The rustls configuration for each kind of connection; `None` if that kind is not encrypted.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::tls) struct TlsContexts {
     pub(in crate::tls) https: Option<Arc<ServerConfig>>,
     pub(in crate::tls) https_has_dns: bool,
@@ -25,6 +28,12 @@ pub(in crate::tls) struct TlsContexts {
     pub(in crate::tls) incoming: Option<Arc<ServerConfig>>,
     /// Configuration for RPC connections to other agents.
     pub(in crate::tls) outgoing: Option<Arc<ClientConfig>>,
+    /// Like `outgoing`, but without a client certificate.
+    pub(in crate::tls) enrolment: Option<Arc<ClientConfig>>,
+    /// `None` if the agent does not use the cluster CA.
+    pub(in crate::tls) issuance: Option<Arc<IssuanceSettings>>,
+    /// The verifier of `incoming`, if the agent uses the cluster CA.
+    pub(in crate::tls) cluster_verifier: Option<Arc<ClusterVerifier>>,
     pub(in crate::tls) checks: Arc<CheckTlsContext>,
     /// Whether other agents must present a certificate.
     pub(in crate::tls) verifies_incoming: bool,
@@ -39,28 +48,34 @@ impl TlsContexts {
         config: &TlsConfig,
         names: ServerCertNames,
     ) -> Result<Self, TlsError> {
-        // The server selects the first protocol in this ALPN list that the client also offers.
-        // HTTP/1.1 comes first, so that API clients that support both versions use it and are
-        // subject to its request limits.
-        let http: &[_] =
-            if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
+        let is_enrolled = config.issuance == Issuance::Enrolled;
         let dns = config.dns.as_ref().map(dns_server_config).transpose()?;
-        Ok(Self {
-            https: server_config(&config.https)?.map(|https| with_alpn(http, https)),
+        let mut contexts = Self {
+            https: server_config(&config.https)?.map(|https| with_http_alpn(config, https)),
             https_has_dns: config.https_has_dns,
             dns_tls: dns.clone().map(|dns| with_alpn(&[b"dot"], dns)),
             dns_quic: dns.map(|dns| with_alpn(&[b"doq"], dns)),
-            incoming: server_config(&config.rpc)?.map(Arc::new),
-            outgoing: if config.verify_outgoing {
-                Some(Arc::new(rpc_client_config(config)?))
-            } else {
-                None
-            },
-            checks: Arc::new(CheckTlsContext::new(config)?),
-            verifies_incoming: config.rpc.verify_incoming,
-            names: config.verify_server_hostname.then_some(names),
-            expiries: expiry::read_all_certificate_expiries(config)?,
-        })
+            verifies_incoming: config.rpc.verify_incoming || is_enrolled,
+            names: (config.verify_server_hostname || is_enrolled).then_some(names),
+            ..Self::default()
+        };
+        if config.issuance == Issuance::Files {
+            contexts.incoming = server_config(&config.rpc)?.map(Arc::new);
+            if config.verify_outgoing {
+                contexts.outgoing = Some(Arc::new(rpc_client_config(config)?));
+            }
+        } else {
+            let settings = IssuanceSettings::load(config)?;
+            settings.apply(&IssuedState::default(), &mut contexts)?;
+            contexts.issuance = Some(Arc::new(settings));
+        }
+        contexts.checks = Arc::new(CheckTlsContext::new(config)?);
+        contexts.expiries = expiry::read_all_certificate_expiries(config)?;
+        Ok(contexts)
+    }
+
+    pub(in crate::tls) fn issuance(&self) -> Option<&Issuance> {
+        self.issuance.as_ref().map(|settings| &settings.config.issuance)
     }
 }
 
@@ -84,6 +99,14 @@ fn dns_server_config(files: &TlsFiles) -> Result<ServerConfig, TlsError> {
         files,
         files::load_configured_certificate_and_key(files)?.map_or_else(self_signed, Ok)?,
     )
+}
+
+pub(in crate::tls) fn with_http_alpn(config: &TlsConfig, https: ServerConfig) -> Arc<ServerConfig> {
+    // The server selects the first protocol in this ALPN list that the client also offers.
+    // HTTP/1.1 comes first, so that API clients that support both versions use it and are subject
+    // to its request limits.
+    let http: &[_] = if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
+    with_alpn(http, https)
 }
 
 fn with_alpn(protocols: &[&[u8]], mut config: ServerConfig) -> Arc<ServerConfig> {
@@ -113,10 +136,7 @@ fn server_config_with_identity(
 fn rpc_client_config(config: &TlsConfig) -> Result<ClientConfig, TlsError> {
     let files = &config.rpc;
     let provider = crypto_provider(files);
-    let verifier =
-        trust::server_verifier(files::load_ca_certificates(files)?, Arc::clone(&provider))?;
-    let verifier: Arc<dyn ServerCertVerifier> =
-        if config.verify_server_hostname { verifier } else { Arc::new(AnyNameVerifier(verifier)) };
+    let verifier = rpc_server_verifier(config, files::load_ca_certificates(files)?)?;
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(protocol_versions(files))
         .map_err(TlsError::unusable)?
@@ -128,6 +148,18 @@ fn rpc_client_config(config: &TlsConfig) -> Result<ClientConfig, TlsError> {
             .map_err(|error| key_mismatch_error(files, &error)),
         None => Ok(builder.with_no_client_auth()),
     }
+}
+
+/// Builds the verifier for servers whose certificates come from the operator's CA.
+pub(in crate::tls) fn rpc_server_verifier(
+    config: &TlsConfig,
+    authorities: Vec<CertificateDer<'static>>,
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let verifier = trust::server_verifier(authorities, crypto_provider(&config.rpc))?;
+    if config.verify_server_hostname {
+        return Ok(verifier);
+    }
+    Ok(Arc::new(AnyNameVerifier(verifier)))
 }
 
 /// Returns a crypto provider restricted to the configured cipher suites.
@@ -153,7 +185,7 @@ pub(in crate::tls) fn protocol_versions(
 static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&version::TLS13];
 
 /// Builds the error for an agent certificate that cannot be used with its key.
-fn key_mismatch_error(files: &TlsFiles, error: &rustls::Error) -> TlsError {
+pub(in crate::tls) fn key_mismatch_error(files: &TlsFiles, error: &rustls::Error) -> TlsError {
     let path = files.cert_file.as_deref().unwrap_or_else(|| "".as_ref());
     TlsError::invalid_content(path, format!("cannot be used with its key: {error}"))
 }

@@ -29,6 +29,12 @@ pub struct ValidityPeriod {
     pub days: u32,
 }
 
+impl ValidityPeriod {
+    fn lifetime(self) -> Duration {
+        Duration::from_secs(u64::from(self.days) * 24 * 3_600)
+    }
+}
+
 /// Creates a self-signed CA. If `domains` is not empty, name constraints restrict the CA to those
 /// domains.
 ///
@@ -39,13 +45,7 @@ pub fn create_ca(
     domains: &[String],
     validity: ValidityPeriod,
 ) -> Result<PemCertificate, TlsError> {
-    let mut params = certificate_params(name, validity);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![
-        KeyUsagePurpose::DigitalSignature,
-        KeyUsagePurpose::KeyCertSign,
-        KeyUsagePurpose::CrlSign,
-    ];
+    let mut params = ca_params(name, validity.now, validity.lifetime());
     if !domains.is_empty() {
         let permitted = domains.iter().cloned().map(GeneralSubtree::DnsName);
         let (permitted_subtrees, excluded_subtrees) = (permitted.collect(), Vec::new());
@@ -106,7 +106,8 @@ impl CertificateAuthority {
     ) -> Result<PemCertificate, TlsError> {
         let mut params = certificate_params(
             subject.names.first().map(String::as_str).unwrap_or_default(),
-            validity,
+            validity.now,
+            validity.lifetime(),
         );
         for name in subject.names {
             let name = name.try_into().map_err(TlsError::unusable)?;
@@ -126,14 +127,34 @@ impl CertificateAuthority {
     }
 }
 
-fn certificate_params(name: &str, validity: ValidityPeriod) -> CertificateParams {
+pub(in crate::tls) fn ca_params(
+    name: &str,
+    now: Duration,
+    lifetime: Duration,
+) -> CertificateParams {
+    let mut params = certificate_params(name, now, lifetime);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![
+        KeyUsagePurpose::DigitalSignature,
+        KeyUsagePurpose::KeyCertSign,
+        KeyUsagePurpose::CrlSign,
+    ];
+    params
+}
+
+/// Returns the subject and validity period of a certificate. `now` counts from the Unix epoch.
+pub(in crate::tls) fn certificate_params(
+    name: &str,
+    now: Duration,
+    lifetime: Duration,
+) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let now = date_time_ymd(1970, 1, 1) + validity.now;
+    let now = date_time_ymd(1970, 1, 1) + now;
     // Backdate the certificate, since the clocks of other hosts may be behind.
     params.not_before = now - CLOCK_SKEW_MAX;
-    params.not_after = now + Duration::from_secs(u64::from(validity.days) * 24 * 3_600);
+    params.not_after = now + lifetime;
     params
 }
 

@@ -14,6 +14,9 @@ pub enum TlsError {
     /// The certificates and keys cannot be used together.
     #[error("the certificates cannot be used: {0}")]
     Unusable(String),
+    /// The cluster CA does not issue the requested certificate.
+    #[error("cannot issue a certificate: {0}")]
+    RefusedRequest(String),
 }
 
 impl TlsError {

@@ -9,6 +9,7 @@
 //! - An agent that is configured to verify its peers never falls back to plaintext.
 //!
 //! [`create`] generates certificates, and [`diagnose`] finds problems with existing ones.
+//! [`authority`] implements the cluster CA, and `issued.rs` applies its certificates.
 
 mod error;
 
@@ -17,6 +18,10 @@ mod files;
 mod contexts;
 
 mod trust;
+
+mod cluster_trust;
+
+mod issued;
 
 mod expiry;
 
@@ -30,24 +35,32 @@ mod connection;
 
 pub mod create;
 
+pub mod authority;
+
 pub mod diagnose;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fmt;
 use std::io;
+use std::mem::discriminant;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use rustls::CertificateError;
+use tokio::sync::watch;
 
 pub use self::client::{TrustRoots, client_config};
-pub use self::connection::{AgentConnection, PeerRestriction};
+pub use self::connection::{AgentConnection, PeerRestriction, ServerTrust};
 pub use self::contexts::ALPN_HTTP2;
 use self::contexts::TlsContexts;
 pub use self::error::TlsError;
 pub use self::files::{TlsIdentity, read_ca_certificates, read_certificate_and_key};
+use self::issued::IssuedState;
 pub use self::names::{AnyCertVerifier, ServerCertNames};
+use crate::model::enrolment::Digest;
+use crate::model::lock::lock;
 use crate::model::name::Datacenter;
 use crate::model::tls_config::TlsConfig;
 
@@ -61,6 +74,8 @@ struct AgentTlsInner {
     /// The datacenter of each server address, which determines the name expected in its
     /// certificate.
     datacenters: ArcSwap<BTreeMap<SocketAddr, Datacenter>>,
+    issued: Mutex<IssuedState>,
+    revoked_keys: watch::Sender<BTreeSet<Digest>>,
 }
 
 impl AgentTls {
@@ -70,7 +85,7 @@ impl AgentTls {
     /// Returns an error that names the unreadable or invalid file.
     pub fn new(config: &TlsConfig, names: ServerCertNames) -> Result<Self, TlsError> {
         let contexts = ArcSwap::from_pointee(TlsContexts::new(config, names)?);
-        Ok(Self(Arc::new(AgentTlsInner { contexts, datacenters: ArcSwap::default() })))
+        Ok(Self(Arc::new(AgentTlsInner { contexts, ..AgentTlsInner::default() })))
     }
 
     /// Returns whether the HTTPS port also serves DNS over HTTPS.
@@ -79,9 +94,19 @@ impl AgentTls {
         self.0.contexts.load().https_has_dns
     }
 
-    /// Switches new connections to the certificates and settings of `newer`.
+    /// Switches new connections to the certificates and settings of `newer`. The certificate, roots
+    /// and revocations from the cluster CA stay. A change of the kind of issuance needs a restart,
+    /// so that a reload cannot switch an enrolled agent to plaintext.
     pub fn reload_from(&self, newer: &Self) {
-        self.0.contexts.store(newer.0.contexts.load_full());
+        let state = lock(&self.0.issued);
+        let (current, newer) = (self.0.contexts.load_full(), newer.0.contexts.load_full());
+        if current.issuance().map(discriminant) != newer.issuance().map(discriminant) {
+            tracing::warn!(
+                "the TLS settings were not reloaded: a change of enrolment or `auto_encrypt` needs a restart"
+            );
+        } else if let Err(error) = self.publish_contexts(&newer, &state) {
+            tracing::error!(%error, "the TLS settings were not reloaded");
+        }
     }
 
     /// Records the datacenter of each server. Unlisted servers are assumed to be in the local
@@ -104,6 +129,17 @@ impl fmt::Debug for AgentTls {
 #[must_use]
 pub fn is_tls_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<rustls::Error>)
+}
+
+/// Returns whether a handshake failed because the peer has no certificate chain to a trusted CA.
+#[must_use]
+pub fn is_unknown_issuer(error: &io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(<dyn Error + Send + Sync>::downcast_ref::<rustls::Error>),
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature
+        ))
+    )
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Tests TLS between two local agents with various certificates.
 
+mod cluster_ca;
+
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
