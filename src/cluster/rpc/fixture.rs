@@ -111,8 +111,12 @@ impl RpcTestNetwork {
         let address = server_address(number);
         let (handler, stop) = (Arc::new(ScriptedHandler::default()), CancellationToken::new());
         let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 3));
-        let options =
-            RpcServerOptions { limiter, on_disconnect: self.dialer.disconnect_callback(), http };
+        let options = RpcServerOptions {
+            limiter,
+            on_disconnect: self.dialer.disconnect_callback(),
+            http,
+            enrolment: None,
+        };
         let listener = self.dialer.listen(address);
         let mut server = JoinSet::new();
         server.spawn(serve_streams(listener, handler.clone(), options, stop.clone()));

@@ -9,6 +9,8 @@
 //!
 //! Connections in the `Http` lane carry no calls. After the handshake, they are handed to the
 //! caller of [`connect_http`] on the client and to an [`HttpConnectionHandler`] on the server.
+//! A connection in the `Enrolment` lane carries one request from [`call_enrolment`] to an
+//! [`EnrolmentHandler`].
 //!
 //! Invariants:
 //! - A call is reported as unsent only if no part of it was handed to a connection.
@@ -37,6 +39,8 @@ mod client;
 
 mod serve;
 
+mod enrolment;
+
 mod throttle;
 
 pub mod fixture;
@@ -45,7 +49,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use lictor_base::tls::ServerTrust;
+
 pub use self::client::{Dialer, RpcClient, RpcClientOptions, TcpDialer, connect_http};
+pub use self::enrolment::{EnrolmentCallError, EnrolmentHandler, call_enrolment};
 pub use self::serve::{
     HttpConnectionHandler, IncomingStream, RPC_CONNECTION_METRICS, RpcServerOptions, serve,
     serve_streams,

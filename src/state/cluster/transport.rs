@@ -109,6 +109,9 @@ pub enum RpcLane {
     /// A connection that carries HTTP/2 instead of RPC calls. A client agent uses it to forward
     /// HTTP API requests to a server.
     Http,
+    /// A connection that carries one request for a certificate instead of RPC calls. It needs TLS,
+    /// but no client certificate.
+    Enrolment,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -83,7 +83,8 @@ async fn serve_rpc(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, Soc
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
     let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
-    let options = RpcServerOptions { limiter, on_disconnect: Arc::new(|_| {}), http: None };
+    let options =
+        RpcServerOptions { limiter, on_disconnect: Arc::new(|_| {}), http: None, enrolment: None };
     servers.spawn(serve(
         listener,
         AgentTls::default(),

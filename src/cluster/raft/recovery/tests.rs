@@ -91,8 +91,12 @@ struct TestNetwork {
 impl TestNetwork {
     fn listen(&self, address: SocketAddr, handler: Arc<dyn RpcHandler>) {
         let clients = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 0));
-        let options =
-            RpcServerOptions { limiter: clients, on_disconnect: Arc::new(|_| {}), http: None };
+        let options = RpcServerOptions {
+            limiter: clients,
+            on_disconnect: Arc::new(|_| {}),
+            http: None,
+            enrolment: None,
+        };
         let serving =
             serve_streams(self.network.listen(address), handler, options, CancellationToken::new());
         self.server_tasks.lock().unwrap().spawn(serving);

@@ -193,8 +193,14 @@ pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
 const REFUSED: u8 = 0;
 
 /// All RPC traffic classes, indexed by the number that identifies them in the handshake.
-pub(in crate::rpc) const LANES: [RpcLane; 5] =
-    [RpcLane::Urgent, RpcLane::Log, RpcLane::State, RpcLane::Requests, RpcLane::Http];
+pub(in crate::rpc) const LANES: [RpcLane; 6] = [
+    RpcLane::Urgent,
+    RpcLane::Log,
+    RpcLane::State,
+    RpcLane::Requests,
+    RpcLane::Http,
+    RpcLane::Enrolment,
+];
 
 /// The first bytes that a client sends. They cannot be confused with text, TLS or any Consul
 /// protocol.

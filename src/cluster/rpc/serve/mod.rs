@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::connection::RpcServerConnection;
 use crate::rpc::client::configure_socket;
+use crate::rpc::enrolment::{self, EnrolmentHandler, EnrolmentRateLimiter};
 use crate::rpc::handshake::{self, HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
 use crate::rpc::{DisconnectCallback, LogThrottle};
 
@@ -38,6 +39,8 @@ pub struct RpcServerOptions {
     pub on_disconnect: DisconnectCallback,
     /// Handles HTTP requests that client agents forward. `None` on a client agent.
     pub http: Option<Arc<dyn HttpConnectionHandler>>,
+    /// Answers requests for certificates. `None` unless this is a server with a cluster CA.
+    pub enrolment: Option<Arc<dyn EnrolmentHandler>>,
 }
 
 /// Serves HTTP/2 connections from other agents.
@@ -60,8 +63,9 @@ pub trait HttpConnectionHandler: Send + Sync {
 struct RpcListenerContext {
     handler: Arc<dyn RpcHandler>,
     options: RpcServerOptions,
-    /// The memory budget in bytes for the calls of each RPC traffic class, except HTTP.
+    /// The memory budget in bytes for each RPC traffic class that carries calls.
     lane_budgets: [Arc<Semaphore>; 4],
+    enrolment_limiter: EnrolmentRateLimiter,
     refusal_warning: LogThrottle,
     stop: CancellationToken,
 }
@@ -171,7 +175,14 @@ impl RpcListenerContext {
         stop: CancellationToken,
     ) -> Self {
         let lane_budgets = [(); 4].map(|()| Arc::new(Semaphore::new(RPC_LANE_BYTES_MAX)));
-        Self { handler, options, lane_budgets, refusal_warning: LogThrottle::default(), stop }
+        Self {
+            handler,
+            options,
+            lane_budgets,
+            enrolment_limiter: EnrolmentRateLimiter::default(),
+            refusal_warning: LogThrottle::default(),
+            stop,
+        }
     }
 
     /// Performs the optional TLS handshake, then serves the connection.
@@ -179,7 +190,13 @@ impl RpcListenerContext {
         let opening = timeout(RPC_HANDSHAKE_TIMEOUT, incoming.accept_tls());
         match self.stop.run_until_cancelled(opening).await {
             Some(Ok(Ok((stream, restriction)))) => {
-                self.serve_connection(stream, &restriction, peer).await;
+                tokio::select! {
+                    biased;
+                    () = restriction.wait_until_revoked() => {
+                        tracing::info!(%peer, "closed an RPC connection of a removed machine");
+                    }
+                    () = self.serve_connection(stream, &restriction, peer) => {}
+                }
             }
             Some(Ok(Err(error))) if tls::is_tls_error(&error) => {
                 self.log_refusal(peer, &HandshakeError::Refused(format!("TLS: {error}")));
@@ -197,11 +214,8 @@ impl RpcListenerContext {
         restriction: &PeerRestriction,
         peer: SocketAddr,
     ) {
-        let accepts_http = self.options.http.as_ref().is_some_and(|http| http.is_accepting());
         let accept = RpcHello::server_handshake(&mut stream, |lane| {
-            let is_for_servers = matches!(lane, RpcLane::Urgent | RpcLane::Log | RpcLane::State);
-            let http_refusal = (lane == RpcLane::Http && !accepts_http).then_some(NO_HTTP_MESSAGE);
-            restriction.refusal_reason(is_for_servers).or(http_refusal).map(str::to_owned)
+            self.admit_to_lane(lane, restriction, peer).err().map(str::to_owned)
         });
         let accept = timeout(RPC_HANDSHAKE_TIMEOUT, accept);
         let hello = match self.stop.run_until_cancelled(accept).await {
@@ -228,6 +242,7 @@ impl RpcListenerContext {
                 }
                 return;
             }
+            RpcLane::Enrolment => return self.serve_enrolment(stream, peer).await,
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
         let is_allowed = |method: RpcMethod| {
@@ -241,6 +256,37 @@ impl RpcListenerContext {
                 (self.options.on_disconnect)(client_addr);
             }
         }
+    }
+
+    /// Admits a peer to `lane`, or returns the reason for refusing it.
+    fn admit_to_lane<'a>(
+        &self,
+        lane: RpcLane,
+        restriction: &'a PeerRestriction,
+        peer: SocketAddr,
+    ) -> Result<(), &'a str> {
+        let refusal = match lane {
+            RpcLane::Urgent | RpcLane::Log | RpcLane::State => restriction.refusal_reason(true),
+            RpcLane::Requests => restriction.refusal_reason(false),
+            RpcLane::Http => {
+                let is_accepting = self.options.http.as_ref().is_some_and(|it| it.is_accepting());
+                restriction.refusal_reason(false).or((!is_accepting).then_some(NO_HTTP_MESSAGE))
+            }
+            RpcLane::Enrolment if self.options.enrolment.is_none() => Some(NO_ENROLMENT_MESSAGE),
+            RpcLane::Enrolment => restriction.enrolment_refusal_reason().or_else(|| {
+                (!self.enrolment_limiter.try_admit(peer.ip())).then_some(ENROLMENT_RATE_MESSAGE)
+            }),
+        };
+        refusal.map_or(Ok(()), Err)
+    }
+
+    async fn serve_enrolment(&self, mut stream: impl ByteStream, peer: SocketAddr) {
+        let Some(handler) = &self.options.enrolment else { return };
+        let answer = enrolment::answer_request(&mut stream, &**handler, peer);
+        if let Some(Err(error)) = self.stop.run_until_cancelled(answer).await {
+            tracing::debug!(%peer, %error, "an enrolment request was not answered");
+        }
+        shutdown_and_discard_input(stream, LINGER_TIMEOUT, &self.stop).await;
     }
 
     /// Logs a refused connection, with rate limiting.
@@ -260,6 +306,10 @@ pub const RPC_CONNECTION_METRICS: ConnectionMetrics =
 
 /// How long a refused connection stays open so that the client can read the reason.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
+
+const NO_ENROLMENT_MESSAGE: &str = "this agent issues no certificates: it is a client agent, or a server without `-init` or `auto_encrypt.allow_tls`";
+
+const ENROLMENT_RATE_MESSAGE: &str = "this address has sent too many enrolment requests";
 
 /// The refusal message for an HTTP connection that this agent cannot serve.
 const NO_HTTP_MESSAGE: &str =

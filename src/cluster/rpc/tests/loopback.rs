@@ -30,8 +30,12 @@ async fn client_reconnects_after_server_restart() {
         let listener = socket.listen(16).unwrap();
         address = listener.local_addr().unwrap();
         let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
-        let options =
-            RpcServerOptions { limiter, on_disconnect: on_disconnect.clone(), http: None };
+        let options = RpcServerOptions {
+            limiter,
+            on_disconnect: on_disconnect.clone(),
+            http: None,
+            enrolment: None,
+        };
         let (stop, mut server) = (CancellationToken::new(), JoinSet::new());
         server.spawn(serve(
             listener,

@@ -2,6 +2,8 @@
 
 mod bad_input;
 
+mod enrolment;
+
 mod loopback;
 
 use std::time::Duration;
