@@ -1,5 +1,5 @@
-//! Redacts credentials in free text: the user information in URLs, and values that follow the name
-//! of a secret.
+//! Redacts credentials in free text: the user information in URLs, values that follow the name of
+//! a secret, and join tokens.
 //!
 //! The text may be percent-encoded or backslash-escaped. Redaction takes linear time. Redact before
 //! truncating, since a truncated URL may lose the `@` that marks its password.
@@ -37,6 +37,9 @@ fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     let (mut secrets, mut at) = (Vec::new(), 0);
     while let Some(rest @ [_, ..]) = text.get(at..) {
         let (name, after) = rest.split_at(count_leading_matching_bytes(rest, is_name_byte));
+        if is_join_token(name) {
+            secrets.push(at + JOIN_TOKEN_PREFIX.len()..at + name.len());
+        }
         let before = at.checked_sub(1).and_then(|at| text.get(at)).copied();
         let secret = find_userinfo(after).or_else(|| find_secret_value(before, name, after));
         match secret.filter(|secret| !secret.is_empty()) {
@@ -55,6 +58,12 @@ fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
         secrets.extend(encoded.iter().map(|secret| offset(secret.start)..offset(secret.end)));
     }
     secrets
+}
+
+fn is_join_token(word: &[u8]) -> bool {
+    word.split_at_checked(JOIN_TOKEN_PREFIX.len()).is_some_and(|(prefix, rest)| {
+        prefix.eq_ignore_ascii_case(JOIN_TOKEN_PREFIX) && !rest.is_empty()
+    })
 }
 
 /// Finds `user:password` in `://user:password@host`. A user name alone also matches, since it may
@@ -200,6 +209,8 @@ fn count_leading_matching_bytes(text: &[u8], predicate: impl Fn(u8) -> bool) -> 
 fn take_while(text: &[u8], predicate: impl Fn(u8) -> bool) -> &[u8] {
     text.split_at(count_leading_matching_bytes(text, predicate)).0
 }
+
+const JOIN_TOKEN_PREFIX: &[u8] = b"lictor1_";
 
 /// Maximum levels of percent-decoding. A parameter may contain a URL whose own parameters are
 /// encoded.

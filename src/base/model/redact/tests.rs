@@ -18,6 +18,8 @@ Authorization: «Token x y»
 X-Consul-Token: «x»
 auth=«Bearer abc»
 sent Bearer «eyJhbGci.x» and basic «dXNlcjpwYXNz»
+lictor agent -join-token «lictor1_abc» -join LICTOR1_«ABC2» -server
+LICTOR_JOIN_TOKEN=«lictor1_abc» lictor agent
 mysql --password «x» -h db
 Meta.password == "«x»"
 /warn/a?note=at+postgres%3A%2F%2F«app%3Apw»%40db%2Fx+password+%3D+«x»+end
