@@ -6,6 +6,7 @@
 use std::io;
 use std::process::{ExitStatus, Stdio};
 
+use lictor_config::JOIN_TOKEN_ENV_VAR;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
@@ -39,13 +40,14 @@ impl RunningProgram {
         Self::spawn_command(Command::new(program).args(args).stdin(Stdio::null()))
     }
 
-    /// Spawns a command whose stdin and environment the caller has configured.
+    /// Spawns a command whose stdin and environment the caller has configured. The program
+    /// does not inherit the join token.
     pub(crate) fn spawn_command(command: &mut Command) -> io::Result<Self> {
         // Stdout and stderr share one pipe, which preserves the order of their lines.
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;
         command.stdout(writer.try_clone()?).stderr(writer);
-        let child = command.process_group(0).spawn()?;
+        let child = command.env_remove(JOIN_TOKEN_ENV_VAR).process_group(0).spawn()?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         Ok(Self { child, group, pipe, is_pipe_open: true, status: None, drained: 0 })
     }

@@ -26,6 +26,7 @@ use lictor_base::model::watch::WatchDefinition;
 use crate::acl::AclConfig;
 use crate::dns_signing::SigningConfig;
 use crate::encryption::GossipEncryption;
+use crate::enrolment::EnrolmentSettings;
 use crate::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 use crate::join::JoinSettings;
 use crate::log::{LogLevel, LogSettings};
@@ -70,6 +71,7 @@ pub struct Config {
     /// `None` if gossip is not encrypted.
     pub encryption: Option<GossipEncryption>,
     pub tls: TlsConfig,
+    pub enrolment: EnrolmentSettings,
     /// Scales the minimum Raft heartbeat and election timeouts (`performance.raft_multiplier`).
     pub raft_multiplier: u32,
     pub dns: DnsSettings,
@@ -214,6 +216,7 @@ impl Config {
             join_wan: JoinSettings::default(),
             encryption: None,
             tls: TlsConfig::default(),
+            enrolment: EnrolmentSettings::default(),
             raft_multiplier: 1,
             dns: DnsSettings::default(),
             acl: AclConfig::default(),

@@ -9,7 +9,7 @@ use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::dns_config::TruncationPolicy;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::tls_config::TlsConfig;
+use lictor_base::model::tls_config::{Issuance, TlsConfig};
 use lictor_state::acl::DefaultPolicy;
 use serde_json::{Map, Value, json};
 
@@ -127,7 +127,19 @@ impl Config {
         let ports = self.ports.https.into_iter();
         let at = |port| move |ip: &IpAddr| format!("tcp://{}", SocketAddr::new(*ip, port));
         let addresses = ports.flat_map(|port| self.https_addrs().iter().map(at(port)));
+        let (dns_san, ip_san) = match &self.tls.issuance {
+            Issuance::AutoEncryptClient { dns_san, ip_san } => (dns_san.clone(), ip_san.clone()),
+            Issuance::Files | Issuance::AutoEncryptServer | Issuance::Enrolled => {
+                (Vec::new(), Vec::new())
+            }
+        };
         json!({
+            "AutoEncryptAllowTLS": self.tls.issuance == Issuance::AutoEncryptServer,
+            "AutoEncryptDNSSAN": dns_san,
+            "AutoEncryptIPSAN": ip_san,
+            "AutoEncryptTLS": matches!(self.tls.issuance, Issuance::AutoEncryptClient { .. }),
+            "CertificateTTL": format_duration(self.enrolment.certificate_ttl),
+            "Enrolled": self.enrolment.is_enrolled,
             "CAFile": format_path(rpc.ca_file.as_ref()),
             "CAPath": format_path(rpc.ca_path.as_ref()),
             "CertFile": format_path(rpc.cert_file.as_ref()),

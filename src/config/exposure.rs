@@ -57,7 +57,8 @@ impl Config {
             && self.join.has_no_join_addresses()
             && self.join_wan.has_no_join_addresses();
         let has_address = !self.bind_addr.is_unspecified() || self.advertise_addr.is_some();
-        let is_open = is_full_config && is_standalone && !has_address && self.encryption.is_none();
+        let has_key = self.encryption.is_some() || self.enrolment.is_enabled();
+        let is_open = is_full_config && is_standalone && !has_address && !has_key;
         let ports = [self.ports.server, self.ports.serf_lan].into_iter().flatten();
         let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
         (is_open && !ports.is_empty()).then(|| {
@@ -148,8 +149,9 @@ fn is_world_readable(path: &Path) -> bool {
 }
 
 /// Top-level keys whose values are secrets.
-const SECRET_KEYS: [&str; 6] = [
+const SECRET_KEYS: [&str; 7] = [
     "encrypt",
+    "join_token",
     "acl_token",
     "acl_agent_token",
     "acl_master_token",

@@ -123,7 +123,6 @@ static OTHER_KEYS: Schema = Schema {
         ignored_key_with_warning("server_name", SchemaType::Text),
         ignored_key_with_warning("tls_prefer_server_cipher_suites", SchemaType::Bool),
         supported_key("tls", SchemaType::Object(&TLS)),
-        ignored_key_with_warning("auto_encrypt", SchemaType::Any),
         ignored_key_with_warning("auto_config", SchemaType::Any),
         supported_key("acl", SchemaType::Object(&ACL)),
         ignored_key_with_warning("acl_disabled_ttl", SchemaType::Duration),

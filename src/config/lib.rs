@@ -16,10 +16,11 @@
 //!   Consul's error messages.
 //! - Address templates are evaluated on the host that reads the files, whether it starts an agent
 //!   or only validates them.
+//! - An enrolled agent's identity file adds settings to the merged document (`identity`).
 //! - `zones` locates zone files and their includes; the `zone` module parses them.
 //!
-//! Not supported by design: HCL interpolation, nested directories, and environment variables (the
-//! CLI converts those to [`FlagSetting`]s).
+//! Not supported by design: HCL interpolation, nested directories, and environment variables other
+//! than [`JOIN_TOKEN_ENV_VAR`] (the CLI converts those to [`FlagSetting`]s).
 //!
 //! [`CONFIG_FILE_BYTES_MAX`]: lictor_base::model::limits::CONFIG_FILE_BYTES_MAX
 //! [`DOCUMENT_DEPTH_MAX`]: lictor_base::model::limits::DOCUMENT_DEPTH_MAX
@@ -96,6 +97,12 @@ mod containers;
 
 mod tls;
 
+mod auto_encrypt;
+
+mod enrolment;
+
+mod identity;
+
 mod acl;
 
 mod acl_rules;
@@ -118,6 +125,9 @@ pub use self::config::{Config, ListenerAddresses, ListenerPorts, RequestLimits};
 pub use self::consul_dir::read_consul_dir;
 pub use self::dns_signing::{SignedZones, SigningConfig};
 pub use self::encryption::GossipEncryption;
+pub use self::enrolment::{
+    EnrolmentSettings, JOIN_TOKEN_ENV_VAR, JoinTokenSource, read_credentials,
+};
 pub use self::error::{ConfigError, ConfigLoadError, SourceLocation};
 pub use self::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 pub use self::join::{JoinSettings, SeedAddress};
@@ -139,6 +149,7 @@ use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::redact::redact;
 use lictor_state::catalog::archive::AclRuleParser;
 
+use self::enrolment::LoadPurpose;
 use self::read::Diagnostics;
 use self::schema::InputOrigin;
 
@@ -197,7 +208,7 @@ fn load_with_diagnostics(
     diagnostics: Diagnostics,
     sources: &ConfigSources,
 ) -> Result<LoadedConfig, ConfigLoadError> {
-    let mut analysis = load_and_collect_errors(diagnostics, sources);
+    let mut analysis = load_and_collect_errors(diagnostics, sources, LoadPurpose::Agent);
     analysis.errors.append(&mut analysis.missing);
     analysis.into_result()
 }
@@ -207,9 +218,13 @@ fn load_with_diagnostics(
 /// Sources without a `data_dir` are treated as a fragment that flags and other files will complete.
 ///
 /// # Errors
-/// Fails in the same cases as [`load`].
+/// Fails in the same cases as [`load`], except that the identity file may be unreadable.
 pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadError> {
-    let mut analysis = load_and_collect_errors(Diagnostics::new(InputOrigin::Operator), sources);
+    let mut analysis = load_and_collect_errors(
+        Diagnostics::new(InputOrigin::Operator),
+        sources,
+        LoadPurpose::Validation,
+    );
     let is_full_config = analysis.config.data_dir.is_some();
     let mut diagnostics = Vec::new();
     if is_full_config {
@@ -225,7 +240,7 @@ pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadEr
 /// # Errors
 /// Fails like [`load`], except that settings required to start an agent may be missing.
 pub fn load_services(sources: &ConfigSources) -> Result<Vec<ServiceDefinition>, ConfigLoadError> {
-    load_and_collect_errors(Diagnostics::new(InputOrigin::Operator), sources)
+    load_and_collect_errors(Diagnostics::new(InputOrigin::Operator), sources, LoadPurpose::Services)
         .into_result()
         .map(|loaded| loaded.config.services)
 }
@@ -250,9 +265,12 @@ struct ConfigAnalysis {
 fn load_and_collect_errors(
     mut diagnostics: Diagnostics,
     sources: &ConfigSources,
+    purpose: LoadPurpose,
 ) -> ConfigAnalysis {
-    let merged = sources::read_and_merge(sources);
-    let config = build::build_config(&mut diagnostics, sources.dev, &merged.root);
+    let mut merged = sources::read_and_merge(sources);
+    let enrolment =
+        enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, sources.dev, purpose);
+    let config = build::build_config(&mut diagnostics, sources.dev, &merged.root, enrolment);
     let exposure_warnings = config.unprotected_listener_warnings();
     let permission_warnings = merged
         .permission_warnings

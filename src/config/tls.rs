@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use lictor_base::model::tls_config::{CIPHER_SUITES, TlsConfig, TlsFiles};
+use lictor_base::model::tls_config::{CIPHER_SUITES, Issuance, TlsConfig, TlsFiles};
 
 use crate::config::ListenerPorts;
 use crate::error::ConfigError;
+use crate::identity::conflict_error;
 use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
@@ -23,9 +24,10 @@ struct TlsLayers<'a> {
 pub(crate) fn read_tls_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
+    issuance: Issuance,
     ports: &mut ListenerPorts,
 ) -> TlsConfig {
-    let mut config = read_rpc_and_https_tls(diagnostics, root, &mut ports.https);
+    let mut config = read_rpc_and_https_tls(diagnostics, root, issuance, &mut ports.https);
     if let Some(section) = root.get("dns_config")
         && read::get_bool(section, "https") == Some(true)
     {
@@ -43,7 +45,7 @@ pub(crate) fn read_tls_config(
     config.dns = ports
         .dns_tls
         .or(ports.dns_quic)
-        .map(|_| TlsLayers::for_dns(root).read_tls_files(diagnostics));
+        .map(|_| TlsLayers::for_dns(root).read_tls_files(diagnostics, &Issuance::Files));
     if config.dns.as_ref().is_some_and(|files| files.cert_file.is_none()) {
         let text = "without `cert_file`, DNS over TLS and QUIC use a certificate that clients cannot verify";
         diagnostics.warn(read::key_location(root, "ports"), text);
@@ -54,6 +56,7 @@ pub(crate) fn read_tls_config(
 fn read_rpc_and_https_tls(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
+    issuance: Issuance,
     https: &mut Option<u16>,
 ) -> TlsConfig {
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
@@ -69,26 +72,62 @@ fn read_rpc_and_https_tls(
     let rpc = TlsLayers::new(root, "internal_rpc", "verify_incoming_rpc");
     let for_api = TlsLayers::new(root, "https", "verify_incoming_https");
     let verify_server_hostname = rpc.get_bool("verify_server_hostname");
-    let config = TlsConfig {
-        rpc: rpc.read_tls_files(diagnostics),
-        https: for_api.read_tls_files(diagnostics),
+    let mut config = TlsConfig {
+        rpc: rpc.read_tls_files(diagnostics, &issuance),
+        https: for_api.read_tls_files(diagnostics, &issuance),
         // Verifying the hostname requires verifying the certificate.
         verify_outgoing: rpc.get_bool("verify_outgoing") || verify_server_hostname,
         verify_server_hostname,
         checks_use_agent_tls: read::get_bool(root, "enable_agent_tls_for_checks") == Some(true),
+        issuance,
         ..TlsConfig::default()
     };
-    if config.verify_outgoing && !config.rpc.has_ca() {
-        let key = if verify_server_hostname { "verify_server_hostname" } else { "verify_outgoing" };
-        let text = "needs `ca_file` or `ca_path` to verify server certificates";
-        rpc.report_error_once(diagnostics, key, &format!("`{key}` {text}"));
+    let needs_ca = "needs `ca_file` or `ca_path` to verify server certificates";
+    match config.issuance {
+        Issuance::Enrolled => {
+            rpc.reject_conflicts_with_enrolment(diagnostics);
+            config.rpc.verify_incoming = true;
+            config.verify_outgoing = true;
+            config.verify_server_hostname = true;
+        }
+        Issuance::AutoEncryptClient { .. } => {
+            // The request for a certificate carries the agent token, so always verify the server.
+            config.verify_outgoing = true;
+            if !config.rpc.has_ca() {
+                let text = format!("`auto_encrypt.tls` {needs_ca}");
+                rpc.report_error_once(diagnostics, "auto_encrypt", &text);
+            }
+        }
+        Issuance::Files | Issuance::AutoEncryptServer => {
+            if config.verify_outgoing && !config.rpc.has_ca() {
+                let key = if verify_server_hostname {
+                    "verify_server_hostname"
+                } else {
+                    "verify_outgoing"
+                };
+                rpc.report_error_once(diagnostics, key, &format!("`{key}` {needs_ca}"));
+            }
+        }
     }
-    if https.is_some() && config.https.cert_file.is_none() {
+    if config.issuance == Issuance::AutoEncryptServer && config.rpc.cert_file.is_none() {
+        let text = "`auto_encrypt.allow_tls` has no effect without `cert_file` and `key_file`";
+        diagnostics.warn(read::key_location(root, "auto_encrypt"), text);
+        config.issuance = Issuance::Files;
+    }
+    if https.is_some()
+        && config.https.cert_file.is_none()
+        && !has_issued_certificate(&config.issuance)
+    {
         let text = "HTTPS is disabled: `ports.https` needs `cert_file` and `key_file`";
         diagnostics.warn(read::key_location(root, "ports"), text);
         *https = None;
     }
     config
+}
+
+/// Returns whether the cluster CA issues a certificate to this agent.
+fn has_issued_certificate(issuance: &Issuance) -> bool {
+    matches!(issuance, Issuance::AutoEncryptClient { .. } | Issuance::Enrolled)
 }
 
 impl<'a> TlsLayers<'a> {
@@ -149,7 +188,30 @@ impl<'a> TlsLayers<'a> {
         }
     }
 
-    fn read_tls_files(&self, diagnostics: &mut Diagnostics) -> TlsFiles {
+    /// Rejects the RPC settings that replace the cluster CA or turn verification off.
+    fn reject_conflicts_with_enrolment(&self, diagnostics: &mut Diagnostics) {
+        for key in ["ca_file", "ca_path", "cert_file", "key_file"] {
+            if let Some(block) = self.find_block_with_key(key)
+                && !read::get_str(block, key).is_empty()
+            {
+                let reason = "RPC uses the certificates of the cluster CA";
+                let error = conflict_error(read::key_location(block, key), key, reason);
+                diagnostics.report(error.with_hint("set it in `tls.https` or `tls.dns`"), "");
+            }
+        }
+        let incoming = [VERIFY_INCOMING, "verify_incoming_rpc"];
+        let incoming = incoming.into_iter().filter(|_| self.verify_incoming_key.is_none());
+        for key in incoming.chain(["verify_outgoing", "verify_server_hostname"]) {
+            if let Some(block) = self.find_block_with_key(key)
+                && read::get_bool(block, key) == Some(false)
+            {
+                let reason = "an enrolled cluster always verifies certificates for RPC";
+                diagnostics.report(conflict_error(read::key_location(block, key), key, reason), "");
+            }
+        }
+    }
+
+    fn read_tls_files(&self, diagnostics: &mut Diagnostics, issuance: &Issuance) -> TlsFiles {
         let files = TlsFiles {
             ca_file: self.get_path("ca_file"),
             ca_path: self.get_path("ca_path"),
@@ -168,11 +230,11 @@ impl<'a> TlsLayers<'a> {
             );
         }
         if let Some(key) = self.verify_incoming_key {
-            if !files.has_ca() {
+            if !files.has_ca() && *issuance != Issuance::Enrolled {
                 let text = "needs `ca_file` or `ca_path` to verify client certificates";
                 self.report_error_once(diagnostics, key, &format!("`{key}` {text}"));
             }
-            if files.cert_file.is_none() {
+            if files.cert_file.is_none() && !has_issued_certificate(issuance) {
                 let text = "needs `cert_file` and `key_file` for this agent's own certificate";
                 self.report_error_once(diagnostics, key, &format!("`{key}` {text}"));
             }

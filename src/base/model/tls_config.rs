@@ -1,5 +1,6 @@
 //! Defines the TLS settings: which connections are encrypted, and which peers must authenticate.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// The TLS settings of an agent.
@@ -22,6 +23,23 @@ pub struct TlsConfig {
     /// Whether health checks use the CA and the certificate of `rpc`
     /// (`enable_agent_tls_for_checks`).
     pub checks_use_agent_tls: bool,
+    pub issuance: Issuance,
+}
+
+/// The origin of an agent's certificate, and the role of the cluster CA.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Issuance {
+    /// The operator provides all certificates.
+    #[default]
+    Files,
+    /// The server has the operator's certificate, and also accepts client certificates from the
+    /// cluster CA (`auto_encrypt.allow_tls`).
+    AutoEncryptServer,
+    /// The client agent requests a certificate with these additional names from the cluster CA, and
+    /// verifies servers against the operator's CA (`auto_encrypt.tls`).
+    AutoEncryptClient { dns_san: Vec<String>, ip_san: Vec<IpAddr> },
+    /// The cluster CA issues and verifies the certificates of all agents.
+    Enrolled,
 }
 
 /// The certificate files and TLS options for one protocol.

@@ -71,6 +71,24 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "Runs as a server: votes in Raft and stores the catalog",
     ),
     define_config_key_flag(
+        "init",
+        FlagValueKind::Bool,
+        "init",
+        "Creates a secure cluster at the first start; needs -server",
+    ),
+    define_config_key_flag(
+        "join-token",
+        FlagValueKind::Text("TOKEN"),
+        "join_token",
+        "Enrols at the first start; see `lictor invite` [env: LICTOR_JOIN_TOKEN]",
+    ),
+    define_config_key_flag(
+        "join-token-file",
+        FlagValueKind::Text("FILE"),
+        "join_token_file",
+        "File that contains the join token",
+    ),
+    define_config_key_flag(
         "bootstrap",
         FlagValueKind::Bool,
         "bootstrap",

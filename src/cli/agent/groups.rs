@@ -14,7 +14,15 @@ pub(super) fn flags_with_headings() -> impl Iterator<Item = (&'static str, &'sta
 const FLAG_GROUPS: &[(&str, &[&str])] = &[
     (
         "Mode",
-        &["dev", "server", "bootstrap", "bootstrap-expect", "non-voting-server", "read-replica"],
+        &[
+            "dev",
+            "server",
+            "init",
+            "bootstrap",
+            "bootstrap-expect",
+            "non-voting-server",
+            "read-replica",
+        ],
     ),
     (
         "Configuration and files",
@@ -35,7 +43,18 @@ const FLAG_GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("DNS", &["domain", "alt-domain", "recursor", "zones-dir"]),
-    ("Joining a cluster", &["join", "retry-join", "retry-interval", "retry-max", "rejoin"]),
+    (
+        "Joining a cluster",
+        &[
+            "join-token",
+            "join-token-file",
+            "join",
+            "retry-join",
+            "retry-interval",
+            "retry-max",
+            "rejoin",
+        ],
+    ),
     (
         "Federation between datacenters",
         &[

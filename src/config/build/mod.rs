@@ -16,12 +16,14 @@ use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 
 use crate::acl;
+use crate::auto_encrypt;
 use crate::check::{self, CheckContext};
 use crate::config::Config;
 use crate::containers;
 use crate::dns_primary;
 use crate::dns_signing;
 use crate::encryption;
+use crate::enrolment::EnrolmentSettings;
 use crate::error::{ConfigError, SourceLocation};
 use crate::http;
 use crate::join;
@@ -37,8 +39,13 @@ use crate::watch;
 use crate::web_ui;
 
 /// Builds the configuration from the merged document, reporting errors to `diagnostics`.
-pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &ConfigValue) -> Config {
-    let mut config = Config { settings: Settings::read(Some(root)), ..Config::new(dev) };
+pub(crate) fn build_config(
+    diagnostics: &mut Diagnostics,
+    dev: bool,
+    root: &ConfigValue,
+    enrolment: EnrolmentSettings,
+) -> Config {
+    let mut config = Config { settings: Settings::read(Some(root)), enrolment, ..Config::new(dev) };
     read_node_identity(diagnostics, root, &mut config);
     network::read_network_config(diagnostics, root, &mut config);
     config.dns = dns::read_dns_settings(diagnostics, root);
@@ -52,7 +59,8 @@ pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &Conf
     forward::reject_recursor_loops(diagnostics, root, &config);
     config.acl = acl::read_acl_config(diagnostics, root);
     config.encryption = encryption::read_gossip_encryption(diagnostics, root);
-    config.tls = tls::read_tls_config(diagnostics, root, &mut config.ports);
+    let issuance = auto_encrypt::read_issuance(diagnostics, root, &config);
+    config.tls = tls::read_tls_config(diagnostics, root, issuance, &mut config.ports);
     config.autopilot = autopilot::read_autopilot(diagnostics, root);
     http::read_http_config(diagnostics, root, &mut config);
     web_ui::read_ui_settings(diagnostics, root, &mut config.ui);

@@ -387,6 +387,25 @@ settings! {
         "autopilot.upgrade_version_tag": Text, "none", Restart;
     }
 
+    "Enrolment" {
+        /// create a cluster with its own CA, gossip key and ACLs; needs `server`
+        "init": Bool, "`false`", Restart;
+        /// join token from `lictor invite`, with which this agent enrols
+        "join_token": Text, "none", Restart;
+        /// file that contains the join token
+        "join_token_file": Text, "none", Restart;
+        /// lifetime of the certificates that this server issues, from `10s` to `720h`
+        "certificate_ttl": Duration, "`72h`", Restart;
+        /// on a server with `cert_file`: issue certificates to client agents
+        "auto_encrypt.allow_tls": Bool, "`false`", Restart;
+        /// on a client agent: request a certificate; needs `ca_file`, implies `verify_outgoing`
+        "auto_encrypt.tls": Bool, "`false`", Restart;
+        /// additional DNS names in the requested certificate
+        "auto_encrypt.dns_san": Texts, "none", Restart;
+        /// additional IP addresses in the requested certificate
+        "auto_encrypt.ip_san": Texts, "none", Restart;
+    }
+
     "Encrypted gossip" {
         /// gossip encryption key, shared by all agents; `lictor keygen` prints one
         "encrypt": Text, "none", Restart;

@@ -17,6 +17,8 @@ use crate::{Config, ConfigSources, LoadedConfig, load_with_diagnostics};
 
 mod files;
 
+mod enrolment;
+
 mod keys;
 
 mod manual;

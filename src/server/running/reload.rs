@@ -106,6 +106,9 @@ fn load_config_and_certificates(
 ) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
     let mut loaded = loaded.map_err(|error| error.to_string())?;
+    if running.enrolment.is_enrolled && !loaded.config.enrolment.is_enrolled {
+        return Err("the identity file is missing from the data directory".to_owned());
+    }
     retain_startup_settings(&mut loaded.config, running);
     reject_scripts_until_restart(&loaded.config)?;
     loaded.config.dns_signing.check_keys().map_err(|error| error.to_string())?;
@@ -123,6 +126,11 @@ fn retain_startup_settings(next: &mut Config, running: &Config) {
     next.settings.translate_wan_addrs = running.settings.translate_wan_addrs;
     next.settings.enable_script_checks = running.settings.enable_script_checks;
     next.settings.enable_local_script_checks = running.settings.enable_local_script_checks;
+    // The other TLS settings were validated for the new origin of certificates, so they also wait.
+    if std::mem::discriminant(&next.tls.issuance) != std::mem::discriminant(&running.tls.issuance) {
+        next.tls.clone_from(&running.tls);
+    }
+    next.tls.issuance.clone_from(&running.tls.issuance);
     // The listeners for encrypted DNS stay open after their ports are removed from the files.
     if next.tls.dns.is_none() {
         next.tls.dns.clone_from(&running.tls.dns);

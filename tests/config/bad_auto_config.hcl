@@ -1,0 +1,2 @@
+server = false
+auto_config { enabled = true }

@@ -1,0 +1,2 @@
+init = true
+certificate_ttl = "1s"
