@@ -86,6 +86,10 @@ fn read_rpc_and_https_tls(
     match config.issuance {
         Issuance::Enrolled => {
             rpc.reject_conflicts_with_enrolment(diagnostics);
+            if let Some(key) = for_api.verify_incoming_key.filter(|_| !config.https.has_ca()) {
+                let text = format!("`{key}` needs `tls.https.ca_file` to verify HTTPS clients");
+                for_api.report_error_once(diagnostics, key, &text);
+            }
             config.rpc.verify_incoming = true;
             config.verify_outgoing = true;
             config.verify_server_hostname = true;

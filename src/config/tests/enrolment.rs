@@ -91,6 +91,7 @@ fn first_start_rejects_conflicting_modes() {
         r#"join_token = "x" encrypt = "a2tra2tra2tra2tra2traw==""#,
         "auto_config { enabled = true }",
         "auto_encrypt { tls = true }",
+        r#"join_token = "x" verify_incoming = true"#,
     ];
     expect![[r#"
         `init` requires `server`
@@ -100,6 +101,7 @@ fn first_start_rejects_conflicting_modes() {
         `encrypt` cannot be combined with `init` or a join token, which provide the gossip key
         `auto_config` is not supported
         `auto_encrypt.tls` needs `ca_file` or `ca_path` to verify server certificates
+        `verify_incoming` needs `tls.https.ca_file` to verify HTTPS clients
     "#]]
     .assert_eq(&cases.map(|hcl| errors(dir.path(), hcl)).concat());
 }
