@@ -102,4 +102,6 @@ pub mod primary_config;
 
 pub mod secret_name;
 
+pub mod invitation;
+
 pub mod redact;

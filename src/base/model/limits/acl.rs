@@ -25,3 +25,12 @@ pub const MISSING_RULES_MAX: usize = 2_000;
 /// Maximum number of missing ACL rules that are recorded for one token under an exact name, such as
 /// `key "app/1"`. Further ones are recorded as prefix rules, such as `key_prefix "app/"`.
 pub const MISSING_NAMES_MAX: usize = 100;
+
+/// Lifetime of a join token whose request sets none.
+pub const JOIN_TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(3_600);
+
+/// Minimum lifetime of a join token.
+pub const JOIN_TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
+
+/// Maximum number of service names and prefixes in one join token.
+pub const JOIN_TOKEN_SERVICES_MAX: usize = 64;
