@@ -17,7 +17,7 @@ use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::ExplainRequest;
 use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
 use lictor_base::model::history::{HistoryEntry, HistoryLog};
-use lictor_base::model::limits::SESSION_TTL_MIN;
+use lictor_base::model::limits::{CERTIFICATE_TTL_DEFAULT, SESSION_TTL_MIN};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::number::Revision;
@@ -208,6 +208,8 @@ impl AgentBackend for StubBackend {
 
 /// An in-process API under test.
 pub struct TestApi {
+    /// Applies commands that no endpoint proposes.
+    pub proposer: Arc<dyn Proposer>,
     pub router: Arc<Router>,
     /// Reads the catalog directly, bypassing the API.
     pub reader: ViewReader,
@@ -271,7 +273,8 @@ fn build_test_api(
     let cluster = ClusterStatus { peers, ..cluster.clone() };
     let state = Mutex::new((Catalog::default(), publisher));
     let principals = Arc::<Mutex<_>>::default();
-    let proposer = Arc::new(FakeProposer { state, cluster, principals: Arc::clone(&principals) });
+    let proposer: Arc<dyn Proposer> =
+        Arc::new(FakeProposer { state, cluster, principals: Arc::clone(&principals) });
     let mut options = ApiOptions {
         domain: "consul".to_owned(),
         ui: lictor_config::UiSettings::new(false),
@@ -287,6 +290,7 @@ fn build_test_api(
         wait_default: Duration::from_secs(300),
         wait_max: Duration::from_secs(600),
         session_ttl_min: SESSION_TTL_MIN,
+        certificate_ttl: CERTIFICATE_TTL_DEFAULT,
         primary_datacenter: None,
         discovery_stale_max: None,
         coordinates_enabled: true,
@@ -301,7 +305,7 @@ fn build_test_api(
     let rules = Arc::<ArcSwap<HttpRules>>::default();
     let services = ApiServices {
         reader: reader.clone(),
-        proposer,
+        proposer: Arc::clone(&proposer),
         agent,
         tokens,
         backend,
@@ -310,7 +314,14 @@ fn build_test_api(
         relay,
         datacenters: None,
     };
-    TestApi { router: Arc::new(router(options, services)), reader, rules, principals, stop }
+    TestApi {
+        proposer,
+        router: Arc::new(router(options, services)),
+        reader,
+        rules,
+        principals,
+        stop,
+    }
 }
 
 fn alive_member(name: &str) -> Member {

@@ -277,6 +277,9 @@ pub struct ApiOptions {
     /// Maximum wait time of a blocking query.
     pub wait_max: Duration,
     pub session_ttl_min: Duration,
+    /// Lifetime of the certificates that the cluster CA issues. After a rotation, the old CA stays
+    /// trusted for this long.
+    pub certificate_ttl: Duration,
     /// The `discovery_max_stale` setting. A catalog read that requests no consistency mode is
     /// served from local state if the leader was last contacted within this time. If `None`, such
     /// reads always consult the leader.

@@ -35,6 +35,8 @@ pub(crate) mod registration;
 
 pub(crate) mod operator;
 
+pub(crate) mod enrolment;
+
 pub(crate) mod transaction;
 
 use std::collections::BTreeMap;

@@ -14,6 +14,8 @@ mod authorisation;
 
 mod policies;
 
+mod enrolment;
+
 mod time;
 
 mod wakeups;

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use crate::Api;
 use crate::endpoint::acl::links::{generate_uuid, parse_acl_id};
-use crate::endpoint::acl::token::should_forward_token_read;
+use crate::endpoint::acl::token::{reject_machine_token, should_forward_token_read};
 use crate::endpoint::acl::{
     authorize_and_read_acls, primary, require_acl_write, require_acls_enabled,
 };
@@ -121,6 +121,7 @@ pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Resp
             let text = "Delete operation not permitted on the anonymous token";
             return Err(ApiError::Refused(text.to_owned()));
         }
+        reject_machine_token(&api, &token.accessor)?;
         let id = token.accessor.clone();
         api.propose_unconditional(&call, Command::AclTokenDelete(AclDelete { id })).await?;
     }

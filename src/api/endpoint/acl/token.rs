@@ -233,8 +233,21 @@ pub(super) async fn delete_token(api: Api, call: ApiCall) -> Result<Response, Ap
         let copy = api.services.reader.load().acl_token(&id);
         return primary::delete_token_copy_and_forward(&api, &call, Method::DELETE, copy).await;
     }
+    reject_machine_token(&api, &id)?;
     api.propose_unconditional(&call, Command::AclTokenDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
+}
+
+/// Fails for a machine's agent token, because the machine could not obtain another.
+pub(super) fn reject_machine_token(api: &Api, accessor: &UuidText) -> Result<(), ApiError> {
+    let view = api.services.reader.load();
+    let Some(machine) = view.pki().machines().find(|machine| machine.accessor == *accessor) else {
+        return Ok(());
+    };
+    Err(ApiError::Invalid(format!(
+        "Cannot delete the agent token of a machine; use `lictor operator machine remove {}`",
+        machine.node
+    )))
 }
 
 async fn clone_token(

@@ -1,4 +1,5 @@
-//! Handles `/v1/operator/*`: Raft membership, autopilot, the gossip keyring and usage counts.
+//! Handles `/v1/operator/*`: Raft membership, autopilot, the gossip keyring, enrolment and usage
+//! counts.
 
 pub(crate) mod raft;
 
@@ -7,6 +8,8 @@ pub(crate) mod autopilot;
 mod usage;
 
 pub(crate) mod keyring;
+
+mod enrolment;
 
 pub(crate) use self::usage::get_usage;
 
@@ -32,6 +35,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/operator/autopilot/state", get(autopilot::get_autopilot_state))
         .route("/v1/operator/usage", get(get_usage))
         .route("/v1/operator/keyring", keyring)
+        .merge(enrolment::routes())
 }
 
 /// Returns the Raft servers in the same order as `cluster.peers`.
