@@ -64,6 +64,8 @@ mod keygen;
 
 mod keyring;
 
+mod invite;
+
 mod join;
 
 mod leave;
@@ -212,6 +214,11 @@ enum TopCommand {
     /// Shows the agent's statistics
     #[command(after_help = "lictor info\nlictor info -format json")]
     Info(info::Flags),
+    /// Prints a join token, with which a new machine enrols in the cluster
+    #[command(
+        after_help = "lictor invite -server -uses 2\nlictor invite -uses 50 -ttl 24h -services web,db"
+    )]
+    Invite(invite::Flags),
     /// Joins the agent to a cluster
     #[command(after_help = "lictor join 10.0.0.5\nlictor join -wan 10.1.0.5")]
     Join(join::Flags),
@@ -257,7 +264,7 @@ enum TopCommand {
     /// Streams the agent's log
     #[command(after_help = "lictor monitor\nlictor monitor -log-level debug")]
     Monitor(monitor::Flags),
-    /// Shows and changes the Raft cluster
+    /// Manages the Raft cluster, enrolled machines and the cluster CA
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
     /// Reloads the agent's configuration
@@ -338,6 +345,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
         TopCommand::Help(flags) => help::run(&flags, &tree, output)?,
         TopCommand::Import(flags) => migration::import::run(&flags, output)?,
         TopCommand::Info(flags) => info::run(&flags, output)?,
+        TopCommand::Invite(flags) => invite::run(&flags, output)?,
         TopCommand::Join(flags) => join::run(&flags, output)?,
         TopCommand::Keygen(flags) => keygen::run(&flags, output)?,
         TopCommand::Keyring(flags) => keyring::run(&flags, output)?,

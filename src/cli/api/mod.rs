@@ -10,6 +10,7 @@ pub(super) mod acl;
 pub(super) mod agent;
 pub(super) mod catalog;
 pub(super) mod coordinate;
+pub(super) mod enrolment;
 pub(super) mod kv;
 pub(super) mod operator;
 

@@ -25,7 +25,7 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Services and keys", &["services", "maint", "kv"]),
     ("Coordination", &["watch", "lock", "event", "exec"]),
-    ("Security", &["acl", "login", "logout", "tls", "keygen", "keyring", "dnssec"]),
+    ("Security", &["invite", "acl", "login", "logout", "tls", "keygen", "keyring", "dnssec"]),
     ("Cluster operations", &["join", "force-leave", "operator", "snapshot"]),
     ("Migration from Consul", &["import", "compare"]),
     ("Help", &["help", "man", "completion", "version"]),

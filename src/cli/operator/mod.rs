@@ -1,9 +1,13 @@
-//! Implements `lictor operator`, which manages Raft peers, autopilot and disaster recovery, and
-//! reports usage.
+//! Implements `lictor operator`, which manages Raft peers, autopilot, enrolled machines, the
+//! cluster CA and disaster recovery, and reports usage.
 
 mod raft;
 
 mod autopilot;
+
+mod machine;
+
+mod ca;
 
 mod usage;
 
@@ -27,6 +31,12 @@ pub(super) enum OperatorCommand {
     /// Shows and changes autopilot's settings
     #[command(subcommand)]
     Autopilot(autopilot::AutopilotCommand),
+    /// Lists and removes enrolled machines
+    #[command(subcommand)]
+    Machine(machine::MachineCommand),
+    /// Shows and rotates the cluster CA
+    #[command(subcommand)]
+    Ca(ca::CaCommand),
     /// Counts services and their instances
     #[command(subcommand)]
     Usage(usage::UsageCommand),
@@ -46,6 +56,8 @@ pub(super) fn run(command: &OperatorCommand, output: &mut Output) -> Result<(), 
     match command {
         OperatorCommand::Raft(command) => raft::run(command, output),
         OperatorCommand::Autopilot(command) => autopilot::run(command, output),
+        OperatorCommand::Machine(command) => machine::run(command, output),
+        OperatorCommand::Ca(command) => ca::run(command, output),
         OperatorCommand::Usage(command) => usage::run(command, output),
         OperatorCommand::Recover(flags) => recover::run(flags, output),
         OperatorCommand::StartOver(flags) => start_over::run(flags, output),
