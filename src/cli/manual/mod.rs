@@ -29,7 +29,7 @@ const GROUPS: &[(&str, &[Page])] = &[
     ),
     (
         "Operations",
-        pages!["clusters" "operations" "security" "monitoring" "log" "systemd" "troubleshooting"],
+        pages!["production" "clusters" "operations" "security" "monitoring" "log" "systemd" "troubleshooting"],
     ),
     (
         "Reference",
