@@ -11,6 +11,33 @@ fn history_checker_detects_violations() {
     run_python("tests/cluster", &["test_history.py"]);
 }
 
+#[test]
+fn production_page_creates_a_secure_cluster() {
+    run_enrolment_tests("Production");
+}
+
+#[test]
+fn join_tokens_admit_only_invited_machines() {
+    run_enrolment_tests("JoinTokens");
+}
+
+#[test]
+fn certificates_survive_rotation_and_downtime() {
+    run_enrolment_tests("Certificates");
+}
+
+#[test]
+fn auto_encrypt_accepts_consul_configuration() {
+    run_enrolment_tests("AutoEncrypt");
+}
+
+fn run_enrolment_tests(class: &str) {
+    require_program("ip", "iproute2");
+    require_program("dig", "bind9-dnsutils");
+    require_program("openssl", "openssl");
+    run_python("tests/cluster", &["enrolment.py", class]);
+}
+
 /// Runs Python in `dir`, relative to the repository root, and asserts that it succeeds.
 pub(crate) fn run_python(dir: &str, args: &[&str]) {
     run_python_with(require_program("python3", "python3"), dir, args);

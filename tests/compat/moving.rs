@@ -13,6 +13,12 @@ fn documented_migration_and_rollback_work() {
 }
 
 #[test]
+fn cluster_with_auto_encrypt_migrates_and_rolls_back() {
+    let test = "test_auto_encrypt.AutoEncrypt.test_the_page_moves_a_site_and_back";
+    run_python("tests/moving", &["-m", "unittest", test]);
+}
+
+#[test]
 fn replicated_data_survives_source_failures() {
     run_python("tests/moving", &["-m", "unittest", "test_follow"]);
 }

@@ -62,17 +62,26 @@ class Switch(Site):
             # lictor's unit has `Type=notify`.
             until(lambda: agent.binary == CONSUL or agent.log().count("==> ready") > starts, f"the start of {agent.name}")
 
+    def tls_settings(self, binary, is_server):
+        """Returns additional settings for an agent. Subclasses override this to enable TLS."""
+        return []
+
+    def finish_rollback(self, clients):
+        """Runs after Consul has restored lictor's snapshot. Subclasses override this to add steps."""
+
     def build(self):
         """Three servers and two machines with a service each, all with Consul running and lictor installed."""
         common, ports, temporary_ports = re.findall(r"```hcl\n(.*?)```", PAGE, re.S)
         Path(self.folder, "bin").mkdir()
         for name, binary in [("consul", CONSUL), ("lictor", LICTOR)]:
             Path(self.folder, "bin", name).symlink_to(os.path.abspath(binary))
-        olds = self.three_consuls(ACL, STABLE_LEADER)
-        olds += [self.agent(CONSUL, number, ACL, f'retry_join = ["{address(1)}"]').start().ready() for number in (4, 5)]
+        olds = self.three_consuls(ACL, STABLE_LEADER, *self.tls_settings(CONSUL, is_server=True))
+        client = [ACL, f'retry_join = ["{address(1)}"]', *self.tls_settings(CONSUL, is_server=False)]
+        olds += [self.agent(CONSUL, number, *client).start().ready() for number in (4, 5)]
         machines = []
         for number, old in enumerate(olds, 1):
             new = self.agent(LICTOR, number, ACL, common.replace("/var/lib", os.path.dirname(old.data)))
+            new.settings += self.tls_settings(LICTOR, is_server=number < 4)
             etc = Path(old.data).with_name("lictor.d")
             etc.mkdir()
             new.flags = [f"-config-dir={etc}"]
@@ -171,6 +180,7 @@ class Switch(Site):
         self.step(wait, servers[0])
         self.step(swap, servers[2], *clients)
         self.step(restore, clients[0])
+        self.finish_rollback(clients)
         both = [client["consul"].ip for client in clients]
         for machine in servers + clients:
             old = machine["consul"]

@@ -1,0 +1,394 @@
+#!/usr/bin/env python3
+"""Tests join tokens, the cluster CA and auto_encrypt with real agents in network namespaces.
+
+usage: tests/cluster/enrolment.py [CLASS[.TEST]]...
+
+LICTOR selects the binary. CERTIFICATE_TTL sets the certificates' lifetime in seconds, and DOWNTIME the minimum number
+of seconds for which the whole cluster is stopped.
+"""
+
+import json
+import os
+import re
+import shutil
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+from hosts import DATA_DIR, LICTOR, TIMEOUT_SECONDS, Host, capture, repeat, until
+from isolation import Network, isolate
+from servers import ROOT, wait_until
+
+CERTIFICATE_TTL = int(os.environ.get("CERTIFICATE_TTL", 20))
+DOWNTIME = int(os.environ.get("DOWNTIME", 0))
+RENEWALS = 10
+NAMES = ["server-1", "server-2", "server-3", "client-1", "client-2", "stranger"]
+AGENT = f"lictor agent -data-dir {DATA_DIR} -client 0.0.0.0"
+SERVER = f"""{AGENT} -server -hcl 'certificate_ttl = "{CERTIFICATE_TTL}s"'"""
+
+
+def service(name):
+    return f"""-hcl 'services = [{{ name = "{name}" port = 80 }}]'"""
+
+
+def from_page(part):
+    """Returns the block of commands on the page `production` that contains `part`."""
+    page = Path(ROOT, "src/manual/production.md").read_text()
+    (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.S) if part in block]
+    return block.strip()
+
+
+class ClusterTest(unittest.TestCase):
+    network = None
+
+    def setUp(self):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="enrolment-")))
+        (self.directory / "bin").mkdir()
+        (self.directory / "bin/lictor").symlink_to(LICTOR)
+        links = zip(NAMES, self.network.addresses, self.network.inside, strict=True)
+        self.hosts = [Host(*link, self.directory) for link in links]
+        self.first, self.stranger = self.hosts[0], self.hosts[5]
+        self.servers, self.clients, self.members = self.hosts[:3], self.hosts[3:5], self.hosts[:5]
+        self.token = None
+        self.addCleanup(self.stop_agents)
+
+    def stop_agents(self):
+        for host in self.hosts:
+            host.kill()
+            # unittest shows this output only if the test fails.
+            print(f"--- {host.name}", *host.log().splitlines()[-30:], sep="\n")
+
+    def admin(self, command):
+        return self.first.output(f"lictor {command}", self.token)
+
+    def init(self, command=f"{SERVER} -init"):
+        self.first.start(command)
+        self.token = (self.first.data / "management.token").read_text().strip()
+        self.wait_for_writes(self.first)
+
+    def create_cluster(self):
+        """Enrols three servers, and two client agents that each have an instance of `web`."""
+        self.init()
+        server_token, client_token = self.admin("invite -server -uses 2"), self.admin("invite -uses 2")
+        for host in self.servers[1:]:
+            host.start(f"{SERVER} -join-token {server_token}")
+        for host in self.clients:
+            host.start(f"{AGENT} -join-token {client_token} {service('web')}")
+        self.wait_for_voters()
+        self.wait_for_web(*self.members)
+
+    def wait_for_voters(self):
+        def voters():
+            peers = self.first.run("lictor operator raft list-peers", self.token).stdout
+            return len(re.findall(r"(leader|follower) +true", peers))
+
+        until(lambda: voters() == 3, "three voters")
+
+    def wait_for_writes(self, *hosts):
+        for host in hosts:
+            command = f"lictor kv put {host.name} up"
+            until(lambda h=host, c=command: h.run(c, self.token).returncode == 0, f"a write through {host.name}")
+
+    def wait_for_web(self, *hosts):
+        expected = [client.address for client in self.clients]
+        for host in hosts:
+            until(lambda h=host: h.dig("web.service.consul") == expected, f"both instances at {host.name}")
+
+    def assert_refused(self, host, command, reason):
+        """Asserts that the agent exits with a message that matches `reason` and does not contain its join token."""
+        host.launch(command)
+        self.assertEqual(host.process.wait(TIMEOUT_SECONDS), 1, host.log())
+        self.assertRegex(host.log(), reason)
+        self.assertNotIn(re.search(r"-join-token (\S+)", command)[1], host.log())
+
+
+class Production(ClusterTest):
+    def follow_page(self):
+        """Runs the page's commands unchanged, and returns them and the secrets that the operator handles."""
+        init, invite = from_page("-init"), from_page("lictor invite")
+        self.first.start(init)
+        server_token, client_token = self.first.output(invite).splitlines()
+        self.token = (self.first.data / "management.token").read_text().strip()
+        commands = [init, *invite.splitlines()]
+        for host in self.members[1:]:
+            is_server = host in self.servers
+            command = from_page("agent -server -join-token" if is_server else "agent -join-token")
+            commands.append(command.replace("TOKEN", server_token if is_server else client_token))
+            host.start(commands[-1])
+        self.wait_for_voters()
+        self.wait_for_writes(*self.members)
+        return commands, [self.token, server_token, client_token]
+
+    def test_page_creates_a_monitored_cluster(self):
+        commands, secrets = self.follow_page()
+        print(f"{len(commands)} commands, 0 copied files, {len(secrets)} secrets", file=sys.__stderr__)
+        self.assertLessEqual(len(commands), 8)
+        servers = [server.address for server in self.servers]
+        for host in self.members:
+            until(lambda h=host: h.dig("consul.service.consul") == servers, f"the servers in DNS at {host.name}")
+            self.assertIn("Permission denied", host.run("lictor kv put anonymous 1").stderr)
+            self.assertEqual((host.data / "identity.json").stat().st_mode & 0o777, 0o600)
+        created = self.first.output(from_page("acl policy create"), self.token)
+        monitoring = re.search(r"SecretID: +(\S+)", created)[1]
+        until(lambda: self.first.run(from_page("status -check"), monitoring).returncode == 0, "a healthy status")
+
+        visible = "".join(host.log() for host in self.members)
+        visible += "".join(map(self.admin, ["invite -list", "operator machine list", "operator ca show"]))
+        for host in self.members:
+            visible += host.output("curl -fsH \"X-Consul-Token: $CONSUL_HTTP_TOKEN\" 127.0.0.1:8500/v1/agent/self",
+                                   self.token)
+        for secret in [*secrets, "PRIVATE KEY"]:
+            self.assertNotIn(secret, visible)
+
+        # The same commands restart the agents, although the servers' join token is used up.
+        for host in self.first, self.servers[1], self.clients[0]:
+            host.kill()
+            host.start()
+            self.wait_for_writes(host)
+
+    def test_stranger_cannot_join_read_write_or_see_traffic(self):
+        self.follow_page()
+        stranger, client = self.stranger, self.clients[0]
+        for command in "members", "kv put stranger 1":
+            result = stranger.run(f"CONSUL_HTTP_ADDR={self.first.address}:8500 lictor {command}")
+            self.assertIn("Connection refused", result.stderr)
+        stranger.start(AGENT)
+        self.assertNotEqual(stranger.run(f"lictor join {self.first.address}").returncode, 0)
+        self.assertNotIn(stranger.name, self.admin("members"))
+
+        # Even the gossip key and a management token do not replace a certificate from the cluster CA.
+        stranger.output("lictor tls ca create; lictor tls cert create -client -dc dc1")
+        own_ca = """-hcl 'ca_file = "consul-agent-ca.pem" verify_outgoing = true
+            cert_file = "dc1-client-consul-0.pem" key_file = "dc1-client-consul-0-key.pem"'"""
+        gossip_key = re.search(r"\S{43}=", self.admin("keyring -list"))[0]
+        for tls in "", own_ca:
+            stranger.kill()
+            stranger.start(f"{AGENT} -encrypt {gossip_key} {tls}")
+            stranger.output(f"lictor join {self.first.address}")
+            for command in f"kv get {client.name}", "kv put stranger 1":
+                self.assertNotEqual(stranger.run(f"lictor {command}", self.token).returncode, 0)
+        self.assertNotIn(stranger.name, self.admin("catalog nodes"))
+
+        marker = "a-value-that-must-be-encrypted"
+        with capture(client) as packets:
+            client.output(f"lictor kv put secret {marker}; lictor event -name {marker}", self.token)
+            for port in 8300, 8301:
+                # Offset 36 is the destination port, after the Ethernet and IPv4 headers.
+                expected = port.to_bytes(2, "big")
+                until(lambda e=expected: any(packet[36:38] == e for packet in packets), f"traffic to port {port}")
+        traffic = b"".join(packets)
+        for plaintext in marker, self.token, client.name:
+            self.assertFalse(plaintext.encode() in traffic, f"{plaintext} is visible on the network")
+
+
+class JoinTokens(ClusterTest):
+    def test_each_bad_token_has_its_own_message(self):
+        # A new cluster replaces the first one at the same address.
+        self.init()
+        foreign = self.admin("invite")
+        self.first.kill()
+        shutil.rmtree(self.first.data)
+        self.init()
+
+        expired = self.admin("invite -ttl 1s")
+        until(lambda: "expired" in self.admin("invite -list"), "the token's expiry")
+        used, revoked, valid = (self.admin("invite") for _ in range(3))
+        self.clients[0].start(f"{AGENT} -join-token {used}")
+        self.admin(f"invite -revoke {revoked}")
+        for flags, reason in [
+            (f"-join-token {expired}", "expired"),
+            (f"-join-token {used}", "used up"),
+            (f"-join-token {revoked}", "revoked"),
+            (f"-join-token {foreign}", "another cluster"),
+            (f"-join-token {valid[:-8]}", "incomplete or mistyped"),
+            (f"-join-token {valid} -server", "invite -server"),
+            (f"-join-token {self.admin('invite -server')}", "token is for a server"),
+            (f"-join-token {valid} -node {self.clients[0].name.upper()}", "name is already in use"),
+        ]:
+            with self.subTest(reason):
+                shutil.rmtree(self.stranger.data, ignore_errors=True)
+                self.assert_refused(self.stranger, f"{AGENT} {flags}", reason)
+        self.assertNotIn(self.stranger.name, self.admin("operator machine list"))
+        # A refusal does not use the token.
+        self.clients[1].start(f"env LICTOR_JOIN_TOKEN={valid} {AGENT}")
+        self.wait_for_writes(self.clients[1])
+
+    def test_token_limits_services(self):
+        self.init()
+        client, token = self.clients[0], self.admin("invite -services 'web,api*'")
+        client.start(f"{AGENT} -join-token {token} {service('db')} {service('web')} {service('api-v2')}")
+        for name in "web", "api-v2":
+            until(lambda n=name: self.first.dig(f"{n}.service.consul") == [client.address], f"{name} in DNS")
+        self.assertNotIn("db", self.admin("catalog services").split())
+        agent_token = client.identity()["membership"]["agent_token"]
+        other_node = json.dumps({"Node": self.first.name, "Address": client.address, "Service": {"Service": "web"}})
+        self.assertEqual(client.http("PUT", "catalog/register", agent_token, other_node)[0], 403)
+
+    def test_removed_machine_loses_access_and_frees_its_name(self):
+        self.create_cluster()
+        removed, kept = self.clients
+        agent_token = removed.identity()["membership"]["agent_token"]
+        peer = self.first.run(f"lictor operator machine remove {self.servers[1].name}", self.token)
+        self.assertNotEqual(peer.returncode, 0, "a Raft peer was removed")
+
+        self.admin("snapshot save before.snap")
+        self.admin(f"operator machine remove {removed.name}")
+        until(lambda: kept.dig("web.service.consul") == [kept.address], "the removal in DNS")
+        until(lambda: removed.http("PUT", "kv/removed", self.token, "1")[0] != 200, "the end of its connections")
+        # Neither a restore nor a restart undoes the removal.
+        self.admin("snapshot restore before.snap")
+        removed.kill()
+        removed.start()
+        self.assertNotEqual(removed.http("PUT", "kv/removed", self.token, "1")[0], 200)
+        self.assertEqual(self.first.http("GET", "acl/token/self", agent_token)[0], 403)
+        self.assertNotIn(removed.name, self.admin("operator machine list"))
+
+        # The snapshot contained the node, which would keep the name taken.
+        removed.kill()
+        shutil.rmtree(removed.data)
+        self.first.http("PUT", "catalog/deregister", self.token, json.dumps({"Node": removed.name}))
+        removed.start(f"{AGENT} -join-token {self.admin('invite')} {service('web')}")
+        self.wait_for_web(kept)
+
+
+class Certificates(ClusterTest):
+    def wait_for_generation(self, generation, *hosts):
+        for host in hosts:
+            until(lambda h=host: h.certificate()["generation"] == generation, f"a renewal at {host.name}")
+
+    def wait_for_expiry(self, *hosts):
+        wait_until(lambda: all(map(Host.has_expired_certificate, hosts)), CERTIFICATE_TTL + TIMEOUT_SECONDS,
+                   "expired certificates", pause=0.5)
+
+    def test_renewals_and_rotation_fail_no_request(self):
+        self.create_cluster()
+        self.wait_for_writes(*self.members)
+        chains = {host: set() for host in self.members}
+
+        def renewals():
+            for host, seen in chains.items():
+                seen.add(host.certificate()["chain"])
+            return min(map(len, chains.values())) - 1
+
+        def write():
+            return [host.http("PUT", f"kv/{host.name}", self.token, "1") for host in self.members]
+
+        def query():
+            return [host.dig("web.service.consul") for host in self.members]
+
+        invitation = self.admin("invite")
+        with repeat(write) as writes, repeat(query) as queries:
+            for count in range(1, RENEWALS + 1):
+                until(lambda c=count: renewals() >= c, f"renewal {count} of every agent")
+                if count == RENEWALS // 2:
+                    self.admin("operator ca rotate")
+        print(f"{5 * len(writes)} writes, {5 * len(queries)} queries", file=sys.__stderr__)
+        self.assertTrue(writes and queries)
+        self.assertEqual([result for result in writes if result != [(200, "true")] * 5], [])
+        self.assertEqual([result for result in queries if result != [[c.address for c in self.clients]] * 5], [])
+        self.wait_for_generation(2, *self.members)
+        # Open connections hide a bad certificate, so a new machine connects, with a token from before the rotation.
+        self.stranger.start(f"{AGENT} -join-token {invitation}")
+        self.wait_for_writes(self.stranger)
+
+    def test_cluster_returns_after_all_certificates_expire(self):
+        self.create_cluster()
+        self.admin("kv put before downtime")
+        for host in self.members:
+            host.kill()
+        earliest_start = time.monotonic() + DOWNTIME
+        self.wait_for_expiry(*self.members)
+        wait_until(lambda: time.monotonic() >= earliest_start, DOWNTIME + 1, "the end of the downtime", pause=0.5)
+        # A client agent starts without any server.
+        self.clients[0].start()
+        for host in self.clients[1], *self.servers:
+            host.launch()
+        self.wait_for_writes(*self.members)
+        self.wait_for_web(*self.members)
+        self.assertEqual(self.admin("kv get before"), "downtime")
+
+    def test_agents_that_miss_a_rotation_return(self):
+        self.create_cluster()
+        absent = self.servers[2], self.clients[1]
+        for generation, flags in (2, ""), (3, "-now"):
+            with self.subTest(flags):
+                for host in absent:
+                    host.kill()
+                self.wait_for_writes(self.first)
+                self.admin(f"operator ca rotate {flags}")
+                self.wait_for_generation(generation, *(host for host in self.members if host not in absent))
+                self.wait_for_expiry(*absent)
+                for host in absent:
+                    host.start()
+                self.wait_for_generation(generation, *absent)
+                self.wait_for_writes(*self.members)
+                self.wait_for_voters()
+        # The returned server is needed for the quorum.
+        self.servers[1].kill()
+        self.wait_for_writes(self.first, *absent)
+
+
+class AutoEncrypt(ClusterTest):
+    def start_server(self, settings=""):
+        self.first.output("lictor tls ca create; lictor tls cert create -server -dc dc1")
+        self.first.start(f"""{SERVER} -bootstrap -hcl '{settings}
+            tls {{
+              defaults {{
+                verify_incoming = true verify_outgoing = true ca_file = "consul-agent-ca.pem"
+                cert_file = "dc1-server-consul-0.pem" key_file = "dc1-server-consul-0-key.pem"
+              }}
+              internal_rpc {{ verify_server_hostname = true }}
+            }}
+            auto_encrypt {{ allow_tls = true }}'""")
+        self.wait_for_writes(self.first)
+
+    def start_client(self, host, settings="", names=""):
+        host.start(f"""{AGENT} -retry-join {self.first.address} -hcl '{settings}
+            tls {{
+              defaults {{ verify_outgoing = true ca_file = "consul-agent-ca.pem" }}
+              internal_rpc {{ verify_server_hostname = true }}
+            }}
+            auto_encrypt {{ tls = true {names} }}'""")
+
+    def test_client_gets_and_renews_a_certificate(self):
+        self.start_server()
+        client = self.clients[0]
+        self.start_client(client, names='dns_san = ["app.example.test"] ip_san = ["192.0.2.7"]')
+        self.wait_for_writes(client)
+        chain = client.certificate()["chain"]
+        (self.directory / "client.pem").write_text(chain)
+        names = client.output("openssl x509 -in client.pem -noout -ext subjectAltName")
+        for name in "app.example.test", "192.0.2.7", "localhost":
+            self.assertIn(name, names)
+        until(lambda: client.certificate()["chain"] != chain, "a renewal")
+        client.kill()
+        until(client.has_expired_certificate, "the certificate's expiry")
+        client.start()
+        self.wait_for_writes(client)
+
+    def test_client_needs_its_own_token_and_names(self):
+        self.token = "aaaaaaaa-1111-4111-8111-111111111111"
+        acl = 'acl {{ enabled = true default_policy = "deny" tokens {{ {} = "{}" }} }}'
+        self.start_server(acl.format("initial_management", self.token))
+        accepted, greedy = self.clients
+
+        def agent_token(host):
+            token = json.loads(self.admin(f"acl token create -node-identity {host.name}:dc1 -format json"))
+            return acl.format("agent", token["SecretID"])
+
+        self.start_client(self.stranger, agent_token(accepted))
+        self.start_client(greedy, agent_token(greedy), 'dns_san = ["server.dc1.consul"]')
+        self.start_client(accepted, agent_token(accepted))
+        self.wait_for_writes(accepted)
+        for host in self.stranger, greedy:
+            self.assertNotEqual(host.http("PUT", "kv/refused", self.token, "1")[0], 200)
+            self.assertIsNone(host.identity().get("certificate"))
+
+
+if __name__ == "__main__":
+    if not isolate():
+        sys.exit("these tests need `ip` and permission to create namespaces")
+    ClusterTest.network = Network(len(NAMES))
+    unittest.main(buffer=True)
