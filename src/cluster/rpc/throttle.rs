@@ -12,7 +12,7 @@ pub struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
     /// Returns whether a line may be logged now, and if so starts the next interval.
-    pub(in crate::rpc) fn should_log(&self) -> bool {
+    pub fn should_log(&self) -> bool {
         let mut logged = lock(&self.0);
         let is_due = logged.is_none_or(|logged| INTERVAL <= logged.elapsed());
         if is_due {
