@@ -30,7 +30,9 @@ use crate::tls::{ServerCertNames, TlsError, create};
 /// # Errors
 /// Returns an error if the system's random number generator fails.
 pub fn generate_key() -> Result<PrivateKeyPem, TlsError> {
-    Ok(PrivateKeyPem(KeyPair::generate().map_err(TlsError::unusable)?.serialize_pem()))
+    Ok(PrivateKeyPem(
+        KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TlsError::unusable)?.serialize_pem(),
+    ))
 }
 
 /// Returns the digest of the key's `SubjectPublicKeyInfo`, which identifies a machine.
@@ -82,7 +84,7 @@ impl RequestedKey {
 /// # Errors
 /// Returns an error if the system's random number generator fails.
 pub fn create_authority(now: Now) -> Result<Authority, TlsError> {
-    let key = KeyPair::generate().map_err(TlsError::unusable)?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TlsError::unusable)?;
     let certificate = authority_params(&key, now)?.self_signed(&key).map_err(TlsError::unusable)?;
     Ok(Authority {
         generation: 1,

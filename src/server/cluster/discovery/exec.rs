@@ -12,6 +12,7 @@ use tokio::process::Command;
 pub(super) async fn run(program: &str, args: &[String]) -> Result<Vec<SeedAddress>, String> {
     let mut command = Command::new(program);
     // Standard error is discarded, because it may contain the program's credentials.
+    command.env_remove(lictor_config::JOIN_TOKEN_ENV_VAR);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let spawned = command.process_group(0).spawn();
     let mut child = spawned.map_err(|error| format!("cannot start the program: {error}"))?;
