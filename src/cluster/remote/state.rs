@@ -79,14 +79,13 @@ impl CatalogCacheState {
             return Some(SubscribeOutcome::Absent);
         }
         let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
-        let was_provisional = self.excerpts.is_entry_outdated(key);
+        let was_replaced = excerpt.follows_restore || self.excerpts.is_entry_outdated(key);
         let changes = self.excerpts.apply_update(key, known, excerpt, now)?;
         self.queue_change_for_cache_file(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
-        if was_provisional && pinned.contains(key) {
-            // The current servers have now replaced outdated data, such as this agent's node as
-            // cached from a previous cluster. Anti-entropy compared the local services with that
-            // outdated data, so signal a restore to make it run a full sync.
+        if was_replaced && pinned.contains(key) {
+            // Anti-entropy last compared the local services with this agent's node in a previous
+            // cluster or before a snapshot restore, so it must run a full sync.
             self.publisher.publish_and_wake_topics(self.excerpts.view(), [&Topic::Restore]);
         }
         let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);

@@ -49,6 +49,10 @@ pub struct Excerpt {
     /// empty.
     #[serde(default)]
     pub is_too_large: bool,
+    /// Whether the catalog was restored from a snapshot after the revision that the agent has
+    /// cached.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_restore: bool,
 }
 
 /// One node as sent to a client agent's cache: with all its services and checks if the node was
@@ -87,10 +91,11 @@ impl Catalog {
         // Unchanged nodes can be omitted only if `cached_revision` belongs to this catalog's
         // history. It does not if it predates a restore, which can bring back older data, or if it
         // is too high, as after the cluster was rebuilt. Send everything in those cases.
-        let is_comparable =
-            self.table_revisions().restored <= cached_revision && cached_revision <= revision;
+        let restored = self.table_revisions().restored;
+        let is_comparable = restored <= cached_revision && cached_revision <= revision;
+        let follows_restore = cached_revision != Revision(0) && cached_revision < restored;
         let cached_revision = if is_comparable { cached_revision } else { Revision(0) };
-        let mut excerpt = Excerpt { revision, ..Excerpt::default() };
+        let mut excerpt = Excerpt { revision, follows_restore, ..Excerpt::default() };
         match key {
             ExcerptKey::Service(name) => {
                 if let Some(service) = self.service(name.folded()) {

@@ -23,6 +23,9 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::backup;
+use lictor_state::catalog::command::{CommitRestore, StageRestorePart};
+use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
 use lictor_state::cluster::{
     ProposeError, Proposer as _, RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport,
@@ -30,7 +33,7 @@ use lictor_state::cluster::{
 use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -94,11 +97,14 @@ impl FakeCluster {
 
     /// Applies a command on all servers.
     fn apply(&self, command: serde_json::Value) -> Revision {
-        let command: Command = serde_json::from_value(command).unwrap();
+        self.apply_command(&serde_json::from_value(command).unwrap())
+    }
+
+    fn apply_command(&self, command: &Command) -> Revision {
         let mut catalog = self.catalog.lock().unwrap();
         // Start at revision 2, because the first entry of a real Raft log is the list of servers.
         let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
-        let (reply, changes) = apply(&mut catalog, revision, Now(0), &command);
+        let (reply, changes) = apply(&mut catalog, revision, Now(0), command);
         assert_eq!(reply, Reply::Done(revision));
         for server in self.servers.values() {
             server.publisher.publish_changes(View::new(catalog.clone()), &changes);
@@ -274,6 +280,39 @@ async fn subscribed_service_stays_up_to_date() {
     let calls = cluster.call_count();
     sleep(Duration::from_secs(250)).await;
     assert_eq!(cluster.call_count(), calls, "the agent does not poll");
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_restore_requests_one_full_sync() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "passing");
+    let bytes = backup::encode(&cluster.catalog.lock().unwrap()).into();
+    let agent = cluster.start_agent(None, Now(0));
+    let mut waiter = agent.cache.reader().register_waiter(vec![Topic::Restore]);
+    let mut is_sync_requested =
+        async || timeout(Duration::from_secs(1), waiter.changed()).await.is_ok();
+    cluster.register("own", "db", "passing");
+    assert!(!is_sync_requested().await);
+
+    let restore = "r1".to_owned();
+    let part = StageRestorePart { restore: restore.clone(), number: 0, bytes };
+    cluster.apply_command(&Command::StagePart(part));
+    cluster.apply_command(&Command::Restore(CommitRestore {
+        restore,
+        parts: 1,
+        grace: None,
+        has_selection_fields: false,
+        has_pki: false,
+        keeps_check_history: true,
+    }));
+    assert!(is_sync_requested().await);
+    agent.assert_services(expect![[r#"
+        web (in part): own passing
+    "#]]);
+
+    cluster.register("own", "db", "passing");
+    assert!(!is_sync_requested().await);
     agent.stop().await;
 }
 
