@@ -32,7 +32,7 @@ pub(in crate::tls) struct TlsContexts {
     pub(in crate::tls) enrolment: Option<Arc<ClientConfig>>,
     /// `None` if the agent does not use the cluster CA.
     pub(in crate::tls) issuance: Option<Arc<IssuanceSettings>>,
-    /// The verifier of `incoming`, if the agent uses the cluster CA.
+    /// The verifier of `incoming`, if the agent uses the cluster CA and verifies incoming peers.
     pub(in crate::tls) cluster_verifier: Option<Arc<ClusterVerifier>>,
     pub(in crate::tls) checks: Arc<CheckTlsContext>,
     /// Whether other agents must present a certificate.

@@ -153,8 +153,13 @@ impl IssuanceSettings {
             contexts.enrolment = Some(client_config(rpc, Arc::clone(&verifier), None)?);
             contexts.outgoing = Some(client_config(rpc, verifier, identity.clone())?);
         }
-        contexts.incoming = Some(Arc::new(server_config(rpc, cluster.clone(), identity)?));
-        contexts.cluster_verifier = Some(cluster);
+        // Without `verify_incoming`, a peer may even use plaintext, so it needs no certificate.
+        contexts.cluster_verifier = contexts.verifies_incoming.then_some(cluster);
+        let peers: Arc<dyn ClientCertVerifier> = match contexts.cluster_verifier.clone() {
+            Some(cluster) => cluster,
+            None => Arc::new(NoClientAuth),
+        };
+        contexts.incoming = Some(Arc::new(server_config(rpc, peers, identity)?));
         if https.cert_file.is_none() {
             let verifier: Arc<dyn ClientCertVerifier> = if https.verify_incoming {
                 trust::client_verifier(self.https_authorities.clone(), crypto_provider(https))?

@@ -225,14 +225,21 @@ async fn auto_encrypt_certificate_never_identifies_a_server() {
     let servers = [false, true].map(|it| agent("server", Issuance::AutoEncryptServer, it));
     let issuance = Issuance::AutoEncryptClient { dns_san: Vec::new(), ip_san: Vec::new() };
     let (client, peer) = (agent("", issuance, false), fixture.agent("server", "name"));
+    let (anonymous, stranger) = (fixture.agent("", "out"), fixture.agent("stranger", "out"));
     // Installing a certificate or roots does not read the operator's files.
     fs_err::remove_file(fixture.path("ca")).unwrap();
     let (key, certificate) = issue(&ca, AgentRole::Server);
     client.install_certificate(&key, &certificate).unwrap();
     for server in &servers {
         server.set_cluster_roots(trusted_roots(&ca)).unwrap();
-        assert_outcome(&client, server, "not as a server: a certificate from `auto_encrypt`").await;
         assert_eq!(describe_handshake(&peer, server).await, "encrypted");
+    }
+    let [lenient, strict] = &servers;
+    assert_outcome(&client, strict, "not as a server: a certificate from `auto_encrypt`").await;
+    assert_outcome(&anonymous, strict, "refused: a connection without a client certificate").await;
+    // Without `verify_incoming`, `allow_tls` restricts no peer.
+    for caller in [&client, &anonymous, &stranger] {
+        assert_eq!(describe_handshake(caller, lenient).await, "encrypted");
     }
     assert_outcome(&client, &enrol(&ca, AgentRole::Server).0, "UnknownIssuer").await;
 }
