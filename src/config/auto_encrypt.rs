@@ -1,10 +1,11 @@
-//! Reads the `auto_encrypt` block, and rejects `auto_config` on client agents.
+//! Reads the `auto_encrypt` block, and reports `auto_config` on client agents.
 
 use std::net::IpAddr;
 
 use lictor_base::model::tls_config::Issuance;
 
 use crate::config::Config;
+use crate::enrolment::LoadPurpose;
 use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
 use crate::value::{ConfigValue, ValueKind};
@@ -16,9 +17,6 @@ pub(crate) fn read_issuance(
     root: &ConfigValue,
     config: &Config,
 ) -> Issuance {
-    if !config.server {
-        reject_auto_config(diagnostics, root);
-    }
     if config.enrolment.is_enabled() {
         return Issuance::Enrolled;
     }
@@ -64,9 +62,13 @@ fn read_ip_san(diagnostics: &mut Diagnostics, block: &ConfigValue) -> Vec<IpAddr
     addresses
 }
 
-/// Rejects `auto_config.enabled`: such a client would start without the certificate, gossip key and
-/// token that it expects from the servers.
-fn reject_auto_config(diagnostics: &mut Diagnostics, root: &ConfigValue) {
+/// Reports `auto_config.enabled`: such a client lacks the certificate, gossip key and token that it
+/// expects from the servers. Only validation fails, because version 0.5.0 started with the setting.
+pub(crate) fn report_auto_config(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    purpose: LoadPurpose,
+) {
     let Some(value) = root.get("auto_config") else { return };
     // The block has no schema, so it is not in canonical form.
     let blocks = match &value.kind {
@@ -77,8 +79,13 @@ fn reject_auto_config(diagnostics: &mut Diagnostics, root: &ConfigValue) {
     if let Some(field) = fields.rfind(|field| field.key.eq_ignore_ascii_case("enabled"))
         && field.value.kind == ValueKind::Bool(true)
     {
-        let error = ConfigError::at(&field.value.location, "`auto_config` is not supported")
-            .with_hint("use a join token (`lictor help invite`) or `auto_encrypt`");
-        diagnostics.report(error, "");
+        let (location, text) = (&field.value.location, "`auto_config` is not supported");
+        let hint = "use a join token (`lictor help invite`) or `auto_encrypt`";
+        if purpose == LoadPurpose::Validation {
+            diagnostics.report(ConfigError::at(location, text).with_hint(hint), "");
+        } else {
+            let effect = "this agent receives no certificate, gossip key or token from it";
+            diagnostics.warn(location, format!("{text}, so {effect}; {hint}"));
+        }
     }
 }

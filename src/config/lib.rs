@@ -271,6 +271,9 @@ fn load_and_collect_errors(
     let enrolment =
         enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, sources.dev, purpose);
     let config = build::build_config(&mut diagnostics, sources.dev, &merged.root, enrolment);
+    if !config.server {
+        auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
+    }
     let exposure_warnings = config.unprotected_listener_warnings();
     let permission_warnings = merged
         .permission_warnings

@@ -56,7 +56,7 @@ pub(crate) fn read_tls_config(
 fn read_rpc_and_https_tls(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
-    issuance: Issuance,
+    mut issuance: Issuance,
     https: &mut Option<u16>,
 ) -> TlsConfig {
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
@@ -71,6 +71,15 @@ fn read_rpc_and_https_tls(
     }
     let rpc = TlsLayers::new(root, "internal_rpc", "verify_incoming_rpc");
     let for_api = TlsLayers::new(root, "https", "verify_incoming_https");
+    if matches!(issuance, Issuance::AutoEncryptClient { .. })
+        && ["ca_file", "ca_path"].into_iter().all(|key| rpc.get_str(key).is_empty())
+    {
+        // This is not an error, because version 0.5.0 started with such a file.
+        let text =
+            "`auto_encrypt.tls` has no effect without `ca_file` or `ca_path`: RPC is not encrypted";
+        diagnostics.warn(read::key_location(root, "auto_encrypt"), text);
+        issuance = Issuance::Files;
+    }
     let verify_server_hostname = rpc.get_bool("verify_server_hostname");
     let mut config = TlsConfig {
         rpc: rpc.read_tls_files(diagnostics, &issuance),
@@ -97,10 +106,6 @@ fn read_rpc_and_https_tls(
         Issuance::AutoEncryptClient { .. } => {
             // The request for a certificate carries the agent token, so always verify the server.
             config.verify_outgoing = true;
-            if !config.rpc.has_ca() {
-                let text = format!("`auto_encrypt.tls` {needs_ca}");
-                rpc.report_error_once(diagnostics, "auto_encrypt", &text);
-            }
         }
         Issuance::Files | Issuance::AutoEncryptServer => {
             if config.verify_outgoing && !config.rpc.has_ca() {

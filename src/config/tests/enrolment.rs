@@ -89,8 +89,6 @@ fn first_start_rejects_conflicting_modes() {
         r#"server = true bootstrap = true join_token = "x""#,
         r#"join_token = "x" join_token_file = "y""#,
         r#"join_token = "x" encrypt = "a2tra2tra2tra2tra2traw==""#,
-        "auto_config { enabled = true }",
-        "auto_encrypt { tls = true }",
         r#"join_token = "x" verify_incoming = true"#,
     ];
     expect![[r#"
@@ -99,8 +97,6 @@ fn first_start_rejects_conflicting_modes() {
         `bootstrap` would start a separate cluster, so it cannot be combined with a join token
         `join_token_file` cannot be combined with `join_token`
         `encrypt` cannot be combined with `init` or a join token, which provide the gossip key
-        `auto_config` is not supported
-        `auto_encrypt.tls` needs `ca_file` or `ca_path` to verify server certificates
         `verify_incoming` needs `tls.https.ca_file` to verify HTTPS clients
     "#]]
     .assert_eq(&cases.map(|hcl| errors(dir.path(), hcl)).concat());
@@ -155,6 +151,37 @@ fn auto_encrypt_client_needs_no_certificate_file() {
     assert_eq!(loaded.config.tls.issuance, Issuance::AutoEncryptClient { dns_san, ip_san });
     assert!(loaded.config.tls.verify_outgoing);
     assert_eq!((loaded.config.ports.https, loaded.warnings.len()), (Some(8501), 0));
+}
+
+#[test]
+fn auto_config_fails_validation_but_not_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    let client = sources(dir.path(), "auto_config { enabled = true }");
+    let error = validate(&client).unwrap_err().to_string();
+    for text in [error, load(&client).unwrap().warnings.concat()] {
+        assert!(text.contains("is not supported") && text.contains("use a join token"), "{text}");
+    }
+    validate(&sources(dir.path(), "server = true auto_config { enabled = true }")).unwrap();
+}
+
+#[test]
+fn ineffective_auto_encrypt_settings_are_warnings() {
+    let dir = tempfile::tempdir().unwrap();
+    for hcl in [
+        "auto_encrypt { tls = true }",
+        r#"cert_file = "a.pem" key_file = "a.key" auto_encrypt { tls = true }"#,
+        "auto_encrypt { allow_tls = true }",
+        "server = true auto_encrypt { tls = true }",
+        "server = true auto_encrypt { allow_tls = true }",
+    ] {
+        let loaded = load(&sources(dir.path(), hcl)).unwrap();
+        assert_eq!(loaded.config.tls.issuance, Issuance::Files, "{hcl}");
+        assert!(!loaded.config.tls.verify_outgoing, "{hcl}");
+        assert!(loaded.warnings.concat().contains("has no effect"), "{hcl}");
+    }
+    let own = r#"ca_file = "ca.pem" cert_file = "a.pem" key_file = "a.key" verify_incoming = true
+        auto_encrypt { tls = true }"#;
+    assert!(load(&sources(dir.path(), own)).unwrap().config.tls.rpc.cert_file.is_some());
 }
 
 fn sources(data_dir: &Path, hcl: &str) -> ConfigSources {

@@ -1,2 +1,0 @@
-server = false
-auto_config { enabled = true }
