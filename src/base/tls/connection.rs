@@ -25,7 +25,36 @@ use crate::tls::{AgentTls, ServerCertNames, issued};
 /// A connection between two agents.
 pub enum AgentConnection {
     Plaintext(TcpStream),
-    Encrypted(Box<TlsStream<TcpStream>>),
+    Encrypted(Box<EncryptedStream>),
+}
+
+/// A TLS stream between two agents. An outgoing one fails once the server's key is revoked.
+pub struct EncryptedStream {
+    stream: TlsStream<TcpStream>,
+    server: Option<RevocableKey>,
+}
+
+/// The key of the server at the other end of an outgoing connection.
+struct RevocableKey {
+    key: Digest,
+    revoked: watch::Receiver<BTreeSet<Digest>>,
+    /// Wakes the task that polls it when the revoked keys change. It never completes.
+    wakeup: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl RevocableKey {
+    fn new(key: Digest, revoked: watch::Receiver<BTreeSet<Digest>>) -> Self {
+        let mut changes = revoked.clone();
+        let wakeup = Box::pin(async move {
+            while changes.changed().await.is_ok() {}
+            std::future::pending::<()>().await;
+        });
+        Self { key, revoked, wakeup }
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.revoked.borrow().contains(&self.key)
+    }
 }
 
 /// Records why RPC connections from a peer must be refused after the TLS stage: all of them, or
@@ -94,7 +123,7 @@ impl ServerTrust<'_> {
                     .map_err(io::Error::other)?;
                 let name = ServerName::try_from(ENROLMENT_SERVER_NAME).map_err(io::Error::other)?;
                 let stream = TlsConnector::from(config).connect(name, stream).await?;
-                Ok(AgentConnection::Encrypted(Box::new(TlsStream::Client(stream))))
+                Ok(AgentConnection::encrypted(TlsStream::Client(stream), None))
             }
             Self::Configured(tls) => {
                 let contexts = tls.0.contexts.load_full();
@@ -128,7 +157,7 @@ impl AgentTls {
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let restriction = self.restrict_tls_peer(&contexts, chain);
-        Ok((AgentConnection::Encrypted(Box::new(TlsStream::Server(stream))), restriction))
+        Ok((AgentConnection::encrypted(TlsStream::Server(stream), None), restriction))
     }
 
     /// Determines what a peer may do after the handshake has verified its `chain`.
@@ -192,12 +221,12 @@ impl AgentTls {
         };
         let stream = TlsConnector::from(Arc::clone(config)).connect(name, stream).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        if contexts.issuance.is_some()
-            && leaf_key_digest(chain).is_none_or(|key| self.0.revoked_keys.borrow().contains(&key))
-        {
-            return Err(io::Error::other("the server was removed from the cluster"));
+        let key = contexts.issuance.as_ref().and_then(|_| leaf_key_digest(chain));
+        let server = key.map(|key| RevocableKey::new(key, self.0.revoked_keys.subscribe()));
+        if contexts.issuance.is_some() && server.as_ref().is_none_or(RevocableKey::is_revoked) {
+            return Err(io::Error::other(REMOVED_SERVER_ERROR));
         }
-        Ok(AgentConnection::Encrypted(Box::new(TlsStream::Client(stream))))
+        Ok(AgentConnection::encrypted(TlsStream::Client(stream), server))
     }
 
     /// Performs the TLS handshake for an HTTPS connection.
@@ -269,15 +298,31 @@ const ANONYMOUS_REFUSAL: &str = "a connection without a client certificate can o
 
 const REVOKED_REFUSAL: &str = "this machine was removed from the cluster, and its key is revoked";
 
+const REMOVED_SERVER_ERROR: &str = "the server was removed from the cluster";
+
 const AUTO_ENCRYPT_REFUSAL: &str = "a certificate from `auto_encrypt` does not identify a server";
 
 const PLAINTEXT_REFUSAL: &str = "this agent accepts only encrypted connections (`verify_incoming`); set `verify_outgoing` on yours";
 
 impl AgentConnection {
+    fn encrypted(stream: TlsStream<TcpStream>, server: Option<RevocableKey>) -> Self {
+        Self::Encrypted(Box::new(EncryptedStream { stream, server }))
+    }
+
+    /// Fails if this is a connection to a server whose key is revoked.
+    fn check_revocation(&self) -> io::Result<()> {
+        if let Self::Encrypted(encrypted) = self
+            && encrypted.server.as_ref().is_some_and(RevocableKey::is_revoked)
+        {
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, REMOVED_SERVER_ERROR));
+        }
+        Ok(())
+    }
+
     fn as_stream(self: Pin<&mut Self>) -> Pin<&mut (dyn AsyncStream + '_)> {
         match self.get_mut() {
             Self::Plaintext(stream) => Pin::new(stream),
-            Self::Encrypted(stream) => Pin::new(&mut **stream),
+            Self::Encrypted(encrypted) => Pin::new(&mut encrypted.stream),
         }
     }
 }
@@ -288,10 +333,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncStream for S {}
 
 impl AsyncRead for AgentConnection {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Self::Encrypted(encrypted) = &mut *self
+            && let Some(server) = &mut encrypted.server
+        {
+            let _ = server.wakeup.as_mut().poll(context);
+        }
+        self.check_revocation()?;
         self.as_stream().poll_read(context, buffer)
     }
 }
@@ -302,6 +353,7 @@ impl AsyncWrite for AgentConnection {
         context: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_revocation()?;
         self.as_stream().poll_write(context, buffer)
     }
 
@@ -310,13 +362,14 @@ impl AsyncWrite for AgentConnection {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_revocation()?;
         self.as_stream().poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::Plaintext(stream) => stream.is_write_vectored(),
-            Self::Encrypted(stream) => stream.is_write_vectored(),
+            Self::Encrypted(encrypted) => encrypted.stream.is_write_vectored(),
         }
     }
 

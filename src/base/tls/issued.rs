@@ -68,7 +68,7 @@ impl AgentTls {
         Ok(())
     }
 
-    /// Refuses RPC connections with these keys, and closes those that they have opened.
+    /// Refuses RPC connections with these keys, and closes the open ones in both directions.
     pub fn set_revoked_keys(&self, keys: BTreeSet<Digest>) {
         if *self.0.revoked_keys.borrow() != keys {
             self.0.revoked_keys.send_replace(keys);

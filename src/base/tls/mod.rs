@@ -52,7 +52,7 @@ use rustls::CertificateError;
 use tokio::sync::watch;
 
 pub use self::client::{TrustRoots, client_config};
-pub use self::connection::{AgentConnection, PeerRestriction, ServerTrust};
+pub use self::connection::{AgentConnection, EncryptedStream, PeerRestriction, ServerTrust};
 pub use self::contexts::ALPN_HTTP2;
 use self::contexts::TlsContexts;
 pub use self::error::TlsError;

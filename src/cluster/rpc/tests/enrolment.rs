@@ -138,3 +138,22 @@ async fn revocation_closes_open_connections() {
     let error = connect().await.err().unwrap();
     assert_eq!(error.to_string(), "the server was removed from the cluster");
 }
+
+#[tokio::test]
+async fn revocation_closes_outgoing_connections() {
+    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
+    let ((tls, key), (caller, _)) = (enrol(&ca, AgentRole::Server), enrol(&ca, AgentRole::Server));
+    let server = start_server(tls, &mut tasks).await;
+    let stream = TcpStream::connect(server).await.unwrap();
+    let mut stream = caller.connect_rpc(stream, server).await.unwrap();
+    RpcHello::new(RpcLane::Requests, None).client_handshake(&mut stream).await.unwrap();
+    let revoke = async {
+        tokio::task::yield_now().await;
+        caller.set_revoked_keys(BTreeSet::from([key]));
+    };
+    let (read, ()) = tokio::join!(timeout(Duration::from_secs(30), stream.read_u8()), revoke);
+    let written = tokio::io::AsyncWriteExt::write_u8(&mut stream, 0).await;
+    for error in [read.unwrap().unwrap_err(), written.unwrap_err()] {
+        assert_eq!(error.to_string(), "the server was removed from the cluster");
+    }
+}
