@@ -207,7 +207,10 @@ pub fn issue_certificate(
 }
 
 /// Refuses a name that is invalid, or that matches the servers of any datacenter or another node.
-fn check_client_name(
+///
+/// # Errors
+/// Returns an error that quotes the name and gives the reason.
+pub fn check_client_name(
     requested: &str,
     node: &NodeName,
     names: &ServerCertNames,

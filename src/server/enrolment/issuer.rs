@@ -34,6 +34,8 @@ use crate::server::{clock, settings};
 pub(in crate::server) struct CertificateIssuer {
     allows_auto_encrypt: bool,
     names: ServerCertNames,
+    /// The same names under `alt_domain`, which `dns_san` must not claim either.
+    alt_names: Option<ServerCertNames>,
     lifetime: Duration,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
@@ -55,6 +57,10 @@ impl CertificateIssuer {
             Arc::new(Self {
                 allows_auto_encrypt: config.tls.issuance == Issuance::AutoEncryptServer,
                 names: settings::server_cert_names(config),
+                alt_names: config.alt_domain.clone().map(|domain| ServerCertNames {
+                    datacenter: config.datacenter.clone(),
+                    domain,
+                }),
                 lifetime: config.enrolment.certificate_ttl,
                 reader: catalog.reader.clone(),
                 proposer: Arc::clone(&catalog.proposer),
@@ -98,6 +104,11 @@ impl CertificateIssuer {
             }
             RequestProof::AutoEncrypt { token, dns_names, addresses } => {
                 self.authorize_auto_encrypt(&node, token).await?;
+                if let Some(names) = &self.alt_names {
+                    for name in &dns_names {
+                        authority::check_client_name(name, &node, names).map_err(refused)?;
+                    }
+                }
                 (AgentRole::Client { dns_names, addresses }, None)
             }
         };

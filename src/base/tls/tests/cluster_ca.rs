@@ -17,11 +17,11 @@ use crate::model::name::NodeName;
 use crate::model::time::Now;
 use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
 use crate::tls::authority::{
-    AgentRole, CertificateOrder, RequestedKey, authority_hash, create_authority, generate_key,
-    issue_certificate, key_digest, rotate_authority, signing_request, trusted_roots,
+    AgentRole, CertificateOrder, RequestedKey, authority_hash, check_client_name, create_authority,
+    generate_key, issue_certificate, key_digest, rotate_authority, signing_request, trusted_roots,
 };
 use crate::tls::cluster_trust::ClusterVerifier;
-use crate::tls::{AgentTls, TlsError, TrustRoots, client_config};
+use crate::tls::{AgentTls, ServerCertNames, TlsError, TrustRoots, client_config};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -131,6 +131,16 @@ fn client_cannot_have_names_of_servers_or_other_nodes() {
     }
     let allowed = ["web.node.consul", "WEB.node.dc1.consul", "web.service.consul", "*.example.com"];
     sign(&ca, &request, client_role(&allowed)).unwrap();
+}
+
+#[test]
+fn names_under_another_domain_can_be_reserved() {
+    let names = ServerCertNames { domain: "alt.example.".to_owned(), ..server_names() };
+    let is_allowed = |name| check_client_name(name, &NodeName::new("web").unwrap(), &names).is_ok();
+    for name in ["server.dc1.alt.example", "*.dc1.alt.example", "db.node.alt.example"] {
+        assert!(!is_allowed(name), "{name}");
+    }
+    assert!(is_allowed("web.node.alt.example") && is_allowed("web.node.consul"));
 }
 
 #[test]
