@@ -105,6 +105,11 @@ fn token_limits() -> Vec<(&'static str, String)> {
         ("minimum token TTL", format_time(max::TOKEN_TTL_MIN)),
         ("login bearer token (JWT)", format_bytes(max::BEARER_BYTES_MAX)),
         ("login `Meta`", format_bytes(max::LOGIN_META_BYTES_MAX)),
+        ("stored join tokens", format_count(max::JOIN_TOKENS_MAX)),
+        ("retention of an expired join token", format_time(max::JOIN_TOKEN_RETENTION)),
+        ("default join token TTL", format_time(max::JOIN_TOKEN_TTL_DEFAULT)),
+        ("minimum join token TTL", format_time(max::JOIN_TOKEN_TTL_MIN)),
+        ("services per join token", format_count(max::JOIN_TOKEN_SERVICES_MAX)),
     ]
 }
 
