@@ -29,7 +29,7 @@ impl CommandLevel {
     /// Adds the fields by which DNS selects instances: priority, locality, named ports, and whether
     /// a critical check has passed before. Supported since version 0.4.0.
     pub const SELECTION: Self = Self(4);
-    /// Adds the cluster CA, join tokens and machines. Supported since version 0.5.0.
+    /// Adds the cluster CA, join tokens and machines. Supported since version 0.6.0.
     pub const ENROLMENT: Self = Self(5);
     /// The highest command set version that this build supports.
     pub const CURRENT: Self = Self::ENROLMENT;
