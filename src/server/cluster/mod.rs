@@ -21,7 +21,7 @@ pub(in crate::server) mod unavailability;
 
 mod join;
 
-mod discovery;
+pub(in crate::server) mod discovery;
 
 mod autopilot;
 

@@ -1,6 +1,7 @@
 //! Gives a data directory its identity: `-init` creates a cluster, and `-join-token` joins one.
 
 use std::io::{self, Write as _};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,8 +14,10 @@ use lictor_base::model::time::Now;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::ServerTrust;
-use lictor_config::Config;
+use lictor_config::{Config, SeedAddress};
+use tokio::net::lookup_host;
 
+use crate::server::cluster::discovery::SeedDiscovery;
 use crate::server::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, accept_certificate,
     generate_secret, request_certificate, save_credentials,
@@ -118,17 +121,19 @@ fn create_cluster(
     Ok(CertificateGrant { certificate, membership: Some(membership) })
 }
 
-/// Asks the token's servers in turn until one decides. Machines often start before their servers.
+/// Asks the token's servers in turn until one decides, then the hosts of `retry_join`. Machines
+/// often start before their servers. Every server must prove the token's CA to receive the secret.
 async fn join_cluster(
     config: &Config,
     invitation: &Invitation,
     request: &CertificateRequest,
 ) -> Result<CertificateGrant, CertificateError> {
     let mut reported = Vec::new();
+    let mut discovery = SeedDiscovery::new(&config.join.providers);
+    let trust = ServerTrust::CaHash(invitation.ca_hash);
     loop {
         let mut reasons = Vec::new();
         for server in &invitation.servers {
-            let trust = ServerTrust::CaHash(invitation.ca_hash);
             match request_certificate(*server, config.bind_addr, trust, request).await {
                 Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
                 // Another cluster may have taken over just one of the addresses.
@@ -139,6 +144,16 @@ async fn join_cluster(
         if reasons.is_empty() {
             return Err(CertificateError::OtherCluster);
         }
+        let mut seeds = config.join.retry_join.clone();
+        seeds.extend(discovery.discover(DISCOVERY_INTERVAL).await);
+        reasons.extend(discovery.errors());
+        for server in resolve_fallback_servers(&seeds, &invitation.servers).await {
+            match request_certificate(server, config.bind_addr, trust, request).await {
+                Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
+                Err(CertificateError::OtherCluster) => {}
+                decided => return decided,
+            }
+        }
         if reasons != reported {
             // The log starts only after the enrolment has completed the configuration.
             let _ =
@@ -147,6 +162,23 @@ async fn join_cluster(
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+/// Returns the RPC addresses of `seeds` that are not among the token's `servers`. A seed's port is
+/// for gossip, so the RPC port comes from the token. A name that does not resolve is skipped.
+async fn resolve_fallback_servers(
+    seeds: &[SeedAddress],
+    servers: &[SocketAddr],
+) -> Vec<SocketAddr> {
+    let Some(port) = servers.first().map(SocketAddr::port) else { return Vec::new() };
+    let mut addresses = Vec::new();
+    for seed in seeds {
+        addresses.extend(lookup_host((seed.host.as_str(), port)).await.into_iter().flatten());
+    }
+    addresses.retain(|address| !servers.contains(address));
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
 }
 
 /// Writes the gossip keyrings and, on the first server, the management token.
@@ -167,3 +199,19 @@ fn write_secret_files(
 }
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Minimum time between two queries of a `retry_join` provider.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn fallback_servers_use_the_rpc_port_of_the_token() {
+        let seeds = ["127.0.0.2:8301", "127.0.0.1", "127.0.0.2"];
+        let seeds = seeds.map(|text| SeedAddress::parse(text).unwrap());
+        let found = resolve_fallback_servers(&seeds, &["127.0.0.1:9300".parse().unwrap()]).await;
+        assert_eq!(found, ["127.0.0.2:9300".parse::<SocketAddr>().unwrap()]);
+    }
+}

@@ -19,7 +19,7 @@ use lictor_config::{JoinProvider, SeedAddress};
 use tokio::time::{Instant, timeout};
 
 /// The providers of one gossip pool, with their latest results.
-pub(super) struct SeedDiscovery {
+pub(in crate::server) struct SeedDiscovery {
     providers: Vec<CachedProvider>,
 }
 
@@ -34,7 +34,7 @@ struct CachedProvider {
 }
 
 impl SeedDiscovery {
-    pub(super) fn new(providers: &[JoinProvider]) -> Self {
+    pub(in crate::server) fn new(providers: &[JoinProvider]) -> Self {
         let providers = providers.iter().map(|provider| CachedProvider {
             provider: provider.clone(),
             queried_at: None,
@@ -45,7 +45,7 @@ impl SeedDiscovery {
     }
 
     /// Returns the addresses of all providers. Queries those whose result is older than `age_max`.
-    pub(super) async fn discover(&mut self, age_max: Duration) -> Vec<SeedAddress> {
+    pub(in crate::server) async fn discover(&mut self, age_max: Duration) -> Vec<SeedAddress> {
         let mut seeds = Vec::new();
         for cached in &mut self.providers {
             if cached.queried_at.is_none_or(|at| age_max <= at.elapsed()) {
@@ -57,7 +57,7 @@ impl SeedDiscovery {
     }
 
     /// Returns a message for each provider whose latest query yielded no address.
-    pub(super) fn errors(&self) -> Vec<String> {
+    pub(in crate::server) fn errors(&self) -> Vec<String> {
         let errors = self.providers.iter().filter_map(|cached| {
             Some(format!("`{}`: {}", cached.provider, cached.error.as_ref()?))
         });
