@@ -131,12 +131,15 @@ pub(crate) fn apply_enrolment(
 ) -> EnrolmentSettings {
     let mut settings = EnrolmentSettings {
         init: read::get_bool(root, "init") == Some(true),
-        join_token: find_join_token(root, !dev && purpose != LoadPurpose::Services),
+        join_token: find_join_token(root, purpose != LoadPurpose::Services),
         certificate_ttl: read_certificate_ttl(diagnostics, root),
         is_enrolled: false,
     };
     if dev {
-        if settings.is_enabled() {
+        if settings.join_token == Some(JoinTokenSource::Environment) {
+            let text = format!("`{JOIN_TOKEN_ENV_VAR}` cannot be combined with `-dev`");
+            diagnostics.report(ConfigError::without_location(text).with_hint(DEV_HINT), "");
+        } else if settings.is_enabled() {
             let key = if settings.init { "init" } else { join_token_key(root) };
             let text = format!("`{key}` cannot be combined with `-dev`, which stores no identity");
             report_error_at_key(diagnostics, root, key, &text);
@@ -200,6 +203,12 @@ fn check_first_start(
     let is_on = |key| read::get_bool(root, key) == Some(true);
     let is_set = |key| !read::get_str(root, key).is_empty();
     let has_token = settings.join_token.is_some();
+    let location = read::key_location(root, "bootstrap_expect");
+    if settings.is_enabled() && location.source.ends_with(PACKAGE_SINGLE_FILE) {
+        let text = "this file sets up a local-only server, which cannot use `init` or a join token";
+        diagnostics.report(ConfigError::at(location, text).with_hint(PACKAGE_SINGLE_HINT), "");
+        return;
+    }
     let conflicts = [
         (
             settings.init && has_token,
@@ -287,6 +296,16 @@ fn read_certificate_ttl(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Du
 /// The environment variable that holds the join token if no setting provides one. Programs that the
 /// agent starts must not inherit it.
 pub const JOIN_TOKEN_ENV_VAR: &str = "LICTOR_JOIN_TOKEN";
+
+/// The file that the Debian package installs for its default role, `single`.
+const PACKAGE_SINGLE_FILE: &str = "/lictor.d/single.hcl";
+
+const PACKAGE_SINGLE_HINT: &str = "run `systemctl disable --now lictor-server`, delete this file \
+    and that server's data in /var/lib/lictor, then run `systemctl enable --now` with \
+    `lictor-server` or `lictor-client`";
+
+const DEV_HINT: &str =
+    "remove `-dev`; with the container image, pass the command `agent` or `agent -server`";
 
 const STARTS_OWN_CLUSTER: &str =
     "would start a separate cluster, so it cannot be combined with a join token";

@@ -184,6 +184,19 @@ fn ineffective_auto_encrypt_settings_are_warnings() {
     assert!(load(&sources(dir.path(), own)).unwrap().config.tls.rpc.cert_file.is_some());
 }
 
+#[test]
+fn single_server_of_the_package_explains_how_to_enrol() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("lictor.d/single.hcl");
+    fs::create_dir(file.parent().unwrap()).unwrap();
+    fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.deb/config/single.hcl"), &file).unwrap();
+    for hcl in ["server = true init = true", r#"server = true join_token_file = "token""#] {
+        let sources = ConfigSources { paths: vec![file.clone()], ..sources(dir.path(), hcl) };
+        let error = load(&sources).unwrap_err().to_string();
+        assert!(error.contains("single.hcl:") && error.contains("delete this file"), "{error}");
+    }
+}
+
 fn sources(data_dir: &Path, hcl: &str) -> ConfigSources {
     let fragments = vec![format!("data_dir = \"{}\"\n{hcl}", data_dir.display())];
     ConfigSources { fragments, ..ConfigSources::default() }
