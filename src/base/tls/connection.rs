@@ -6,10 +6,12 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -67,8 +69,29 @@ pub struct PeerRestriction {
     server_only: Option<String>,
     /// Whether the peer may use the Enrolment lane, to which the other fields do not apply.
     may_enrol: bool,
-    /// The peer's key, and the revoked keys.
-    revocation: Option<(Digest, watch::Receiver<BTreeSet<Digest>>)>,
+    /// Set if the cluster can withdraw its trust in the peer.
+    peer: Option<VerifiedPeer>,
+}
+
+#[derive(Debug)]
+struct VerifiedPeer {
+    tls: AgentTls,
+    key: Digest,
+    chain: Vec<CertificateDer<'static>>,
+    /// The time of the handshake. A connection may outlast the certificate that opened it.
+    verified_at: UnixTime,
+}
+
+impl VerifiedPeer {
+    fn has_trusted_issuer(&self) -> bool {
+        let contexts = self.tls.0.contexts.load();
+        let (Some(verifier), Some((leaf, rest))) =
+            (&contexts.cluster_verifier, self.chain.split_first())
+        else {
+            return true;
+        };
+        verifier.verify_client_cert(leaf, rest, self.verified_at).is_ok()
+    }
 }
 
 impl PeerRestriction {
@@ -85,15 +108,17 @@ impl PeerRestriction {
         (!self.may_enrol).then_some(self.all.unwrap_or("enrolment requires TLS"))
     }
 
-    /// Waits until the peer's key is revoked, which may be never.
-    pub async fn wait_until_revoked(&self) {
-        if let Some((key, mut revoked)) = self.revocation.clone() {
-            let is_revoked = revoked.wait_for(|keys| keys.contains(&key)).await.is_ok();
-            if is_revoked {
-                return;
+    /// Waits until the peer's key is revoked or its CA is no longer trusted, which may be never.
+    pub async fn wait_until_distrusted(&self) {
+        let Some(peer) = &self.peer else { return std::future::pending().await };
+        let mut revoked = peer.tls.0.revoked_keys.subscribe();
+        while !revoked.borrow_and_update().contains(&peer.key) {
+            if !peer.has_trusted_issuer() {
+                return tokio::time::sleep(DISTRUST_GRACE).await;
             }
+            // `peer` keeps the sender alive.
+            let _ = revoked.changed().await;
         }
-        std::future::pending::<()>().await;
     }
 }
 
@@ -178,9 +203,11 @@ impl AgentTls {
         if self.0.revoked_keys.borrow().contains(&key) {
             return PeerRestriction { all: Some(REVOKED_REFUSAL), may_enrol: false, ..restriction };
         }
-        restriction.revocation = Some((key, self.0.revoked_keys.subscribe()));
+        let verified_at = UnixTime::now();
+        let owned = chain.iter().map(|it| it.clone().into_owned()).collect();
+        restriction.peer = Some(VerifiedPeer { tls: self.clone(), key, chain: owned, verified_at });
         if contexts.issuance() != Some(&Issuance::Enrolled)
-            && !verifier.is_issued_by_operator(chain, UnixTime::now())
+            && !verifier.is_issued_by_operator(chain, verified_at)
         {
             restriction.server_only = Some(AUTO_ENCRYPT_REFUSAL.to_owned());
         }
@@ -293,6 +320,10 @@ fn leaf_key_digest(chain: &[CertificateDer<'_>]) -> Option<Digest> {
 }
 
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
+
+/// How long connections stay open after trust in their CA has ended, so that the rotation reaches
+/// the other servers and its response reaches the caller.
+const DISTRUST_GRACE: Duration = Duration::from_secs(1);
 
 const ANONYMOUS_REFUSAL: &str = "a connection without a client certificate can only enrol";
 

@@ -54,7 +54,7 @@ impl AgentTls {
     }
 
     /// Sets the roots that a server reads from the catalog. An empty list means that the catalog
-    /// has no CA yet.
+    /// has no CA yet. Incoming connections whose CA is not among the roots close.
     ///
     /// # Errors
     /// Returns an error, and changes nothing, if a certificate is invalid.
@@ -64,6 +64,7 @@ impl AgentTls {
             let changed = IssuedState { catalog_roots: roots, ..state.clone() };
             self.publish_contexts(&self.0.contexts.load_full(), &changed)?;
             *state = changed;
+            self.0.revoked_keys.send_modify(|_| {});
         }
         Ok(())
     }

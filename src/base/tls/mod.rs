@@ -75,6 +75,7 @@ struct AgentTlsInner {
     /// certificate.
     datacenters: ArcSwap<BTreeMap<SocketAddr, Datacenter>>,
     issued: Mutex<IssuedState>,
+    /// Also notifies its receivers when the trusted roots change.
     revoked_keys: watch::Sender<BTreeSet<Digest>>,
 }
 

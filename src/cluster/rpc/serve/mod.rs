@@ -192,8 +192,8 @@ impl RpcListenerContext {
             Some(Ok(Ok((stream, restriction)))) => {
                 tokio::select! {
                     biased;
-                    () = restriction.wait_until_revoked() => {
-                        tracing::info!(%peer, "closed an RPC connection of a removed machine");
+                    () = restriction.wait_until_distrusted() => {
+                        tracing::info!(%peer, "closed an RPC connection whose certificate is no longer trusted");
                     }
                     () = self.serve_connection(stream, &restriction, peer) => {}
                 }

@@ -157,3 +157,16 @@ async fn revocation_closes_outgoing_connections() {
         assert_eq!(error.to_string(), "the server was removed from the cluster");
     }
 }
+
+#[tokio::test]
+async fn immediate_rotation_closes_open_connections() {
+    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
+    let (tls, client) = (enrol(&ca, AgentRole::Server).0, enrol(&ca, client_role()).0);
+    let server = start_server(tls.clone(), &mut tasks).await;
+    let stream = TcpStream::connect(server).await.unwrap();
+    let mut stream = client.connect_rpc(stream, server).await.unwrap();
+    RpcHello::new(RpcLane::Requests, None).client_handshake(&mut stream).await.unwrap();
+    let rotated = authority::rotate_authority(&ca, now(), None).unwrap();
+    tls.set_cluster_roots(authority::trusted_roots(&rotated)).unwrap();
+    timeout(Duration::from_secs(30), stream.read_u8()).await.unwrap().unwrap_err();
+}

@@ -15,7 +15,7 @@ use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
 /// Stores the CA if its generation follows the stored one, so that only one of several concurrent
-/// rotations takes effect.
+/// rotations takes effect. A rotation that ends trust in the previous CA revokes all join tokens.
 pub(super) fn set_authority(
     catalog: &mut Catalog,
     revision: Revision,
@@ -28,6 +28,11 @@ pub(super) fn set_authority(
     }
     catalog.pki.authority = Some(Arc::new(authority.clone()));
     record_pki_change(RowKey::Authority, changes);
+    if authority.retired.first().is_some_and(|previous| previous.certificate.is_none()) {
+        for secret_hash in catalog.pki.join_tokens.clone().keys().copied() {
+            revoke_join_token(catalog, revision, &JoinTokenRevoke { secret_hash }, changes);
+        }
+    }
     Reply::Done(revision)
 }
 

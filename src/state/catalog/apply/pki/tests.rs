@@ -1,6 +1,8 @@
 //! Tests enrolment, its refusals, the removal of machines and restores.
 
-use lictor_base::model::enrolment::{Digest, EnrolmentError, JoinToken};
+use lictor_base::model::enrolment::{
+    Authority, Digest, EnrolmentError, JoinToken, RetiredAuthority,
+};
 use lictor_base::model::limits::{CERTIFICATE_TTL_MAX, JOIN_TOKEN_RETENTION, JOIN_TOKENS_MAX};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -104,6 +106,23 @@ fn authority_must_have_the_next_generation() {
         let command = Command::AuthoritySet(Box::new(authority(generation)));
         assert_eq!(cluster.run(&command), Ok(is_stored));
     }
+}
+
+#[test]
+fn only_an_immediate_rotation_revokes_join_tokens() {
+    let rotate = |generation, certificate| {
+        let previous =
+            RetiredAuthority { certificate, bridge: String::new(), trusted_until: Now(0) };
+        Command::AuthoritySet(Box::new(Authority {
+            retired: vec![previous],
+            ..authority(generation)
+        }))
+    };
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.run(&rotate(2, Some("certificate 1".to_owned()))), Ok(true));
+    cluster.admit(enrolment("m1", Some("t")));
+    assert_eq!(cluster.run(&rotate(3, None)), Ok(true));
+    cluster.refuse(enrolment("m2", Some("t")), EnrolmentError::Revoked);
 }
 
 #[test]
