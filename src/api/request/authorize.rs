@@ -223,8 +223,9 @@ fn authorize_txn_operation(
             let mut registration = (**registration).clone();
             // The check may belong to a service that is registered earlier in this transaction.
             let id = registration.checks.first().and_then(|check| check.service_id.as_ref());
-            if let Some(service) =
-                id.and_then(|id| find_service_registered_in_txn(before, &registration.node, id))
+            if registration.service.is_none()
+                && let Some(service) =
+                    id.and_then(|id| find_service_registered_in_txn(before, &registration.node, id))
             {
                 registration.service = Some(service.clone());
             }

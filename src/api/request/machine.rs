@@ -138,6 +138,30 @@ mod tests {
     }
 
     #[test]
+    fn check_in_a_transaction_does_not_hide_the_service_of_its_operation() {
+        let rules = r#"service "web" { policy = "write" }"#;
+        let acl = Authorizer::compile(&(crate::RULE_PARSER.policy)(rules).unwrap(), false);
+        let operation = |mut fields: Value| {
+            fields["node"] = "m1".into();
+            json!({ "op": "register", "subject": { "node": "m1" }, "registration": fields })
+        };
+        let check = json!([{ "id": "c", "status": "passing", "service_id": "w" }]);
+        for (service, expected) in
+            [(Value::Null, true), (json!({ "id": "d", "name": "db" }), false)]
+        {
+            let operations = [
+                operation(json!({ "service": { "id": "w", "name": "web" } })),
+                operation(json!({ "service": service, "checks": check })),
+            ];
+            let command = json!({ "op": "transact", "operations": operations });
+            let command = serde_json::from_value(command).unwrap();
+            let actual =
+                is_command_allowed(&acl, &enrolled_view(), &Principal::Anonymous, &command);
+            assert_eq!(actual, expected, "{service}");
+        }
+    }
+
+    #[test]
     fn client_agents_cannot_send_pki_commands() {
         let (view, acl) = (enrolled_view(), Authorizer::allow_all());
         let (token, founder) = (join_token("new", 1), enrolment("s1", None));
