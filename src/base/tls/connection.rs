@@ -242,7 +242,10 @@ impl AgentTls {
             None => ServerName::from(to.ip()),
             Some(names) => {
                 let datacenters = self.0.datacenters.load();
-                let name = names.for_datacenter(datacenters.get(&to).unwrap_or(&names.datacenter));
+                // An enrolled cluster has one datacenter, whatever the WAN pool's members claim.
+                let is_enrolled = contexts.issuance() == Some(&Issuance::Enrolled);
+                let datacenter = datacenters.get(&to).filter(|_| !is_enrolled);
+                let name = names.for_datacenter(datacenter.unwrap_or(&names.datacenter));
                 ServerName::try_from(name).map_err(io::Error::other)?
             }
         };

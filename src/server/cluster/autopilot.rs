@@ -124,11 +124,13 @@ impl AutopilotRunner {
 /// elected until the servers can reach each other.
 pub(super) async fn sync_peer_addresses(
     raft: RaftNode,
+    reader: ViewReader,
     mut members: PoolHandle,
     stop: CancellationToken,
 ) {
     loop {
-        raft.update_peer_addresses(&alive_servers(&members.members()));
+        let servers = alive_servers(&admitted_members(&reader.load(), &members.members()));
+        raft.update_peer_addresses(&servers);
         tokio::select! {
             biased;
             () = stop.cancelled() => return,

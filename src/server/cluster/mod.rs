@@ -336,9 +336,9 @@ fn spawn_server_or_client_tasks(
     });
     let servers = Arc::new(AutopilotRunner::new(config, identity, lan_pool, raft, &catalog.reader));
     spawn_with_restart_on_panic("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
-    let (raft, pool_handle) = (raft.clone(), lan_pool.clone());
+    let (raft, reader, pool_handle) = (raft.clone(), catalog.reader.clone(), lan_pool.clone());
     spawn_with_restart_on_panic("addresses of servers", stop, tasks, move |stop| {
-        autopilot::sync_peer_addresses(raft.clone(), pool_handle.clone(), stop)
+        autopilot::sync_peer_addresses(raft.clone(), reader.clone(), pool_handle.clone(), stop)
     });
     role
 }
