@@ -291,6 +291,7 @@ fn build_test_api(
         wait_max: Duration::from_secs(600),
         session_ttl_min: SESSION_TTL_MIN,
         certificate_ttl: CERTIFICATE_TTL_DEFAULT,
+        is_enrolled: false,
         primary_datacenter: None,
         discovery_stale_max: None,
         coordinates_enabled: true,

@@ -280,6 +280,8 @@ pub struct ApiOptions {
     /// Lifetime of the certificates that the cluster CA issues. After a rotation, the old CA stays
     /// trusted for this long.
     pub certificate_ttl: Duration,
+    /// Whether this agent got its identity from `-init` or a join token.
+    pub is_enrolled: bool,
     /// The `discovery_max_stale` setting. A catalog read that requests no consistency mode is
     /// served from local state if the leader was last contacted within this time. If `None`, such
     /// reads always consult the leader.

@@ -244,6 +244,7 @@ pub(in crate::server) fn build_api_options(
         session_ttl_min: config.session_ttl_min,
         primary_datacenter: config.remote_primary_datacenter().cloned(),
         certificate_ttl: config.enrolment.certificate_ttl,
+        is_enrolled: config.enrolment.is_enrolled,
         discovery_stale_max: Some(config.settings.discovery_max_stale).filter(|age| !age.is_zero()),
         coordinates_enabled: !config.settings.disable_coordinates,
         domain: config.domain.clone(),

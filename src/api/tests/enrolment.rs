@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use axum::body::Body;
+use axum::http::Request;
 use lictor_base::model::enrolment::Digest;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
@@ -116,6 +118,17 @@ async fn invalid_join_tokens_are_refused() {
         assert_refused(&server, &create(fields), "400", message).await;
     }
     assert_eq!(fetch(&server, LIST).await, json!([]));
+}
+
+#[tokio::test]
+async fn cluster_without_join_tokens_restores_no_machines() {
+    let request = |method, body| Request::builder().method(method).uri("/v1/snapshot").body(body);
+    let source = enrolled_cluster().await;
+    let snapshot = source.send(request("GET", Body::empty()).unwrap()).await.into_body();
+    let server = test_api_with_acls(false, Some(1), Arc::new(AllowAll), &["n1"]);
+    let response = render_response(server.send(request("PUT", snapshot).unwrap()).await).await;
+    assert!(response.contains("Left out: machines, with their tokens and CA (1)"), "{response}");
+    assert_eq!(fetch(&server, "GET /v1/operator/machines").await, json!([]));
 }
 
 #[tokio::test]

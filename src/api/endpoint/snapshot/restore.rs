@@ -121,7 +121,17 @@ fn decode_snapshot(
     if archive.provenance.is_from_consul && !is_forced {
         validate_consul_restore(&archive, &api.options.datacenter, &api.services.reader.load())?;
     }
-    let Archive { meta: description, catalog, provenance } = archive;
+    let Archive { meta: description, mut catalog, mut provenance } = archive;
+    // The leader would otherwise ignore every live agent, since none of them is a machine.
+    if catalog.pki().has_machines() && !api.options.is_enrolled {
+        provenance.skipped.push(SkippedRecords {
+            kind: "machines, with their tokens and CA".to_owned(),
+            count: catalog.pki().machines().count(),
+            reason: "this cluster does not use join tokens",
+            names: Vec::new(),
+        });
+        catalog.clear_pki();
+    }
     let (mut backup, mut parts) = (BackupEncoder::new(&catalog), Vec::new());
     loop {
         let mut part = Vec::with_capacity(RESTORE_CHUNK_BYTES);

@@ -154,10 +154,8 @@ pub(super) fn retain_live_pki(restored: &mut Catalog, live: &Catalog) {
     if live.pki.authority().is_none() {
         return;
     }
-    let saved = std::mem::replace(&mut restored.pki, live.pki.clone());
-    for machine in saved.machines() {
-        restored.remove_acl_token(&machine.accessor);
-    }
+    restored.clear_pki();
+    restored.pki = live.pki.clone();
     for token in live.pki.machines().filter_map(|it| live.acl.tokens.get(&it.accessor)) {
         let secret = SecretHash::from_secret(token.secret.as_str());
         if let Some(duplicate) = restored.acl.secrets.get(&secret).cloned() {
@@ -168,6 +166,15 @@ pub(super) fn retain_live_pki(restored: &mut Catalog, live: &Catalog) {
         token.policies.retain(|id| restored.acl_policy(id).is_some());
         token.roles.retain(|id| restored.acl_role(id).is_some());
         restored.put_acl_token(&Arc::new(token));
+    }
+}
+
+impl Catalog {
+    /// Deletes the CA, the join tokens, and the machines with their agent tokens.
+    pub fn clear_pki(&mut self) {
+        for machine in std::mem::take(&mut self.pki).machines() {
+            self.remove_acl_token(&machine.accessor);
+        }
     }
 }
 
