@@ -236,6 +236,11 @@ fn check_first_start(
             "encrypt",
             "cannot be combined with `init` or a join token, which provide the gossip key",
         ),
+        (
+            settings.is_enabled() && is_set("import_dir"),
+            "import_dir",
+            "cannot be combined with `init` or a join token, which provide a new identity",
+        ),
     ];
     for (_, key, text) in conflicts.into_iter().filter(|(applies, ..)| *applies) {
         report_error_at_key(diagnostics, root, key, &format!("`{key}` {text}"));

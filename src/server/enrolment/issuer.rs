@@ -109,6 +109,7 @@ impl CertificateIssuer {
                         authority::check_client_name(name, &node, names).map_err(refused)?;
                     }
                 }
+                self.create_missing_authority().await?;
                 (AgentRole::Client { dns_names, addresses }, None)
             }
         };
@@ -174,6 +175,18 @@ impl CertificateIssuer {
             Some(_) => Err(refused(EnrolmentError::NameTaken)),
             None => Ok(()),
         }
+    }
+
+    /// Creates the CA for `auto_encrypt`. Older servers cannot store it, so the cluster can roll
+    /// back until the first client agent needs a certificate.
+    async fn create_missing_authority(&self) -> Result<(), CertificateError> {
+        if self.reader.load().pki().authority().is_none() {
+            let created = authority::create_authority(clock::now()).map_err(unavailable)?;
+            // Of several concurrent proposals, only the first applies.
+            let command = Command::AuthoritySet(created.into());
+            self.proposer.propose(&Principal::Agent, command).await.map_err(unavailable)?;
+        }
+        Ok(())
     }
 
     fn sign(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::enrolment::{AgentCredentials, IssuedCertificate};
+use lictor_base::model::gossip_key::KeyringOperation;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::tls_config::Issuance;
@@ -103,6 +104,7 @@ impl CertificateRenewer {
                 self.follow_catalog();
             }
             self.remember_servers();
+            self.remember_gossip_keys();
             // Peers may be rejecting this agent because it has missed a rotation.
             let is_cut_off = !self.catalog.proposer.leader_contact().has_leader;
             let is_suspect =
@@ -138,7 +140,7 @@ impl CertificateRenewer {
         };
         let (view, now) = (self.catalog.reader.load(), clock::now());
         let is_rotated = view.pki().authority().is_some_and(|it| self.generation() < it.generation);
-        let was_clock_set_back = now.after(certificate.lifetime) < *renew_at;
+        let was_clock_set_back = now.after(certificate.lifetime / 2 + CLOCK_STEP_MAX) < *renew_at;
         *renew_at <= now || is_rotated || was_clock_set_back
     }
 
@@ -162,7 +164,7 @@ impl CertificateRenewer {
         }
     }
 
-    /// On the leader, stores what a new cluster lacks: its CA and, after `-init`, this machine.
+    /// On the leader, stores the CA and the machine that `-init` has created.
     async fn store_new_cluster(&mut self) {
         if !self.catalog.proposer.cluster_status().is_leader {
             return;
@@ -172,10 +174,6 @@ impl CertificateRenewer {
         let command = match (view.pki().authority(), founding) {
             (None, Some(founding)) => {
                 Some(Command::AuthoritySet(founding.authority.clone().into()))
-            }
-            (None, None) if self.issuance == Issuance::AutoEncryptServer => {
-                let created = authority::create_authority(clock::now());
-                created.ok().map(|authority| Command::AuthoritySet(authority.into()))
             }
             (Some(_), Some(_)) if view.pki().machine(&self.node).is_none() => self.own_enrolment(),
             (Some(_), Some(founding)) => {
@@ -221,6 +219,20 @@ impl CertificateRenewer {
             self.update_credentials(|credentials| {
                 if let Some(membership) = &mut credentials.membership {
                     membership.servers = servers;
+                }
+            });
+        }
+    }
+
+    /// Stores the current gossip keys, so that a copy of the identity file suffices for recovery.
+    fn remember_gossip_keys(&mut self) {
+        let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
+        let keys = keyring.map(|keyring| keyring.report.keys).unwrap_or_default();
+        let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
+        if stored.is_some_and(|stored| stored.gossip_keys != keys) && !keys.is_empty() {
+            self.update_credentials(|credentials| {
+                if let Some(membership) = &mut credentials.membership {
+                    membership.gossip_keys = keys;
                 }
             });
         }
@@ -306,6 +318,10 @@ impl CertificateRenewer {
         }
     }
 }
+
+/// The largest backward step of the clock that causes no renewal. It is less than the time by which
+/// certificates are backdated.
+const CLOCK_STEP_MAX: Duration = Duration::from_secs(60);
 
 const TICK: Duration = Duration::from_secs(1);
 
