@@ -3,6 +3,8 @@
 
 use clap::Args;
 use lictor_config::{ConfigChange, ConfigOutline};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::cli::arguments::warn_ignored_args;
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
@@ -31,7 +33,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         return print_config_changes(&client.fetch_json(&config_summary_request())?, &next, output);
     }
     let request = ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]);
-    let body = client.fetch(&request.with_param("changes", None))?;
+    let body = match (client.fetch(&request.with_param("changes", None)), unit_main_process()) {
+        (Err(CliError::HttpStatus { code: 403, .. }), Some(agent)) => {
+            let context = "send SIGHUP to the agent";
+            kill(agent, Signal::SIGHUP)
+                .map_err(|error| CliError::System { context, source: error.into() })?;
+            return output.print_text("ACLs deny the reload, so the agent got SIGHUP; see its log");
+        }
+        (body, _) => body?,
+    };
     output.print_text("Configuration reload triggered")?;
     // Consul and older agents ignore the parameter and return an empty body.
     let Ok(changes) = serde_json::from_slice::<Vec<ConfigChange>>(&body) else { return Ok(()) };
@@ -48,6 +58,12 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
          shows all errors",
     );
     Ok(())
+}
+
+/// Returns the agent's process if systemd runs this command as the unit's `ExecReload=`.
+fn unit_main_process() -> Option<Pid> {
+    let pid = std::env::var("MAINPID").ok()?.parse().ok()?;
+    (1 < pid).then(|| Pid::from_raw(pid))
 }
 
 /// Builds the request for a summary of the agent's running configuration, without secrets

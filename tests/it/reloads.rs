@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::process::Command;
 
 use fs_err as fs;
 use nix::sys::signal::Signal;
@@ -76,6 +77,17 @@ fn reload_reports_a_pending_restart_every_time() {
     assert_eq!(reload(), json!([web, token("agent", true), applied]));
     assert_eq!(reload(), json!([token("agent", true)]));
     assert_eq!(agent.http_ok("PUT", "/v1/agent/reload", ""), "");
+}
+
+#[test]
+fn reload_that_acls_deny_falls_back_to_sighup_under_systemd() {
+    let acl = r#"acl { enabled = true default_policy = "deny" }"#;
+    let agent = TestAgent::dev().args(["-hcl", acl]).start();
+    let mut reload = Command::new(env!("CARGO_BIN_EXE_lictor"));
+    reload.args(["reload", "-http-addr", &agent.http.to_string()]).env_remove("MAINPID");
+    assert_eq!(reload.output().unwrap().status.code(), Some(1));
+    assert!(reload.env("MAINPID", agent.pid().to_string()).output().unwrap().status.success());
+    agent.wait_for_line("configuration reloaded");
 }
 
 #[test]

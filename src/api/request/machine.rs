@@ -63,6 +63,7 @@ mod tests {
     use lictor_base::model::enrolment::JoinToken;
     use lictor_base::model::number::Revision;
     use lictor_base::model::time::Now;
+    use lictor_state::acl::{AccessLevel, DefaultPolicy, NamedResource, RuleSet};
     use lictor_state::catalog::apply::apply;
     use lictor_state::catalog::command::{JoinTokenRevoke, MachineRemove};
     use lictor_state::catalog::fixture::enrolment::{authority, enrolment, join_token};
@@ -139,8 +140,12 @@ mod tests {
 
     #[test]
     fn check_in_a_transaction_does_not_hide_the_service_of_its_operation() {
-        let rules = r#"service "web" { policy = "write" }"#;
-        let acl = Authorizer::compile(&(crate::RULE_PARSER.policy)(rules).unwrap(), false);
+        let rules = RuleSet::new(DefaultPolicy::Deny);
+        let acl = Authorizer::from_rules(rules.with_exact_rule(
+            NamedResource::Service,
+            "web",
+            AccessLevel::Write,
+        ));
         let operation = |mut fields: Value| {
             fields["node"] = "m1".into();
             json!({ "op": "register", "subject": { "node": "m1" }, "registration": fields })

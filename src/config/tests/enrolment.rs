@@ -89,6 +89,7 @@ fn first_start_rejects_conflicting_modes() {
         r#"server = true bootstrap = true join_token = "x""#,
         r#"join_token = "x" join_token_file = "y""#,
         r#"join_token = "x" encrypt = "a2tra2tra2tra2tra2traw==""#,
+        r#"join_token = "x" import_dir = "/consul""#,
         r#"join_token = "x" verify_incoming = true"#,
     ];
     expect![[r#"
@@ -97,6 +98,7 @@ fn first_start_rejects_conflicting_modes() {
         `bootstrap` would start a separate cluster, so it cannot be combined with a join token
         `join_token_file` cannot be combined with `join_token`
         `encrypt` cannot be combined with `init` or a join token, which provide the gossip key
+        `import_dir` cannot be combined with `init` or a join token, which provide a new identity
         `verify_incoming` needs `tls.https.ca_file` to verify HTTPS clients
     "#]]
     .assert_eq(&cases.map(|hcl| errors(dir.path(), hcl)).concat());
