@@ -32,17 +32,17 @@ use crate::server::{clock, settings};
 
 /// A server's access to the cluster CA.
 pub(in crate::server) struct CertificateIssuer {
-    allows_auto_encrypt: bool,
-    names: ServerCertNames,
+    pub(super) allows_auto_encrypt: bool,
+    pub(super) names: ServerCertNames,
     /// The same names under `alt_domain`, which `dns_san` must not claim either.
-    alt_names: Option<ServerCertNames>,
-    lifetime: Duration,
-    reader: ViewReader,
-    proposer: Arc<dyn Proposer>,
-    members: PoolHandle,
+    pub(super) alt_names: Option<ServerCertNames>,
+    pub(super) lifetime: Duration,
+    pub(super) reader: ViewReader,
+    pub(super) proposer: Arc<dyn Proposer>,
+    pub(super) members: PoolHandle,
     /// Provides the token resolver.
-    dns: Arc<DnsResponder>,
-    refusal_warning: LogThrottle,
+    pub(super) dns: Arc<DnsResponder>,
+    pub(super) refusal_warning: LogThrottle,
 }
 
 impl CertificateIssuer {

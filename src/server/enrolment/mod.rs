@@ -18,6 +18,9 @@ mod issuer;
 
 mod renewal;
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
