@@ -4,29 +4,34 @@
 usage: tests/cluster/enrolment.py [CLASS[.TEST]]...
 
 LICTOR selects the binary. CERTIFICATE_TTL sets the certificates' lifetime in seconds, and DOWNTIME the minimum number
-of seconds for which the whole cluster is stopped.
+of seconds for which the whole cluster is stopped. The tests mostly wait for timers, so JOBS of them run at once, each
+in its own namespaces.
 """
 
 import json
 import os
 import re
 import shutil
+import subprocess
 import sys
 import tempfile
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from hosts import DATA_DIR, LICTOR, TIMEOUT_SECONDS, Host, capture, repeat, until
+from hosts import DATA_DIR, LICTOR, TIMEOUT_SECONDS, Host, capture, concurrently, repeat, until
 from isolation import Network, isolate
 from servers import ROOT, wait_until
 
-CERTIFICATE_TTL = int(os.environ.get("CERTIFICATE_TTL", 20))
+CERTIFICATE_TTL = int(os.environ.get("CERTIFICATE_TTL", 10))
 DOWNTIME = int(os.environ.get("DOWNTIME", 0))
+JOBS = int(os.environ.get("JOBS", 5))
 RENEWALS = 10
 NAMES = ["server-1", "server-2", "server-3", "client-1", "client-2", "stranger"]
 AGENT = f"lictor agent -data-dir {DATA_DIR} -client 0.0.0.0"
-SERVER = f"""{AGENT} -server -hcl 'certificate_ttl = "{CERTIFICATE_TTL}s"'"""
+SERVER = f"""{AGENT} -server -hcl 'certificate_ttl = "{CERTIFICATE_TTL}s"
+    autopilot {{ server_stabilization_time = "1s" }}'"""
 
 
 def service(name):
@@ -71,13 +76,22 @@ class ClusterTest(unittest.TestCase):
     def create_cluster(self):
         """Enrols three servers, and two client agents that each have an instance of `web`."""
         self.init()
-        server_token, client_token = self.admin("invite -server -uses 2"), self.admin("invite -uses 2")
-        for host in self.servers[1:]:
-            host.start(f"{SERVER} -join-token {server_token}")
-        for host in self.clients:
-            host.start(f"{AGENT} -join-token {client_token} {service('web')}")
+        self.enrol_other_servers()
+        self.enrol_clients()
         self.wait_for_voters()
         self.wait_for_web(*self.members)
+
+    def enrol_other_servers(self):
+        token = self.admin("invite -server -uses 2")
+        concurrently(lambda host: host.start(f"{SERVER} -join-token {token}"), self.servers[1:])
+
+    def enrol_clients(self):
+        token = self.admin("invite -uses 2")
+        concurrently(lambda host: host.start(f"{AGENT} -join-token {token} {service('web')}"), self.clients)
+
+    def deregister(self, host):
+        status, body = self.first.http("PUT", "catalog/deregister", self.token, json.dumps({"Node": host.name}))
+        self.assertEqual(status, 200, body)
 
     def wait_for_voters(self):
         def voters():
@@ -95,6 +109,14 @@ class ClusterTest(unittest.TestCase):
         expected = [client.address for client in self.clients]
         for host in hosts:
             until(lambda h=host: h.dig("web.service.consul") == expected, f"both instances at {host.name}")
+
+    def wait_for_renewal(self, *hosts):
+        for host, chain in [(host, host.certificate()["chain"]) for host in hosts]:
+            until(lambda h=host, c=chain: h.certificate()["chain"] != c, f"a renewal at {host.name}")
+
+    def wait_for_expiry(self, *hosts):
+        wait_until(lambda: all(map(Host.has_expired_certificate, hosts)), CERTIFICATE_TTL + TIMEOUT_SECONDS,
+                   "expired certificates", pause=0.5)
 
     def assert_refused(self, host, command, reason):
         """Asserts that the agent exits with a message that matches `reason` and does not contain its join token."""
@@ -116,7 +138,8 @@ class Production(ClusterTest):
             is_server = host in self.servers
             command = from_page("agent -server -join-token" if is_server else "agent -join-token")
             commands.append(command.replace("TOKEN", server_token if is_server else client_token))
-            host.start(commands[-1])
+            host.command = commands[-1]
+        concurrently(Host.start, self.members[1:])
         self.wait_for_voters()
         self.wait_for_writes(*self.members)
         return commands, [self.token, server_token, client_token]
@@ -167,8 +190,8 @@ class Production(ClusterTest):
             stranger.kill()
             stranger.start(f"{AGENT} -encrypt {gossip_key} {tls}")
             stranger.output(f"lictor join {self.first.address}")
-            for command in f"kv get {client.name}", "kv put stranger 1":
-                self.assertNotEqual(stranger.run(f"lictor {command}", self.token).returncode, 0)
+            commands = f"lictor kv get {client.name}", "lictor kv put stranger 1"
+            self.assertNotIn(0, concurrently(lambda command: stranger.run(command, self.token).returncode, commands))
         self.assertNotIn(stranger.name, self.admin("catalog nodes"))
 
         marker = "a-value-that-must-be-encrypted"
@@ -234,21 +257,31 @@ class JoinTokens(ClusterTest):
         self.assertNotEqual(peer.returncode, 0, "a Raft peer was removed")
 
         self.admin("snapshot save before.snap")
+        self.admin("kv put after snapshot")
+        late = self.stranger
+        late.start(f"{AGENT} -join-token {self.admin('invite')} {service('late')}")
         self.admin(f"operator machine remove {removed.name}")
         until(lambda: kept.dig("web.service.consul") == [kept.address], "the removal in DNS")
         until(lambda: removed.http("PUT", "kv/removed", self.token, "1")[0] != 200, "the end of its connections")
         # Neither a restore nor a restart undoes the removal.
         self.admin("snapshot restore before.snap")
+        self.assertEqual(self.first.http("GET", "kv/after", self.token)[0], 404)
+        chains = {host: host.certificate()["chain"] for host in (kept, late)}
         removed.kill()
         removed.start()
         self.assertNotEqual(removed.http("PUT", "kv/removed", self.token, "1")[0], 200)
         self.assertEqual(self.first.http("GET", "acl/token/self", agent_token)[0], 403)
         self.assertNotIn(removed.name, self.admin("operator machine list"))
 
+        # The other machines keep working, including the one that the snapshot lacks.
+        until(lambda: all(host.certificate()["chain"] != chain for host, chain in chains.items()), "their renewals")
+        self.wait_for_writes(kept, late)
+        until(lambda: kept.dig("late.service.consul") == [late.address], "a registration after the restore")
+
         # The snapshot contained the node, which would keep the name taken.
         removed.kill()
         shutil.rmtree(removed.data)
-        self.first.http("PUT", "catalog/deregister", self.token, json.dumps({"Node": removed.name}))
+        self.deregister(removed)
         removed.start(f"{AGENT} -join-token {self.admin('invite')} {service('web')}")
         self.wait_for_web(kept)
 
@@ -257,10 +290,6 @@ class Certificates(ClusterTest):
     def wait_for_generation(self, generation, *hosts):
         for host in hosts:
             until(lambda h=host: h.certificate()["generation"] == generation, f"a renewal at {host.name}")
-
-    def wait_for_expiry(self, *hosts):
-        wait_until(lambda: all(map(Host.has_expired_certificate, hosts)), CERTIFICATE_TTL + TIMEOUT_SECONDS,
-                   "expired certificates", pause=0.5)
 
     def test_renewals_and_rotation_fail_no_request(self):
         self.create_cluster()
@@ -311,23 +340,93 @@ class Certificates(ClusterTest):
 
     def test_agents_that_miss_a_rotation_return(self):
         self.create_cluster()
-        absent = self.servers[2], self.clients[1]
+        absent, earlier_tokens = (self.servers[2], self.clients[1]), []
         for generation, flags in (2, ""), (3, "-now"):
             with self.subTest(flags):
                 for host in absent:
                     host.kill()
                 self.wait_for_writes(self.first)
+                earlier_tokens.append(self.admin("invite"))
                 self.admin(f"operator ca rotate {flags}")
                 self.wait_for_generation(generation, *(host for host in self.members if host not in absent))
                 self.wait_for_expiry(*absent)
-                for host in absent:
-                    host.start()
+                concurrently(Host.start, absent)
                 self.wait_for_generation(generation, *absent)
                 self.wait_for_writes(*self.members)
                 self.wait_for_voters()
+        # `-now` invalidates the join tokens of all earlier CAs.
+        for token in earlier_tokens:
+            self.assert_refused(self.stranger, f"{AGENT} -join-token {token}", "CA was replaced after the token")
+        self.stranger.start(f"{AGENT} -join-token {self.admin('invite')}")
+        self.wait_for_writes(self.stranger)
+        self.wait_for_web(*self.members)
         # The returned server is needed for the quorum.
         self.servers[1].kill()
         self.wait_for_writes(self.first, *absent)
+
+
+class Recovery(ClusterTest):
+    """Follows "Recover from losing all servers" on the page `security`."""
+
+    def save_snapshot(self):
+        self.admin("kv put before disaster")
+        self.admin("snapshot save backup.snap")
+
+    def erase(self, *hosts):
+        for host in hosts:
+            host.kill()
+            shutil.rmtree(host.data)
+
+    def assert_recovered(self, *hosts):
+        self.wait_for_writes(*hosts)
+        self.wait_for_web(*hosts)
+        self.wait_for_renewal(*hosts)
+        self.assertEqual(self.clients[0].output("lictor kv get before", self.token), "disaster")
+
+    def test_saved_identity_recovers_the_cluster(self):
+        self.create_cluster()
+        self.first.output(f"tar -C {DATA_DIR} -cf identity.tar identity.json node-id serf/local.keyring")
+        self.save_snapshot()
+        lost_token = self.admin("invite")
+        self.erase(*self.servers)
+
+        self.first.output(f"mkdir {DATA_DIR}; tar -C {DATA_DIR} -xf identity.tar")
+        # A saved certificate is usually older than its lifetime.
+        self.wait_for_expiry(self.first)
+        self.first.start(f"{SERVER} -bootstrap")
+        temporary = re.search(r"SecretID: +(\S+)", self.first.output("lictor acl bootstrap"))[1]
+        self.first.output("lictor snapshot restore backup.snap", temporary)
+        self.wait_for_writes(self.first)
+        # Otherwise client agents wait for the two other servers until `bootstrap_wait` has passed.
+        self.admin("operator start-over")
+        self.wait_for_writes(*self.clients)
+
+        self.first.kill()
+        self.first.start(SERVER)
+        self.wait_for_writes(self.first)
+        for host in self.servers[1:]:
+            self.admin(f"operator machine remove {host.name}")
+        self.enrol_other_servers()
+        self.wait_for_voters()
+        self.assert_recovered(*self.members)
+        # This token has the right CA hash, but the snapshot lacks its secret.
+        self.assert_refused(self.stranger, f"{AGENT} -join-token {lost_token}", "unknown to this cluster")
+
+    def test_snapshot_alone_recovers_the_data(self):
+        self.init()
+        self.enrol_clients()
+        self.wait_for_web(self.first)
+        self.save_snapshot()
+        snapshot_token = self.token
+        self.erase(self.first, *self.clients)
+
+        self.init()
+        self.admin("snapshot restore backup.snap")
+        self.token = snapshot_token
+        for host in self.clients:
+            self.deregister(host)
+        self.enrol_clients()
+        self.assert_recovered(self.first, *self.clients)
 
 
 class AutoEncrypt(ClusterTest):
@@ -362,9 +461,9 @@ class AutoEncrypt(ClusterTest):
         names = client.output("openssl x509 -in client.pem -noout -ext subjectAltName")
         for name in "app.example.test", "192.0.2.7", "localhost":
             self.assertIn(name, names)
-        until(lambda: client.certificate()["chain"] != chain, "a renewal")
+        self.wait_for_renewal(client)
         client.kill()
-        until(client.has_expired_certificate, "the certificate's expiry")
+        self.wait_for_expiry(client)
         client.start()
         self.wait_for_writes(client)
 
@@ -378,17 +477,49 @@ class AutoEncrypt(ClusterTest):
             token = json.loads(self.admin(f"acl token create -node-identity {host.name}:dc1 -format json"))
             return acl.format("agent", token["SecretID"])
 
-        self.start_client(self.stranger, agent_token(accepted))
-        self.start_client(greedy, agent_token(greedy), 'dns_san = ["server.dc1.consul"]')
-        self.start_client(accepted, agent_token(accepted))
+        clients = [
+            (self.stranger, agent_token(accepted)),
+            (greedy, agent_token(greedy), 'dns_san = ["server.dc1.consul"]'),
+            (accepted, agent_token(accepted)),
+        ]
+        concurrently(lambda arguments: self.start_client(*arguments), clients)
         self.wait_for_writes(accepted)
-        for host in self.stranger, greedy:
-            self.assertNotEqual(host.http("PUT", "kv/refused", self.token, "1")[0], 200)
+        refused = self.stranger, greedy
+        self.assertNotIn(200, concurrently(lambda host: host.http("PUT", "kv/refused", self.token, "1")[0], refused))
+        for host in refused:
             self.assertIsNone(host.identity().get("certificate"))
 
 
-if __name__ == "__main__":
+def select_tests(patterns):
+    """Returns the names of the tests that match, with the long ones first."""
+    names = [
+        f"{case.__name__}.{test}"
+        for case in ClusterTest.__subclasses__()
+        for test in unittest.defaultTestLoader.getTestCaseNames(case)
+    ]
+    selected = [name for name in names if not patterns or {name, name.split(".")[0]} & set(patterns)]
+    return sorted(selected, key=lambda name: not re.search("Certificates|removed_machine|saved_identity", name))
+
+
+def run_in_subprocess(name):
+    result = subprocess.run([sys.executable, __file__, name], capture_output=True, text=True)
+    print(f"=== {name}\n{result.stdout}{result.stderr}", flush=True)
+    return result.returncode == 0
+
+
+def main():
+    names = select_tests(sys.argv[1:])
+    if not names:
+        sys.exit("no test matches")
+    if len(names) > 1:
+        with ThreadPoolExecutor(JOBS) as pool:
+            results = list(pool.map(run_in_subprocess, names))
+        sys.exit(0 if all(results) else f"{results.count(False)} of {len(names)} tests failed")
     if not isolate():
         sys.exit("these tests need `ip` and permission to create namespaces")
     ClusterTest.network = Network(len(NAMES))
     unittest.main(buffer=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from servers import ROOT, wait_until
@@ -19,7 +20,13 @@ ETH_P_ALL = 3
 
 
 def until(condition, what):
-    wait_until(condition, TIMEOUT_SECONDS, what, pause=0.1)
+    wait_until(condition, TIMEOUT_SECONDS, what, pause=0.2)
+
+
+def concurrently(action, items):
+    """Calls `action` for all items at once, so that their waits overlap, and returns the results."""
+    with ThreadPoolExecutor(len(items)) as pool:
+        return list(pool.map(action, items))
 
 
 class Host:

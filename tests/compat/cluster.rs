@@ -11,31 +11,13 @@ fn history_checker_detects_violations() {
     run_python("tests/cluster", &["test_history.py"]);
 }
 
+/// The script runs its tests concurrently, so their waiting occupies only one test thread.
 #[test]
-fn production_page_creates_a_secure_cluster() {
-    run_enrolment_tests("Production");
-}
-
-#[test]
-fn join_tokens_admit_only_invited_machines() {
-    run_enrolment_tests("JoinTokens");
-}
-
-#[test]
-fn certificates_survive_rotation_and_downtime() {
-    run_enrolment_tests("Certificates");
-}
-
-#[test]
-fn auto_encrypt_accepts_consul_configuration() {
-    run_enrolment_tests("AutoEncrypt");
-}
-
-fn run_enrolment_tests(class: &str) {
+fn enrolled_clusters_start_renew_and_recover() {
     require_program("ip", "iproute2");
     require_program("dig", "bind9-dnsutils");
     require_program("openssl", "openssl");
-    run_python("tests/cluster", &["enrolment.py", class]);
+    run_python("tests/cluster", &["enrolment.py"]);
 }
 
 /// Runs Python in `dir`, relative to the repository root, and asserts that it succeeds.
