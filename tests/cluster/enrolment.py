@@ -385,7 +385,7 @@ class Recovery(ClusterTest):
 
     def test_saved_identity_recovers_the_cluster(self):
         self.create_cluster()
-        self.first.output(f"tar -C {DATA_DIR} -cf identity.tar identity.json node-id serf/local.keyring")
+        self.first.output(f"tar -C {DATA_DIR} -cf identity.tar identity.json node-id")
         self.save_snapshot()
         lost_token = self.admin("invite")
         self.erase(*self.servers)
