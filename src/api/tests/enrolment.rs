@@ -125,6 +125,7 @@ async fn cluster_without_join_tokens_restores_no_machines() {
     let request = |method, body| Request::builder().method(method).uri("/v1/snapshot").body(body);
     let source = enrolled_cluster().await;
     let snapshot = source.send(request("GET", Body::empty()).unwrap()).await.into_body();
+    let snapshot = Body::from(axum::body::to_bytes(snapshot, usize::MAX).await.unwrap());
     let server = test_api_with_acls(false, Some(1), Arc::new(AllowAll), &["n1"]);
     let response = render_response(server.send(request("PUT", snapshot).unwrap()).await).await;
     assert!(response.contains("Left out: machines, with their tokens and CA (1)"), "{response}");

@@ -36,6 +36,7 @@ use crate::server::{clock, settings};
 #[tokio::test]
 async fn init_refuses_a_data_dir_with_raft_state() {
     let dir = tempfile::tempdir().unwrap();
+    drop(lictor_cluster::raft::DataDir::open(dir.path()).unwrap());
     fs_err::create_dir_all(dir.path().join("raft")).unwrap();
     let error = first_start(dir.path(), "init = true").await.unwrap_err();
     assert!(error.contains("was set up without join tokens"), "{error}");
