@@ -226,9 +226,9 @@ pub struct CommitRestore {
     /// Whether the backup contains a priority, a locality or named ports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_selection_fields: bool,
-    /// Whether the backup contains a cluster CA, join tokens, machines or revoked keys.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_pki: bool,
+    /// See [`crate::catalog::Catalog::backup_level`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<crate::catalog::CommandLevel>,
     /// Whether the restored checks keep `has_passed_before`. See [`Command::track_check_history`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_check_history: bool,

@@ -10,7 +10,7 @@ use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Command;
-use crate::catalog::command::Registration;
+use crate::catalog::command::{CommitRestore, Registration};
 use crate::catalog::operation::TxnOperation;
 
 /// The version of the command set. A server supports the commands of its own level and of all lower
@@ -31,8 +31,11 @@ impl CommandLevel {
     pub const SELECTION: Self = Self(4);
     /// Adds the cluster CA, join tokens and machines. Supported since version 0.6.0.
     pub const ENROLMENT: Self = Self(5);
+    /// Adds the fields of Consul 1.9 and later in checks, services, prepared queries and ACLs, and
+    /// session checks. Supported since version 0.6.0.
+    pub const EXTENDED_FIELDS: Self = Self(6);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::ENROLMENT;
+    pub const CURRENT: Self = Self::EXTENDED_FIELDS;
 }
 
 impl Command {
@@ -69,6 +72,12 @@ impl Command {
     /// command has a different result.
     #[must_use]
     pub fn log_entry_level(&self) -> CommandLevel {
+        if self.has_extended_registration_fields()
+            || self.has_extended_session_or_query_fields()
+            || self.has_extended_acl_fields()
+        {
+            return CommandLevel::EXTENDED_FIELDS;
+        }
         if self.registrations().any(Registration::has_selection_fields) {
             return CommandLevel::SELECTION;
         }
@@ -78,7 +87,7 @@ impl Command {
             | Self::JoinTokenRevoke(_)
             | Self::Enrol(_)
             | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
-            Self::Restore(restore) if restore.has_pki => CommandLevel::ENROLMENT,
+            Self::Restore(CommitRestore { level: Some(level), .. }) => *level,
             Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
@@ -121,6 +130,21 @@ impl Command {
             | Self::BindingRuleDelete(_)
             | Self::Unknown => CommandLevel::BASE,
         }
+    }
+
+    // HOOK for CHECKS
+    fn has_extended_registration_fields(&self) -> bool {
+        false
+    }
+
+    // HOOK for SESSIONS
+    fn has_extended_session_or_query_fields(&self) -> bool {
+        false
+    }
+
+    // HOOK for ACLAPI
+    fn has_extended_acl_fields(&self) -> bool {
+        false
     }
 
     /// Rewrites the command for servers that only support command set version `level`, by dropping

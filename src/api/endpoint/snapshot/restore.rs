@@ -19,7 +19,7 @@ use lictor_state::catalog::archive::{
 use lictor_state::catalog::backup::BackupEncoder;
 use lictor_state::catalog::chunk_reader::ChunkReader;
 use lictor_state::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
-use lictor_state::catalog::{Command, Reply};
+use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::ProposeError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -57,7 +57,7 @@ pub(crate) async fn restore_snapshot(
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot { index, provenance, parts, has_selection_fields, has_pki } = decoded?;
+    let ValidatedSnapshot { index, provenance, parts, has_selection_fields, level } = decoded?;
     let id = uuid::Uuid::new_v4().to_string();
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
     let started = Instant::now();
@@ -66,7 +66,7 @@ pub(crate) async fn restore_snapshot(
         parts: u32::try_from(parts.len()).unwrap_or(u32::MAX),
         grace,
         has_selection_fields,
-        has_pki,
+        level,
         keeps_check_history: true,
     };
     let restored = replicate_and_commit_snapshot(&api, &call, parts, commit).await;
@@ -105,7 +105,7 @@ struct ValidatedSnapshot {
     /// The serialized catalog, split into chunks that each fit in one Raft command.
     parts: Vec<Bytes>,
     has_selection_fields: bool,
-    has_pki: bool,
+    level: Option<CommandLevel>,
 }
 
 /// Decodes and validates an uploaded snapshot, and serializes its catalog into chunks for Raft. The
@@ -138,14 +138,8 @@ fn decode_snapshot(
         let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
         if read.map_err(ArchiveError::Io).map_err(refused)? == 0 {
             let (index, has_selection_fields) = (description.index, catalog.has_selection_fields());
-            let has_pki = !catalog.pki().is_empty();
-            return Ok(ValidatedSnapshot {
-                index,
-                provenance,
-                parts,
-                has_selection_fields,
-                has_pki,
-            });
+            let level = catalog.backup_level();
+            return Ok(ValidatedSnapshot { index, provenance, parts, has_selection_fields, level });
         }
         parts.push(part.into());
     }

@@ -301,7 +301,7 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
             parts: 1,
             grace,
             has_selection_fields: false,
-            has_pki: false,
+            level: None,
             keeps_check_history: false,
         }),
     ] {

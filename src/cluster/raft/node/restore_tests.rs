@@ -44,7 +44,7 @@ async fn restore(node: &RaftNode, part_count: u32) -> Revision {
         parts: part_count,
         grace: None,
         has_selection_fields: false,
-        has_pki: false,
+        level: None,
         keeps_check_history: false,
     };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {

@@ -303,7 +303,7 @@ async fn snapshot_restore_requests_one_full_sync() {
         parts: 1,
         grace: None,
         has_selection_fields: false,
-        has_pki: false,
+        level: None,
         keeps_check_history: true,
     }));
     assert!(is_sync_requested().await);

@@ -270,7 +270,11 @@ fn cluster_without_a_ca_restores_the_saved_pki() {
 #[test]
 fn restore_with_pki_is_not_sent_to_older_servers() {
     let Command::Restore(restore) = commit_restore_command("r", 1) else { unreachable!() };
-    let restore = CommitRestore { has_pki: true, keeps_check_history: true, ..restore };
+    let restore = CommitRestore {
+        level: Cluster::new().catalog.backup_level(),
+        keeps_check_history: true,
+        ..restore
+    };
     let command = Command::Restore(restore);
     assert_eq!(command.required_command_set_version(), CommandLevel::ENROLMENT);
     assert_eq!(command.downgrade_to_command_set_version(CommandLevel::SELECTION), None);

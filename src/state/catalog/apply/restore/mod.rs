@@ -11,6 +11,7 @@ use imbl::OrdMap;
 use lictor_base::model::check::Check;
 use lictor_base::model::number::Revision;
 
+use crate::catalog::CommandLevel;
 use crate::catalog::apply::{pki, zones};
 use crate::catalog::backup::BackupDecoder;
 use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
@@ -148,6 +149,34 @@ impl Catalog {
             entry.node.locality.is_some()
                 || entry.services.values().any(|service| service.has_selection_fields())
         })
+    }
+
+    /// Returns the level that servers need to restore a backup of this catalog, if it is higher
+    /// than [`CommandLevel::SELECTION`].
+    #[must_use]
+    pub fn backup_level(&self) -> Option<CommandLevel> {
+        if self.has_extended_registration_fields()
+            || self.has_extended_query_fields()
+            || self.has_extended_acl_fields()
+        {
+            return Some(CommandLevel::EXTENDED_FIELDS);
+        }
+        (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT)
+    }
+
+    // HOOK for CHECKS
+    fn has_extended_registration_fields(&self) -> bool {
+        false
+    }
+
+    // HOOK for SESSIONS
+    fn has_extended_query_fields(&self) -> bool {
+        false
+    }
+
+    // HOOK for ACLAPI
+    fn has_extended_acl_fields(&self) -> bool {
+        false
     }
 
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of
