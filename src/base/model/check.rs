@@ -58,6 +58,21 @@ impl Check {
         self.status != HealthStatus::Critical || self.has_passed_before
     }
 
+    /// Returns the name of the sessions that set this check's status, or `None` if it is not a
+    /// session check.
+    #[must_use]
+    pub fn session_name(&self) -> Option<&str> {
+        let name = self.definition.as_ref()?.session_name.as_str();
+        (self.kind == "session" && !name.is_empty()).then_some(name)
+    }
+
+    /// Returns whether a session may depend on this check in its current state. A session check
+    /// always allows that, because it is critical until its session exists.
+    #[must_use]
+    pub fn allows_session(&self) -> bool {
+        self.status != HealthStatus::Critical || self.session_name().is_some()
+    }
+
     /// Returns whether this is the `serfHealth` check, which the leader maintains to show whether a
     /// node's agent is alive. An agent may register its own check with the same ID; that one is
     /// distinguished by its non-empty `kind`.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use lictor_base::model::number::Priority;
 
@@ -141,7 +140,7 @@ impl Catalog {
             check_links += ids.len();
             for check in ids {
                 let found = entry.and_then(|entry| entry.checks.get(&check));
-                if found.is_none_or(|found| found.status == HealthStatus::Critical) {
+                if found.is_none_or(|found| !found.allows_session()) {
                     violations.push(format!("session {id} outlived check {check}"));
                 }
                 if !self.check_sessions.contains(&(session.node.clone(), check.clone(), *id)) {

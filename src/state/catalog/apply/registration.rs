@@ -217,7 +217,10 @@ fn copy_service_fields_to_checks(
     let Some(instance) = catalog.instance(node, id).cloned() else { return };
     let Service { name, tags, .. } = &*instance.service;
     let checked = CheckedService { id: id.clone(), name: name.clone(), tags: tags.clone() };
-    for check in &instance.service_checks {
+    for listed in &instance.service_checks {
+        // Read the check again: storing an earlier one can end a session, which updates checks.
+        let check = catalog.nodes.get(node).and_then(|entry| entry.checks.get(&listed.id));
+        let Some(check) = check else { continue };
         if check.service.as_ref().is_some_and(|before| *before != checked) {
             let mut after = (**check).clone();
             after.service = Some(checked.clone());
@@ -299,12 +302,7 @@ pub(super) fn store_check(
     check: &Arc<Check>,
     changes: &mut Changes,
 ) {
-    catalog.put_check(check, revision);
-    catalog.tables.checks = revision;
-    changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
-    changes.topics.insert(Topic::Checks);
-    record_node_change(catalog, &check.node, changes);
-    record_services_affected_by_check(catalog, &check.node, check, changes);
+    store_check_without_invalidation(catalog, revision, check, changes);
     if check.status == HealthStatus::Critical {
         session::invalidate_sessions_using_check(
             catalog,
@@ -314,6 +312,21 @@ pub(super) fn store_check(
             changes,
         );
     }
+}
+
+/// Stores a check. If it is critical, the caller must invalidate the sessions that depend on it.
+pub(super) fn store_check_without_invalidation(
+    catalog: &mut Catalog,
+    revision: Revision,
+    check: &Arc<Check>,
+    changes: &mut Changes,
+) {
+    catalog.put_check(check, revision);
+    catalog.tables.checks = revision;
+    changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
+    changes.topics.insert(Topic::Checks);
+    record_node_change(catalog, &check.node, changes);
+    record_services_affected_by_check(catalog, &check.node, check, changes);
 }
 
 pub(super) fn remove_node(

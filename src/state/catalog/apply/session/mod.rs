@@ -1,9 +1,11 @@
 //! Creates and invalidates sessions. Invalidating a session always releases its locks.
 
+mod checks;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOCK_DELAY_MAX;
 use lictor_base::model::name::{CheckId, KvKey, NodeName};
 use lictor_base::model::number::Revision;
@@ -33,6 +35,7 @@ pub(super) fn create(
     let (create_revision, modify_revision) = (revision, revision);
     let session = Session { create_revision, modify_revision, ..session.clone() };
     record_session_change(catalog, revision, &session, changes);
+    checks::mark_passing(catalog, revision, &session, changes);
     catalog.put_session(&Arc::new(session));
     Reply::Done(revision)
 }
@@ -72,13 +75,7 @@ pub(super) fn invalidate_sessions_using_check(
     check: &CheckId,
     changes: &mut Changes,
 ) {
-    let start = (node.clone(), check.clone(), SessionId::MIN);
-    let entries = catalog.check_sessions.range(start..);
-    let session_ids: Vec<SessionId> = entries
-        .take_while(|(entry_node, entry_check, _)| entry_node == node && entry_check == check)
-        .map(|(_, _, id)| *id)
-        .collect();
-    for id in session_ids {
+    for id in sessions_using_check(catalog, node, check) {
         invalidate_session(
             catalog,
             revision,
@@ -114,21 +111,52 @@ fn validate_session(catalog: &Catalog, session: &Session) -> Result<(), Rejectio
     for id in session.check_ids() {
         let check =
             entry.checks.get(id).ok_or_else(|| Rejection::SessionCheckUnknown(id.clone()))?;
-        if check.status == HealthStatus::Critical {
+        if !check.allows_session() {
             return Err(Rejection::SessionCheckCritical(id.clone()));
         }
     }
     Ok(())
 }
 
-/// Deletes a session, releases or deletes the keys that it locked, and starts their lock delay.
+fn sessions_using_check(catalog: &Catalog, node: &NodeName, check: &CheckId) -> Vec<SessionId> {
+    let start = (node.clone(), check.clone(), SessionId::MIN);
+    let entries = catalog.check_sessions.range(start..);
+    entries
+        .take_while(|(entry_node, entry_check, _)| entry_node == node && entry_check == check)
+        .map(|(_, _, id)| *id)
+        .collect()
+}
+
+/// Ends a session and fails its session checks, which ends the sessions that depend on those.
+///
+/// The cascade uses a queue, because clients control its depth. It stays on one node, and ends each
+/// session and fails each check at most once.
 fn invalidate_session(
+    catalog: &mut Catalog,
+    revision: Revision,
+    first: (SessionId, InvalidationCause),
+    changes: &mut Changes,
+) {
+    let mut pending = VecDeque::from([first]);
+    while let Some(next) = pending.pop_front() {
+        let Some(session) = delete_session(catalog, revision, next, changes) else { continue };
+        for check in checks::mark_critical(catalog, revision, &session, changes) {
+            for id in sessions_using_check(catalog, &session.node, &check) {
+                pending.push_back((id, InvalidationCause::CheckFailed(check.clone())));
+            }
+        }
+    }
+}
+
+/// Deletes a session, releases or deletes the keys that it locked, and starts their lock delay.
+/// Returns the session if it existed.
+fn delete_session(
     catalog: &mut Catalog,
     revision: Revision,
     (id, cause): (SessionId, InvalidationCause),
     changes: &mut Changes,
-) {
-    let Some(session) = catalog.remove_session(id) else { return };
+) -> Option<Arc<Session>> {
+    let session = catalog.remove_session(id)?;
     record_session_change(catalog, revision, &session, changes);
     catalog.tables.session_extinction = revision;
     let delay = Duration::from_nanos(session.lock_delay_ns).min(LOCK_DELAY_MAX);
@@ -149,6 +177,7 @@ fn invalidate_session(
         }
     }
     prepared_query::delete_queries_of_session(catalog, revision, id, changes);
+    Some(session)
 }
 
 fn record_session_change(

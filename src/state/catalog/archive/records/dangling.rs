@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::session::{Session, SessionId};
 
@@ -17,7 +16,7 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
     let is_alive = |session: &Session| {
         nodes.get(&session.node).is_some_and(|entry| {
             let mut checks = session.check_ids().map(|id| entry.checks.get(id));
-            checks.all(|check| check.is_some_and(|check| check.status != HealthStatus::Critical))
+            checks.all(|check| check.is_some_and(|check| check.allows_session()))
         })
     };
     for session in catalog.sessions.clone().values().filter(|session| !is_alive(session)) {
