@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{
     FailoverTarget, PreparedQuery, PreparedQueryId, QueryFailover, QueryTemplate, REDACTED_TOKEN,
-    ServiceQuery, TemplateKind,
+    ServiceQuery, TemplateKind, normalize_tenancy,
 };
 use lictor_base::model::session::SessionId;
 use serde::Serialize;
@@ -112,14 +112,22 @@ fn parse_service_query(object: &JsonObject<'_>) -> Result<ServiceQuery, ApiError
         node_meta: object.get_string_map("NodeMeta")?,
         service_meta: object.get_string_map("ServiceMeta")?,
         connect: object.get_bool("Connect")?,
+        peer: object.get_str("Peer")?.to_owned(),
+        sameness_group: object.get_str("SamenessGroup")?.to_owned(),
+        namespace: normalize_tenancy(object.get_str("Namespace")?).to_owned(),
+        partition: normalize_tenancy(object.get_str("Partition")?).to_owned(),
     })
 }
 
 fn parse_failover(object: &JsonObject<'_>) -> Result<QueryFailover, ApiError> {
     let target = |object: JsonObject<'_>| {
         let object = object.reject_unknown_fields(TARGET_KEYS)?;
-        let datacenter = object.get_str("Datacenter")?.to_owned();
-        Ok(FailoverTarget { datacenter, peer: object.get_str("Peer")?.to_owned() })
+        Ok(FailoverTarget {
+            datacenter: object.get_str("Datacenter")?.to_owned(),
+            peer: object.get_str("Peer")?.to_owned(),
+            namespace: normalize_tenancy(object.get_str("Namespace")?).to_owned(),
+            partition: normalize_tenancy(object.get_str("Partition")?).to_owned(),
+        })
     };
     let targets = object.get_objects("Targets", "QueryFailoverTarget")?;
     Ok(QueryFailover {
@@ -186,6 +194,14 @@ struct ServiceQueryJson<'a> {
     service_meta: Option<&'a BTreeMap<String, String>>,
     /// Whether the query selects service mesh instances.
     connect: bool,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    peer: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    sameness_group: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    namespace: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    partition: &'a str,
 }
 
 /// The datacenters to try if the query finds no local instances.
@@ -209,6 +225,10 @@ struct FailoverTargetJson<'a> {
     peer: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     datacenter: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    namespace: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    partition: &'a str,
 }
 
 /// Options for answering a prepared query over DNS.
@@ -228,6 +248,8 @@ impl<'a> PreparedQueryJson<'a> {
         let target = |target: &'a FailoverTarget| FailoverTargetJson {
             peer: &target.peer,
             datacenter: &target.datacenter,
+            namespace: &target.namespace,
+            partition: &target.partition,
         };
         Self {
             id: query.id.as_str(),
@@ -253,6 +275,10 @@ impl<'a> PreparedQueryJson<'a> {
                 node_meta: non_empty_map(&service.node_meta),
                 service_meta: non_empty_map(&service.service_meta),
                 connect: service.connect,
+                peer: &service.peer,
+                sameness_group: &service.sameness_group,
+                namespace: &service.namespace,
+                partition: &service.partition,
             },
             dns: QueryDnsJson { ttl: &query.dns_ttl },
             create_index: query.create_revision,
@@ -343,8 +369,12 @@ const SERVICE_KEYS: &[&str] = &[
     "NodeMeta",
     "ServiceMeta",
     "Connect",
+    "Peer",
+    "SamenessGroup",
+    "Namespace",
+    "Partition",
 ];
 
 const FAILOVER_KEYS: &[&str] = &["NearestN", "Datacenters", "Targets"];
 
-const TARGET_KEYS: &[&str] = &["Peer", "Datacenter"];
+const TARGET_KEYS: &[&str] = &["Peer", "Datacenter", "Namespace", "Partition"];

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
+use lictor_base::model::prepared_query::UnsupportedScope;
 use lictor_state::catalog::selection::FailOpenCounts;
 
 use crate::responder::target::InvalidNameReason;
@@ -116,6 +117,8 @@ pub(super) enum NxDomainReason {
     /// No healthy instance has the requested DNS-SD label.
     UnknownInstance,
     UnknownQuery,
+    /// The prepared query selects a service outside the catalog.
+    UnsupportedScope(UnsupportedScope),
     /// None of the service's instances matches the prepared query.
     NoMatchingInstance {
         instances: usize,
@@ -163,6 +166,9 @@ impl fmt::Display for NxDomainReason {
             Self::Unhealthy(unhealthy) => unhealthy.fmt(out),
             Self::UnknownInstance => out.write_str("no healthy instance has this name"),
             Self::UnknownQuery => out.write_str("no such prepared query"),
+            Self::UnsupportedScope(scope) => {
+                write!(out, "the query names a {scope}, which is not supported")
+            }
             Self::NoMatchingInstance { instances } => {
                 write!(out, "0 of {instances} instances match the query filter")
             }

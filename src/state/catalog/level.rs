@@ -137,9 +137,10 @@ impl Command {
         false
     }
 
-    // HOOK for SESSIONS
+    /// Session commands never qualify: only the registration of a session check needs the level.
     fn has_extended_session_or_query_fields(&self) -> bool {
-        false
+        matches!(self, Self::PreparedQueryCreate(query) | Self::PreparedQueryUpdate(query)
+            if query.service.has_extended_fields())
     }
 
     // HOOK for ACLAPI

@@ -176,6 +176,7 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     // instances were requested, because no lictor datacenter has any.
     if executed.is_empty
         && !is_mesh
+        && query.service.can_fail_over()
         && let Some(response) = failover::query_failover_datacenters(api, call, &execution).await
     {
         return Ok(response);

@@ -129,6 +129,49 @@ pub struct ServiceQuery {
     /// mesh.
     #[serde(default)]
     pub connect: bool,
+    /// The cluster peer that exports the service. See [`UnsupportedScope`] for this field and the
+    /// following ones.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub peer: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub sameness_group: String,
+    /// Empty for the default namespace.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// Empty for the default partition.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub partition: String,
+}
+
+/// The reason why a query selects a service outside lictor's catalog. Such a query is stored, but
+/// never matches a local instance: a local service with the same name is a different service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnsupportedScope {
+    Peer,
+    SamenessGroup,
+    Namespace,
+    Partition,
+}
+
+impl fmt::Display for UnsupportedScope {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Peer => "cluster peer",
+            Self::SamenessGroup => "sameness group",
+            Self::Namespace => "namespace",
+            Self::Partition => "partition",
+        })
+    }
+}
+
+/// Returns the name of a namespace or partition as it is stored: empty for `default`.
+#[must_use]
+pub fn normalize_tenancy(name: &str) -> &str {
+    if name.eq_ignore_ascii_case("default") { "" } else { name }
+}
+
+fn is_default_tenancy(name: &str) -> bool {
+    normalize_tenancy(name).is_empty()
 }
 
 /// The datacenters to try if a prepared query finds no local instance.
@@ -153,7 +196,8 @@ impl QueryFailover {
         let nearest = usize::try_from(self.nearest_n).unwrap_or(0);
         let mut chosen: Vec<Datacenter> = by_distance.iter().take(nearest).cloned().collect();
         let listed = self.datacenters.iter();
-        for name in listed.chain(self.targets.iter().map(|target| &target.datacenter)) {
+        let targets = self.targets.iter().filter(|target| target.is_supported());
+        for name in listed.chain(targets.map(|target| &target.datacenter)) {
             let found = by_distance.iter().find(|by_distance| by_distance.folded() == name);
             chosen.extend(found.filter(|found| !chosen.contains(found)).cloned());
         }
@@ -169,6 +213,20 @@ pub struct FailoverTarget {
     /// peering.
     #[serde(default)]
     pub peer: String,
+    /// Empty for the default namespace.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// Empty for the default partition.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub partition: String,
+}
+
+impl FailoverTarget {
+    fn is_supported(&self) -> bool {
+        self.peer.is_empty()
+            && is_default_tenancy(&self.namespace)
+            && is_default_tenancy(&self.partition)
+    }
 }
 
 impl PreparedQuery {
@@ -202,6 +260,35 @@ impl PreparedQuery {
 }
 
 impl ServiceQuery {
+    /// Returns why the service cannot be in the local catalog, or `None` if it can.
+    #[must_use]
+    pub fn unsupported_scope(&self) -> Option<UnsupportedScope> {
+        // `Peer` comes last, because `can_fail_over` relies on it being the only reason.
+        [
+            (self.sameness_group.is_empty(), UnsupportedScope::SamenessGroup),
+            (is_default_tenancy(&self.partition), UnsupportedScope::Partition),
+            (is_default_tenancy(&self.namespace), UnsupportedScope::Namespace),
+            (self.peer.is_empty(), UnsupportedScope::Peer),
+        ]
+        .into_iter()
+        .find_map(|(is_unset, scope)| (!is_unset).then_some(scope))
+    }
+
+    /// Returns whether another datacenter may answer the query. As in Consul, a failover datacenter
+    /// replaces the peer; the other scopes apply there too.
+    #[must_use]
+    pub fn can_fail_over(&self) -> bool {
+        matches!(self.unsupported_scope(), None | Some(UnsupportedScope::Peer))
+    }
+
+    /// Returns whether the query has a field that lictor 0.5.0 would drop.
+    #[must_use]
+    pub fn has_extended_fields(&self) -> bool {
+        let own = [&self.peer, &self.sameness_group, &self.namespace, &self.partition];
+        let targets = self.failover.targets.iter().flat_map(|it| [&it.namespace, &it.partition]);
+        own.into_iter().chain(targets).any(|field| !field.is_empty())
+    }
+
     /// Calls `visit` on each string that a template renders, along with the field path for error
     /// messages.
     ///
@@ -219,6 +306,8 @@ impl ServiceQuery {
         for (index, target) in targets.iter_mut().enumerate() {
             visit(&format!(".Failover.Targets[{index}].Datacenter"), &mut target.datacenter)?;
             visit(&format!(".Failover.Targets[{index}].Peer"), &mut target.peer)?;
+            visit(&format!(".Failover.Targets[{index}].Namespace"), &mut target.namespace)?;
+            visit(&format!(".Failover.Targets[{index}].Partition"), &mut target.partition)?;
         }
         for (index, id) in self.ignore_check_ids.iter_mut().enumerate() {
             visit(&format!(".IgnoreCheckIDs[{index}]"), id)?;
@@ -233,7 +322,10 @@ impl ServiceQuery {
         for (key, value) in &mut self.service_meta {
             visit(&format!(".ServiceMeta[{key}]"), value)?;
         }
-        Ok(())
+        visit(".Peer", &mut self.peer)?;
+        visit(".SamenessGroup", &mut self.sameness_group)?;
+        visit(".Namespace", &mut self.namespace)?;
+        visit(".Partition", &mut self.partition)
     }
 }
 

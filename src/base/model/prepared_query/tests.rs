@@ -119,3 +119,18 @@ fn ttl_is_capped_at_dns_maximum() {
     assert_eq!(ttl("1m30.9s"), Some(Ttl(90)));
     assert_eq!(ttl("2000000h"), Some(Ttl(2_147_483_647)));
 }
+
+#[test]
+fn failover_skips_peers_and_other_namespaces() {
+    let target = |name: &str| FailoverTarget { datacenter: name.to_owned(), ..Default::default() };
+    let targets = vec![
+        FailoverTarget { peer: "other".to_owned(), ..target("dc2") },
+        target("dc4"),
+        FailoverTarget { namespace: "team".to_owned(), ..target("dc2") },
+        target("dc3"),
+    ];
+    let datacenter = |name: &str| Datacenter::new(name).unwrap();
+    let failover = QueryFailover { targets, ..QueryFailover::default() };
+    let found = failover.candidate_datacenters(&["dc2", "dc3", "dc4"].map(datacenter));
+    assert_eq!(found, ["dc4", "dc3"].map(datacenter));
+}

@@ -133,7 +133,7 @@ pub(super) fn collect_prepared_queries(
         let answer = answers.get_or_insert_answer(format!("query {name}"));
         let criteria = select_non_empty_fields(
             part("Service"),
-            "Service Tags OnlyPassing IgnoreCheckIDs Near NodeMeta ServiceMeta",
+            "Service Tags OnlyPassing IgnoreCheckIDs Near NodeMeta ServiceMeta Peer SamenessGroup",
         );
         answer.add(format!(
             "{criteria} {}",

@@ -107,7 +107,7 @@ fn resolve_in_failover_datacenters<'k>(
     context: &QueryContext<'k>,
 ) -> Option<LookupOutcome<'k>> {
     let datacenters = context.upstream.failover_datacenters(&found.query.service.failover);
-    if datacenters.is_empty() {
+    if datacenters.is_empty() || !found.query.service.can_fail_over() {
         return None;
     }
     let upstream_query = client.upstream_query(question);
@@ -161,6 +161,9 @@ pub(super) fn query_authorizer(
 
 /// Determines why a prepared query matches no instance.
 fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> NxDomainReason {
+    if let Some(scope) = found.query.service.unsupported_scope() {
+        return NxDomainReason::UnsupportedScope(scope);
+    }
     let name = &found.filter.service;
     let service = view.service(name).filter(|service| acl.can_read_service(&service.name));
     let Some(service) = service else {

@@ -12,7 +12,8 @@ use crate::catalog::state::Instance;
 /// once here, instead of for every instance that is matched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstanceFilter {
-    /// The case-folded service name.
+    /// The case-folded service name. It is empty, which no service has, if the query selects a
+    /// service outside the catalog, such as that of a cluster peer.
     pub service: String,
     /// Whether to exclude instances in the warning state, in addition to critical ones.
     only_passing: bool,
@@ -54,8 +55,9 @@ impl InstanceFilter {
         let folded = |text: &String| text.to_lowercase();
         let required = service.tags.iter().filter(|tag| !tag.starts_with('!')).map(folded);
         let forbidden = service.tags.iter().filter_map(|tag| tag.strip_prefix('!'));
+        let is_local = service.unsupported_scope().is_none();
         Self {
-            service: service.service.to_lowercase(),
+            service: if is_local { service.service.to_lowercase() } else { String::new() },
             only_passing: service.only_passing,
             ignored_checks: service.ignore_check_ids.iter().map(folded).collect(),
             required_tags: required.collect(),

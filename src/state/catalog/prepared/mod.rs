@@ -65,7 +65,9 @@ impl ResolvedQuery {
     /// Wraps a prepared query that another datacenter forwarded here for failover, because it had
     /// no matching instances of its own.
     #[must_use]
-    pub fn from_remote_datacenter(query: PreparedQuery) -> Self {
+    pub fn from_remote_datacenter(mut query: PreparedQuery) -> Self {
+        // As in Consul, the failover datacenter replaces the peer.
+        query.service.peer.clear();
         let filter = Arc::new(InstanceFilter::new(&query.service));
         // The other datacenter has already rendered any template, so it is unknown how many names
         // map to this query. `Unbounded` is the safe assumption.

@@ -169,9 +169,8 @@ impl Catalog {
         false
     }
 
-    // HOOK for SESSIONS
     fn has_extended_query_fields(&self) -> bool {
-        false
+        self.prepared_queries().any(|query| query.service.has_extended_fields())
     }
 
     // HOOK for ACLAPI

@@ -63,6 +63,7 @@ pub(in crate::catalog::archive) fn load(
         loader.load_record(kind, &record).map_err(|error| format!("record {number}: {error}"))?;
     }
     dangling::drop_dangling_sessions(&mut loader.catalog, &mut loader.provenance);
+    super::query_guard::remove_guards(&mut loader.catalog);
     dangling::drop_dangling_acl_links(&mut loader.catalog, &mut loader.provenance);
     Ok((loader.catalog, loader.provenance))
 }

@@ -8,6 +8,7 @@ use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::prepared_query::{
     FailoverTarget, PreparedQuery, QueryFailover, QueryTemplate, ServiceQuery, TemplateKind,
+    normalize_tenancy,
 };
 use lictor_base::model::session::{Session, SessionBehavior, SessionServiceCheck};
 use rmpv::Value;
@@ -64,11 +65,20 @@ record!(ServiceQuery {
     node_meta: "NodeMeta",
     service_meta: "ServiceMeta",
     connect: "Connect",
+    peer: "Peer",
+    sameness_group: "SamenessGroup",
+    namespace: "Namespace" as Tenancy,
+    partition: "Partition" as Tenancy,
 });
 
 record!(QueryFailover { nearest_n: "NearestN", datacenters: "Datacenters", targets: "Targets" });
 
-record!(FailoverTarget { datacenter: "Datacenter", peer: "Peer" });
+record!(FailoverTarget {
+    datacenter: "Datacenter",
+    peer: "Peer",
+    namespace: "Namespace" as Tenancy,
+    partition: "Partition" as Tenancy,
+});
 
 record!(AutopilotEntry {
     settings: "",
@@ -91,9 +101,13 @@ struct Nanoseconds(u64);
 
 struct DnsTtl(String);
 
+/// The name of a namespace or partition.
+struct Tenancy(String);
+
 packed! {
     Nanoseconds: |it| Duration::from_nanos(it.0).pack(), |value| Ok(Self(i64::unpack(value)?.try_into().unwrap_or(0)));
     DnsTtl: |it| map([("TTL", it.0.pack())]), |value| field(value, "TTL").map(Self);
+    Tenancy: |it| it.0.as_str(), |value| Ok(Self(normalize_tenancy(&String::unpack(value)?).to_owned()));
     SessionBehavior: |it| it.as_str(), |value| Ok(Self::parse(&String::unpack(value)?).unwrap_or_default());
     TemplateKind: |it| if *it == Self::None { "" } else { "name_prefix_match" },
         |value| Ok(if is_go_zero(value) { Self::None } else { Self::NamePrefixMatch });

@@ -28,6 +28,8 @@ mod load;
 
 mod dangling;
 
+mod query_guard;
+
 mod provenance;
 
 pub use self::load::AclRuleParser;

@@ -87,9 +87,13 @@ fn to_consul_record(
         ),
         RowKey::Session(id) => (record_type::SESSION, catalog.sessions.get(id)?.pack()),
         RowKey::PreparedQuery(id) => {
-            let query = catalog
-                .prepared_query(id)
-                .filter(|it| consul_compat::consul_accepts_prepared_query(it))?;
+            let query = super::query_guard::add_guard(catalog.prepared_query(id)?);
+            if !consul_compat::consul_accepts_prepared_query(&query) {
+                // Embed the row here, so that it includes the guard.
+                let mut guarded = Catalog::default();
+                guarded.put_prepared_query(&query.into());
+                return embed_row_in_index_record(&guarded, key);
+            }
             (record_type::PREPARED_QUERY, query.pack())
         }
         RowKey::Autopilot => (record_type::AUTOPILOT, catalog.autopilot.as_ref()?.pack()),

@@ -188,6 +188,23 @@ fn unportable_templates_are_hidden_from_consul() {
 }
 
 #[test]
+fn queries_for_peers_are_saved_with_a_guard() {
+    let lines = r#"7 {"ID": "@1", "Name": "a", "Service": {"Service": "web", "Peer": "other"}}
+        7 {"ID": "@2", "Name": "b", "Template": {"Type": "name_prefix_match", "Regexp": "(?x)b"}, "Service": {"Service": "web", "SamenessGroup": "all"}}
+        7 {"ID": "@3", "Name": "c", "Service": {"Service": "web", "Namespace": "default"}}"#;
+    let (catalog, _) = load(&mut build_state_file(lines).as_slice(), RULE_PARSER).unwrap();
+    let service =
+        |name| catalog.resolve_prepared_query(name).unwrap().unwrap().filter.service.clone();
+    assert_eq!(["a", "b", "c"].map(service), ["", "", "web"]);
+    assert_eq!(catalog.backup_level(), Some(crate::catalog::CommandLevel::EXTENDED_FIELDS));
+    let (mut bytes, datacenter) = (Vec::new(), Datacenter::new("dc1").unwrap());
+    std::io::copy(&mut state_file_reader(&catalog, &datacenter), &mut bytes).unwrap();
+    assert_eq!(String::from_utf8_lossy(&bytes).matches("lictor-not-local").count(), 2);
+    let (reloaded, _) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();
+    assert!(reloaded.prepared_queries().eq(catalog.prepared_queries()));
+}
+
+#[test]
 fn selection_fields_survive_a_snapshot() {
     let lines = r#"0 {"Node": "n", "Address": "a", "Locality": {"region": "eu"}, "Service": {"ID": "s", "Service": "s", "Port": 0, "LictorPriority": 0, "Locality": {"Region": "eu", "Zone": "a"}, "Ports": [{"Name": "admin", "Port": 81}, {"Name": "http", "Port": 80, "Default": true}]}}
         0 {"Node": "n", "Address": "a", "Check": {"Node": "n", "CheckID": "c", "Status": "critical", "LictorHasPassed": true}}"#;

@@ -191,6 +191,10 @@ fn every_service_field_is_rendered() {
                 "k": "master",
             },
             connect: false,
+            peer: "",
+            sameness_group: "",
+            namespace: "",
+            partition: "",
         }
     "#]]
     .assert_debug_eq(&compiled.render(&query, "geo-db-master").unwrap());
