@@ -5,8 +5,8 @@
 //! by name return 404. All other requests get the response of a Consul with Connect disabled.
 //! Writes are rejected rather than silently discarded.
 //!
-//! Features that have no endpoints in Consul 1.8.7 (peering, namespaces, partitions, exported
-//! services) have none here either.
+//! Of the features that Consul 1.8.7 lacks, only the lists of peerings, of exported and imported
+//! services and of feature gates have endpoints. They are empty too.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,7 @@ use crate::error::ApiError;
 use crate::json::EmptyObject;
 use crate::read::blocking::read_view;
 use crate::request::call::ApiCall;
+use crate::request::guard::deny_unless;
 use crate::response::{json, json_response_with_headers};
 use crate::router::{Routes, get, post, put};
 
@@ -46,6 +47,15 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/discovery-chain/", get(reject_connect_request).post(reject_connect_request))
         .route("/v1/internal/federation-states", get(respond_with_empty_list))
         .route("/v1/internal/federation-states/mesh-gateways", get(list_mesh_gateways))
+        .route("/v1/peerings", get(respond_with_empty_list))
+        .route("/v1/exported-services", get(respond_with_empty_list))
+        .route("/v1/imported-services", get(respond_with_empty_list))
+        .route("/v1/operator/features", get(list_feature_gates))
+}
+
+async fn list_feature_gates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    deny_unless(call.acl.can_read_operator())?;
+    respond_with_empty_list(api, call).await
 }
 
 /// Rejects a request that needs the service mesh.
