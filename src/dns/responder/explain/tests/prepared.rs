@@ -6,7 +6,7 @@ use lictor_base::model::prepared_query::{
 use super::*;
 
 /// Stores a prepared query given as `query NAME SERVICE`, optionally followed by `template`,
-/// `near=`, `tags=`, `ignore=`, `rack=` and `token=`.
+/// `near=`, `tags=`, `ignore=`, `rack=`, `peer=` and `token=`.
 pub(super) fn store_query(catalog: &mut Catalog, words: &[&str]) {
     let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
     let list = |key: &str| value(key).into_iter().map(str::to_owned).collect();
@@ -26,6 +26,7 @@ pub(super) fn store_query(catalog: &mut Catalog, words: &[&str]) {
             tags: list("tags="),
             ignore_check_ids: list("ignore="),
             node_meta: rack.into_iter().collect(),
+            peer: value("peer=").unwrap_or_default().to_owned(),
             ..ServiceQuery::default()
         },
         dns_ttl: String::new(),
@@ -102,5 +103,23 @@ fn template_is_explained_and_not_cached() {
                       additional n2.node.dc1.consul. 0 IN A 192.0.2.2
                       not cached: rebuilt for each query
             message   154 bytes of 1232 at most; records: 2 answer, 0 authority, 2 additional"#]],
+    );
+}
+
+#[test]
+fn query_for_a_peer_finds_no_local_instance() {
+    check_query(
+        "query q1 web peer=other",
+        "q1.query.consul A",
+        &expect![[r#"
+            question  q1.query.consul. IN A, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    prepared query `q1`, in the domain consul.
+            outcome   no such name: the query names a cluster peer, which is not supported; revision 5
+            answer    NXDOMAIN, authoritative
+                      authority query.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
+                      ede 0: the query names a cluster peer, which is not supported
+                      not cached: rebuilt for each query
+            message   154 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
     );
 }

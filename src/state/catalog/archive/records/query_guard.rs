@@ -2,7 +2,7 @@
 //! service of the same name.
 //!
 //! Consul 1.8.7 and lictor 0.5.0 ignore `Peer`, `SamenessGroup`, `Namespace` and `Partition`. A
-//! query with one of them is therefore saved with a guard: a `NodeMeta` filter that no node matches.
+//! query with one of them is saved with a guard: a `NodeMeta` filter that no node matches.
 
 use std::sync::Arc;
 
