@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
-use lictor_base::model::tls_config::{CIPHER_SUITES, Issuance, TlsConfig, TlsFiles};
+use lictor_base::model::tls_config::{
+    CIPHER_SUITES, Issuance, KEY_EXCHANGE_GROUPS, TlsConfig, TlsFiles,
+};
 
 use crate::config::ListenerPorts;
-use crate::error::ConfigError;
+use crate::error::{ConfigError, SourceLocation};
 use crate::identity::conflict_error;
 use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
@@ -229,6 +231,7 @@ impl<'a> TlsLayers<'a> {
             verify_incoming: self.verify_incoming_key.is_some(),
             needs_tls13: self.requires_tls13(diagnostics),
             cipher_suites: self.read_cipher_suites(diagnostics),
+            key_exchange_groups: self.read_key_exchange_groups(diagnostics),
         };
         if files.cert_file.is_some() != files.key_file.is_some() {
             let key = if files.cert_file.is_some() { "cert_file" } else { "key_file" };
@@ -282,11 +285,8 @@ impl<'a> TlsLayers<'a> {
             match CIPHER_SUITES.into_iter().find(|suite| is_match(suite)) {
                 Some(suite) => suites.push(suite.to_owned()),
                 None if name.starts_with("TLS_") => {
-                    let location = read::key_location(object, key);
                     let text = format!("`{name}` is ignored: it is unknown or no longer secure");
-                    if !diagnostics.warnings.contains(&format!("{location}: {text}")) {
-                        diagnostics.warn(location, text);
-                    }
+                    warn_once(diagnostics, read::key_location(object, key), text);
                 }
                 None => {
                     self.report_error_once(
@@ -298,6 +298,41 @@ impl<'a> TlsLayers<'a> {
             }
         }
         suites
+    }
+
+    /// Returns the configured key exchange groups that lictor supports, and warns about the others.
+    /// An empty result enables all supported groups.
+    fn read_key_exchange_groups(&self, diagnostics: &mut Diagnostics) -> Vec<u16> {
+        let key = "tls_ecdh_curves";
+        let Some(object) = self.find_block_with_key(key) else { return Vec::new() };
+        let (mut groups, mut unsupported) = (Vec::new(), Vec::new());
+        for name in read::get_str(object, key).split(',').map(str::trim) {
+            let group = KEY_EXCHANGE_GROUPS
+                .into_iter()
+                .find(|(_, names)| names.iter().any(|known| known.eq_ignore_ascii_case(name)));
+            match group {
+                Some((number, _)) => groups.push(number),
+                None if name.is_empty() => {}
+                None => unsupported.push(name),
+            }
+        }
+        if !unsupported.is_empty() {
+            let used = if groups.is_empty() { "X25519, P256 and P384" } else { "the other groups" };
+            let text = format!(
+                "`{key}`: reduced security: lictor does not support {}; key exchange uses {used}, \
+                 and is not post-quantum",
+                unsupported.join(", ")
+            );
+            warn_once(diagnostics, read::key_location(object, key), text);
+        }
+        groups
+    }
+}
+
+/// Adds a warning unless it already exists, which happens when several protocols inherit a setting.
+fn warn_once(diagnostics: &mut Diagnostics, location: &SourceLocation, text: String) {
+    if !diagnostics.warnings.contains(&format!("{location}: {text}")) {
+        diagnostics.warn(location, text);
     }
 }
 

@@ -58,6 +58,8 @@ pub struct TlsFiles {
     pub needs_tls13: bool,
     /// Names of the allowed TLS 1.2 cipher suites. An empty list allows all supported suites.
     pub cipher_suites: Vec<String>,
+    /// IANA numbers of the allowed key exchange groups. An empty list allows all supported groups.
+    pub key_exchange_groups: Vec<u16>,
 }
 
 impl TlsConfig {
@@ -82,4 +84,11 @@ pub const CIPHER_SUITES: [&str; 6] = [
     "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
     "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+];
+
+/// The supported key exchange groups: the IANA number (RFC 8446 §4.2.7) and the accepted names.
+pub const KEY_EXCHANGE_GROUPS: [(u16, &[&str]); 3] = [
+    (0x001d, &["X25519"]),
+    (0x0017, &["P256", "P-256", "CurveP256", "secp256r1"]),
+    (0x0018, &["P384", "P-384", "CurveP384", "secp384r1"]),
 ];

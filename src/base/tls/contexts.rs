@@ -162,7 +162,7 @@ pub(in crate::tls) fn rpc_server_verifier(
     Ok(Arc::new(AnyNameVerifier(verifier)))
 }
 
-/// Returns a crypto provider restricted to the configured cipher suites.
+/// Returns a crypto provider restricted to the configured cipher suites and key exchange groups.
 pub(in crate::tls) fn crypto_provider(files: &TlsFiles) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     if !files.cipher_suites.is_empty() {
@@ -171,6 +171,11 @@ pub(in crate::tls) fn crypto_provider(files: &TlsFiles) -> Arc<CryptoProvider> {
             let name = format!("{:?}", suite.suite());
             suite.tls13().is_some() || files.cipher_suites.contains(&name)
         });
+    }
+    if !files.key_exchange_groups.is_empty() {
+        provider
+            .kx_groups
+            .retain(|group| files.key_exchange_groups.contains(&u16::from(group.name())));
     }
     Arc::new(provider)
 }

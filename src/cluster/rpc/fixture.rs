@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::accept::{Accept, ConnectionLimiter};
-use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
+use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_HANDSHAKE_TIMEOUT};
 use lictor_base::tls::PeerRestriction;
 use lictor_state::cluster::{
     RpcCall, RpcError, RpcFuture, RpcHandler, RpcMethod, RpcTransport as _,
@@ -112,6 +112,7 @@ impl RpcTestNetwork {
         let (handler, stop) = (Arc::new(ScriptedHandler::default()), CancellationToken::new());
         let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 3));
         let options = RpcServerOptions {
+            handshake_timeout: RPC_HANDSHAKE_TIMEOUT,
             limiter,
             on_disconnect: self.dialer.disconnect_callback(),
             http,

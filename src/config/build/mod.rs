@@ -46,6 +46,7 @@ pub(crate) fn build_config(
     enrolment: EnrolmentSettings,
 ) -> Config {
     let mut config = Config { settings: Settings::read(Some(root)), enrolment, ..Config::new(dev) };
+    replace_zero_handshake_timeouts(&mut config.settings);
     read_node_identity(diagnostics, root, &mut config);
     network::read_network_config(diagnostics, root, &mut config);
     config.dns = dns::read_dns_settings(diagnostics, root);
@@ -74,6 +75,17 @@ pub(crate) fn build_config(
     config.watches = watch::read_watches(diagnostics, root);
     validate_interdependent_settings(diagnostics, root, &mut config);
     config
+}
+
+/// Replaces a handshake timeout of zero, which would close every connection, with the default.
+fn replace_zero_handshake_timeouts(settings: &mut Settings) {
+    let defaults = Settings::read(None);
+    if settings.https_handshake_timeout.is_zero() {
+        settings.https_handshake_timeout = defaults.https_handshake_timeout;
+    }
+    if settings.rpc_handshake_timeout.is_zero() {
+        settings.rpc_handshake_timeout = defaults.rpc_handshake_timeout;
+    }
 }
 
 fn read_node_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {

@@ -251,6 +251,10 @@ settings! {
         "limits.http_max_conns_per_client": Integer, "200", Reload;
         /// maximum RPC connections per agent address; 0 for no limit
         "limits.rpc_max_conns_per_client": Integer, "100", Restart;
+        /// time that a client has for the TLS handshake on the HTTPS port; 0 selects the default
+        "limits.https_handshake_timeout": Duration, "`5s`", Restart => https_handshake_timeout: Duration, "HTTPSHandshakeTimeout";
+        /// time that an agent has for each handshake on a server's RPC port; 0 selects the default
+        "limits.rpc_handshake_timeout": Duration, "`5s`", Restart => rpc_handshake_timeout: Duration, "RPCHandshakeTimeout";
         /// maximum size of a KV value, in bytes
         "limits.kv_max_value_size": Integer, "524288", Restart;
         /// maximum size of a transaction body, in bytes

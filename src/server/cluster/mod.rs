@@ -139,6 +139,7 @@ impl RpcEndpoint {
             on_disconnect: self.on_disconnect.clone(),
             http: Some(self.relay_handler.clone()),
             enrolment: None,
+            handshake_timeout: config.settings.rpc_handshake_timeout,
         };
         (Arc::new(ServerRpcHandler::new(raft, catalog, dns, stop)), options)
     }

@@ -7,12 +7,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::Request;
 use lictor_api::HttpCaller;
 use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_base::accept::Accept;
-use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::tls::{ALPN_HTTP2, AgentTls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -24,10 +24,11 @@ use crate::server::http::{HttpServerContext, IncomingConnection};
 pub(super) async fn serve(
     listener: TcpListener,
     tls: AgentTls,
+    handshake_timeout: Duration,
     dns: Arc<DnsStreamService>,
     server: HttpServerContext,
 ) {
-    let service = Arc::new(HttpsService { tls, api: server.api, dns });
+    let service = Arc::new(HttpsService { tls, handshake_timeout, api: server.api, dns });
     super::serve(
         HttpsListener(listener, Arc::clone(&service)),
         HttpServerContext { api: service, ..server },
@@ -38,6 +39,7 @@ pub(super) async fn serve(
 /// The TLS configuration and request handlers of one HTTPS listener.
 struct HttpsService {
     tls: AgentTls,
+    handshake_timeout: Duration,
     api: Arc<dyn HttpService>,
     dns: Arc<DnsStreamService>,
 }
@@ -73,7 +75,7 @@ impl IncomingConnection for (TcpStream, Arc<HttpsService>) {
 
     async fn handshake(self) -> io::Result<Self::Stream> {
         let stream = self.0.handshake().await?;
-        timeout(TLS_HANDSHAKE_TIMEOUT, self.1.tls.accept_https(stream)).await?
+        timeout(self.1.handshake_timeout, self.1.tls.accept_https(stream)).await?
     }
 
     async fn handshake_for_api(self) -> io::Result<Option<Self::Stream>> {

@@ -70,7 +70,8 @@ impl HttpServerContext {
 
 pub(in crate::server) enum HttpListener {
     Tcp(TcpListener),
-    Https(TcpListener, AgentTls),
+    /// An HTTPS listener with its handshake timeout.
+    Https(TcpListener, AgentTls, Duration),
     Unix(UnixSocketListener),
 }
 
@@ -82,7 +83,7 @@ impl HttpListener {
         };
         match self {
             Self::Tcp(listener) => address(listener),
-            Self::Https(listener, _) => format!("https://{}", address(listener)),
+            Self::Https(listener, ..) => format!("https://{}", address(listener)),
             Self::Unix(listener) => format!("unix://{}", listener.path().display()),
         }
     }
@@ -95,7 +96,9 @@ impl HttpListener {
     ) {
         match self {
             Self::Tcp(listener) => server.serve_tcp(listener).await,
-            Self::Https(listener, tls) => https::serve(listener, tls, dns, server).await,
+            Self::Https(listener, tls, handshake_timeout) => {
+                https::serve(listener, tls, handshake_timeout, dns, server).await;
+            }
             Self::Unix(listener) => serve(listener, server).await,
         }
     }

@@ -111,7 +111,9 @@ fn bind_http(
     let https = binder.bind_all(config.https_addrs(), config.ports.https, |bind_address| {
         bind_tcp_and_return_port(bind_address, "HTTPS")
     })?;
-    http.extend(https.into_iter().map(|listener| HttpListener::Https(listener, tls.clone())));
+    http.extend(https.into_iter().map(|listener| {
+        HttpListener::Https(listener, tls.clone(), config.settings.https_handshake_timeout)
+    }));
     Ok(http)
 }
 

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::tls::AgentTls;
 use lictor_cluster::rpc::{
     RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, serve,
@@ -83,8 +84,13 @@ async fn serve_rpc(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, Soc
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
     let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
-    let options =
-        RpcServerOptions { limiter, on_disconnect: Arc::new(|_| {}), http: None, enrolment: None };
+    let options = RpcServerOptions {
+        handshake_timeout: RPC_HANDSHAKE_TIMEOUT,
+        limiter,
+        on_disconnect: Arc::new(|_| {}),
+        http: None,
+        enrolment: None,
+    };
     servers.spawn(serve(
         listener,
         AgentTls::default(),

@@ -168,7 +168,7 @@ pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// connections are open. It is shorter than usual, to free connections for new clients.
 pub const DNS_TCP_BUSY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Handshake timeout for HTTPS and encrypted DNS clients.
+/// Handshake timeout for clients of DNS over TLS.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time that a client has to send a complete message, measured from its first byte.

@@ -17,7 +17,7 @@ use super::create::{
 };
 use super::diagnose::{self, TlsFinding};
 use super::*;
-use crate::model::tls_config::TlsFiles;
+use crate::model::tls_config::{KEY_EXCHANGE_GROUPS, TlsFiles};
 
 /// A temporary directory with two CAs, `ca` and `other-ca`, and certificates issued by them.
 struct CertFixture(tempfile::TempDir);
@@ -179,6 +179,17 @@ async fn reload_applies_to_next_connection() {
     assert!(describe_handshake(&client, &server).await.contains("expired"));
     server.reload_from(&fixture.agent("server", ""));
     assert_eq!(describe_handshake(&client, &server).await, "encrypted");
+}
+
+#[test]
+fn provider_offers_only_configured_key_exchange_groups() {
+    for (number, names) in KEY_EXCHANGE_GROUPS {
+        let files = TlsFiles { key_exchange_groups: vec![number], ..TlsFiles::default() };
+        let provider = contexts::crypto_provider(&files);
+        assert_eq!(provider.kx_groups.len(), 1, "{names:?}");
+        let name = format!("{:?}", provider.kx_groups[0].name());
+        assert!(names.contains(&name.as_str()), "{name} is not one of {names:?}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::model::name::{KvKey, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
@@ -92,6 +93,7 @@ impl TestNetwork {
     fn listen(&self, address: SocketAddr, handler: Arc<dyn RpcHandler>) {
         let clients = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 0));
         let options = RpcServerOptions {
+            handshake_timeout: RPC_HANDSHAKE_TIMEOUT,
             limiter: clients,
             on_disconnect: Arc::new(|_| {}),
             http: None,

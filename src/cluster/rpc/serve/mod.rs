@@ -41,6 +41,8 @@ pub struct RpcServerOptions {
     pub http: Option<Arc<dyn HttpConnectionHandler>>,
     /// Answers requests for certificates. `None` unless this is a server with a cluster CA.
     pub enrolment: Option<Arc<dyn EnrolmentHandler>>,
+    /// The timeout for the TLS handshake, and again for the RPC handshake.
+    pub handshake_timeout: Duration,
 }
 
 /// Serves HTTP/2 connections from other agents.
@@ -187,7 +189,7 @@ impl RpcListenerContext {
 
     /// Performs the optional TLS handshake, then serves the connection.
     async fn handle_connection(&self, incoming: impl IncomingStream, peer: SocketAddr) {
-        let opening = timeout(RPC_HANDSHAKE_TIMEOUT, incoming.accept_tls());
+        let opening = timeout(self.options.handshake_timeout, incoming.accept_tls());
         match self.stop.run_until_cancelled(opening).await {
             Some(Ok(Ok((stream, restriction)))) => {
                 tokio::select! {
@@ -217,7 +219,7 @@ impl RpcListenerContext {
         let accept = RpcHello::server_handshake(&mut stream, |lane| {
             self.admit_to_lane(lane, restriction, peer).err().map(str::to_owned)
         });
-        let accept = timeout(RPC_HANDSHAKE_TIMEOUT, accept);
+        let accept = timeout(self.options.handshake_timeout, accept);
         let hello = match self.stop.run_until_cancelled(accept).await {
             None => return,
             Some(Ok(Ok(hello))) => hello,

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use lictor_base::accept::{ByteStream, ConnectionLimiter};
 use lictor_base::model::enrolment::{Authority, Digest};
+use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 use lictor_base::model::tls_config::{Issuance, TlsConfig};
@@ -69,6 +70,7 @@ async fn start_server(tls: AgentTls, tasks: &mut JoinSet<()>) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let options = RpcServerOptions {
+        handshake_timeout: RPC_HANDSHAKE_TIMEOUT,
         limiter: Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 100)),
         on_disconnect: Arc::new(|_| {}),
         http: None,

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::tls::AgentTls;
 use lictor_state::cluster::RpcTransport as _;
 use tokio::io::AsyncReadExt as _;
@@ -31,6 +32,7 @@ async fn client_reconnects_after_server_restart() {
         address = listener.local_addr().unwrap();
         let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
         let options = RpcServerOptions {
+            handshake_timeout: RPC_HANDSHAKE_TIMEOUT,
             limiter,
             on_disconnect: on_disconnect.clone(),
             http: None,
