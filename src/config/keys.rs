@@ -1,4 +1,4 @@
-//! Builds the configuration schema: every key documented for Consul 0.7 to 1.22, plus lictor's own.
+//! Builds the configuration schema: every key documented for Consul 0.7 to 2.1, plus lictor's own.
 //!
 //! Keys are never removed, so that a file written for another version does not prevent startup.
 //! Supported keys are in `settings/rows.rs`, the rest are here and in `stanza_keys`, and `service`
@@ -7,6 +7,7 @@
 
 use std::sync::LazyLock;
 
+use crate::ignore_reason::{self as reason, IgnoreReason};
 use crate::schema::{KeyMatching, KeySupport, Schema, SchemaKey, SchemaType};
 use crate::settings::ROWS;
 use crate::stanza_keys::{
@@ -19,18 +20,19 @@ pub(crate) const fn supported_key(name: &'static str, value_type: SchemaType) ->
     SchemaKey { name, value_type, support: KeySupport::Supported }
 }
 
-/// Declares a key that is accepted but has no effect. The agent warns about it at startup.
+/// Declares a key that is type-checked but has no effect. The agent warns about it at startup.
 pub(crate) const fn ignored_key_with_warning(
     name: &'static str,
     value_type: SchemaType,
+    reason: IgnoreReason,
 ) -> SchemaKey {
-    SchemaKey { name, value_type, support: KeySupport::NoEffect }
+    SchemaKey { name, value_type, support: KeySupport::NoEffect(reason) }
 }
 
-/// Declares a key that is ignored without a warning: it belongs to the service mesh or Consul's
-/// commercial editions, or it requests what lictor always does, such as skipping the update check.
-pub(crate) const fn silently_ignored_key(name: &'static str) -> SchemaKey {
-    SchemaKey { name, value_type: SchemaType::Any, support: KeySupport::Ignored }
+/// Declares a key whose value is discarded without a type check. The agent warns about it only if
+/// the reason has an impact.
+pub(crate) const fn discarded_key(name: &'static str, reason: IgnoreReason) -> SchemaKey {
+    SchemaKey { name, value_type: SchemaType::Any, support: KeySupport::Discarded(reason) }
 }
 
 /// Returns whether lictor implements the key with this dotted path, such as `ports.dns`.
@@ -88,31 +90,43 @@ static OTHER_KEYS: Schema = Schema {
         // Addresses.
         supported_key("addresses", SchemaType::Object(&ADDRESSES)),
         supported_key("ports", SchemaType::Object(&PORTS)),
-        ignored_key_with_warning("serf_lan", SchemaType::Text),
-        ignored_key_with_warning("serf_lan_bind", SchemaType::Text),
-        ignored_key_with_warning("serf_wan_bind", SchemaType::Text),
-        ignored_key_with_warning("advertise_addrs", SchemaType::Object(&ADVERTISE_ADDRS)),
+        ignored_key_with_warning("serf_lan", SchemaType::Text, reason::LAN_BIND),
+        ignored_key_with_warning("serf_lan_bind", SchemaType::Text, reason::LAN_BIND),
+        ignored_key_with_warning("serf_wan_bind", SchemaType::Text, reason::WAN_BIND),
+        ignored_key_with_warning(
+            "advertise_addrs",
+            SchemaType::Object(&ADVERTISE_ADDRS),
+            reason::ADVERTISE,
+        ),
         // Joining.
-        ignored_key_with_warning("retry_join_azure", SchemaType::Any),
-        ignored_key_with_warning("retry_join_ec2", SchemaType::Any),
-        ignored_key_with_warning("retry_join_gce", SchemaType::Any),
-        ignored_key_with_warning("advertise_reconnect_timeout", SchemaType::Duration),
-        ignored_key_with_warning("server_rejoin_age_max", SchemaType::Duration),
-        ignored_key_with_warning("gossip_lan", SchemaType::Object(&GOSSIP)),
-        ignored_key_with_warning("gossip_wan", SchemaType::Object(&GOSSIP)),
+        ignored_key_with_warning("retry_join_azure", SchemaType::Any, reason::CLOUD_JOIN),
+        ignored_key_with_warning("retry_join_ec2", SchemaType::Any, reason::CLOUD_JOIN),
+        ignored_key_with_warning("retry_join_gce", SchemaType::Any, reason::CLOUD_JOIN),
+        ignored_key_with_warning(
+            "advertise_reconnect_timeout",
+            SchemaType::Duration,
+            reason::RECONNECT,
+        ),
+        ignored_key_with_warning("server_rejoin_age_max", SchemaType::Duration, reason::REJOIN_AGE),
+        ignored_key_with_warning("gossip_lan", SchemaType::Object(&GOSSIP), reason::GOSSIP_TIMING),
+        ignored_key_with_warning("gossip_wan", SchemaType::Object(&GOSSIP), reason::GOSSIP_TIMING),
         // Storage.
-        ignored_key_with_warning("raft_protocol", SchemaType::Integer),
-        ignored_key_with_warning("raft_snapshot_threshold", SchemaType::Integer),
-        ignored_key_with_warning("raft_snapshot_interval", SchemaType::Duration),
-        ignored_key_with_warning("raft_trailing_logs", SchemaType::Integer),
-        ignored_key_with_warning("raft_logstore", SchemaType::Object(&RAFT_LOGSTORE)),
-        ignored_key_with_warning("raft_prevote_disabled", SchemaType::Bool),
-        ignored_key_with_warning("raft_boltdb", SchemaType::Any),
+        ignored_key_with_warning("raft_protocol", SchemaType::Integer, reason::PROTOCOLS),
+        ignored_key_with_warning("raft_snapshot_threshold", SchemaType::Integer, reason::PROTOCOLS),
+        ignored_key_with_warning("raft_snapshot_interval", SchemaType::Duration, reason::PROTOCOLS),
+        ignored_key_with_warning("raft_trailing_logs", SchemaType::Integer, reason::PROTOCOLS),
+        ignored_key_with_warning(
+            "raft_logstore",
+            SchemaType::Object(&RAFT_LOGSTORE),
+            reason::PROTOCOLS,
+        ),
+        ignored_key_with_warning("raft_prevote_disabled", SchemaType::Bool, reason::PROTOCOLS),
+        ignored_key_with_warning("raft_boltdb", SchemaType::Any, reason::PROTOCOLS),
         supported_key("performance", SchemaType::Object(&PERFORMANCE)),
-        ignored_key_with_warning("protocol", SchemaType::Integer),
-        ignored_key_with_warning("rpc", SchemaType::Object(&RPC)),
-        ignored_key_with_warning("cache", SchemaType::Object(&CACHE)),
-        ignored_key_with_warning("use_streaming_backend", SchemaType::Bool),
+        ignored_key_with_warning("protocol", SchemaType::Integer, reason::PROTOCOLS),
+        ignored_key_with_warning("rpc", SchemaType::Object(&RPC), reason::GRPC),
+        ignored_key_with_warning("cache", SchemaType::Object(&CACHE), reason::AGENT_CACHE),
+        ignored_key_with_warning("use_streaming_backend", SchemaType::Bool, reason::GRPC),
         // DNS.
         supported_key("dns_config", SchemaType::Object(&DNS_CONFIG)),
         // HTTP.
@@ -120,71 +134,82 @@ static OTHER_KEYS: Schema = Schema {
         supported_key("ui_config", SchemaType::Object(&UI_CONFIG)),
         supported_key("limits", SchemaType::Object(&LIMITS)),
         // Security.
-        ignored_key_with_warning("server_name", SchemaType::Text),
-        ignored_key_with_warning("tls_prefer_server_cipher_suites", SchemaType::Bool),
+        ignored_key_with_warning("server_name", SchemaType::Text, reason::SERVER_NAME),
+        ignored_key_with_warning(
+            "tls_prefer_server_cipher_suites",
+            SchemaType::Bool,
+            reason::OBSOLETE,
+        ),
         supported_key("tls", SchemaType::Object(&TLS)),
-        ignored_key_with_warning("auto_config", SchemaType::Any),
+        ignored_key_with_warning("auto_config", SchemaType::Any, reason::AUTO_CONFIG),
         supported_key("acl", SchemaType::Object(&ACL)),
-        ignored_key_with_warning("acl_disabled_ttl", SchemaType::Duration),
-        ignored_key_with_warning("acl_enforce_version_8", SchemaType::Bool),
-        ignored_key_with_warning("enable_acl_replication", SchemaType::Bool),
+        ignored_key_with_warning("acl_disabled_ttl", SchemaType::Duration, reason::OBSOLETE),
+        ignored_key_with_warning("acl_enforce_version_8", SchemaType::Bool, reason::OBSOLETE),
+        ignored_key_with_warning(
+            "enable_acl_replication",
+            SchemaType::Bool,
+            reason::TOKEN_REPLICATION,
+        ),
         // Logging and telemetry.
-        ignored_key_with_warning("log_sublevels", SchemaType::Map),
-        ignored_key_with_warning("enable_debug", SchemaType::Bool),
+        ignored_key_with_warning("log_sublevels", SchemaType::Map, reason::LOG_LEVEL),
+        ignored_key_with_warning("enable_debug", SchemaType::Bool, reason::PROFILER),
         supported_key("telemetry", SchemaType::Object(&TELEMETRY)),
-        ignored_key_with_warning("statsite_addr", SchemaType::Text),
-        ignored_key_with_warning("statsite_prefix", SchemaType::Text),
-        ignored_key_with_warning("reap", SchemaType::Bool),
+        ignored_key_with_warning("statsite_addr", SchemaType::Text, reason::METRIC_SINKS),
+        ignored_key_with_warning("statsite_prefix", SchemaType::Text, reason::METRIC_PREFIX),
+        ignored_key_with_warning("reap", SchemaType::Bool, reason::OBSOLETE),
         // The service mesh.
-        silently_ignored_key("ca_config"),
-        silently_ignored_key("config_entries"),
-        silently_ignored_key("connect"),
-        silently_ignored_key("connect_enabled"),
-        silently_ignored_key("default_intention_policy"),
-        silently_ignored_key("enable_central_service_config"),
-        silently_ignored_key("enable_xds_load_balancing"),
-        silently_ignored_key("experiments"),
-        silently_ignored_key("peering"),
-        silently_ignored_key("primary_gateways"),
-        silently_ignored_key("primary_gateways_interval"),
-        silently_ignored_key("xds"),
+        discarded_key("ca_config", reason::MESH),
+        discarded_key("config_entries", reason::INTENTIONS),
+        discarded_key("connect", reason::CONNECT),
+        discarded_key("connect_enabled", reason::CONNECT),
+        discarded_key("default_intention_policy", reason::INTENTIONS),
+        discarded_key("enable_central_service_config", reason::MESH),
+        discarded_key("enable_xds_load_balancing", reason::MESH),
+        discarded_key("experiments", reason::MESH),
+        discarded_key("feature_gates", reason::MESH),
+        discarded_key("federation_state_anti_entropy_sync_interval", reason::MESH),
+        discarded_key("peering", reason::PEERING),
+        discarded_key("primary_gateways", reason::GATEWAYS),
+        discarded_key("primary_gateways_interval", reason::MESH),
+        discarded_key("token_dirs", reason::MESH),
+        discarded_key("xds", reason::MESH),
         // Consul's commercial editions and hosted services.
-        silently_ignored_key("atlas_acl_token"),
-        silently_ignored_key("atlas_endpoint"),
-        silently_ignored_key("atlas_infrastructure"),
-        silently_ignored_key("atlas_join"),
-        silently_ignored_key("atlas_token"),
-        silently_ignored_key("audit"),
-        silently_ignored_key("cloud"),
-        silently_ignored_key("license_path"),
-        silently_ignored_key("license_poll_base_time"),
-        silently_ignored_key("license_poll_max_time"),
-        silently_ignored_key("license_update_base_time"),
-        silently_ignored_key("license_update_max_time"),
-        silently_ignored_key("partition"),
-        silently_ignored_key("reporting"),
-        silently_ignored_key("segment"),
-        silently_ignored_key("segments"),
-        silently_ignored_key("snapshot_agent"),
-        // Keys that request what lictor always does: node IDs are random, there is no update check,
-        // and KV keys are not validated.
-        silently_ignored_key("disable_anonymous_signature"),
-        silently_ignored_key("disable_host_node_id"),
-        silently_ignored_key("disable_kv_key_validation"),
-        silently_ignored_key("disable_update_check"),
+        discarded_key("atlas_acl_token", reason::ENTERPRISE),
+        discarded_key("atlas_endpoint", reason::ENTERPRISE),
+        discarded_key("atlas_infrastructure", reason::ENTERPRISE),
+        discarded_key("atlas_join", reason::ENTERPRISE),
+        discarded_key("atlas_token", reason::ENTERPRISE),
+        discarded_key("audit", reason::AUDIT),
+        discarded_key("cloud", reason::ENTERPRISE),
+        discarded_key("global_registry", reason::ENTERPRISE),
+        discarded_key("license_path", reason::ENTERPRISE),
+        discarded_key("license_poll_base_time", reason::ENTERPRISE),
+        discarded_key("license_poll_max_time", reason::ENTERPRISE),
+        discarded_key("license_update_base_time", reason::ENTERPRISE),
+        discarded_key("license_update_max_time", reason::ENTERPRISE),
+        discarded_key("partition", reason::TENANCY),
+        discarded_key("reporting", reason::ENTERPRISE),
+        discarded_key("segment", reason::SEGMENTS),
+        discarded_key("segments", reason::SEGMENTS),
+        discarded_key("snapshot_agent", reason::BACKUPS),
+        // Keys that request what lictor always does.
+        discarded_key("disable_anonymous_signature", reason::ALWAYS),
+        discarded_key("disable_host_node_id", reason::ALWAYS),
+        discarded_key("disable_kv_key_validation", reason::ALWAYS),
+        discarded_key("disable_update_check", reason::ALWAYS),
         // Keys that Consul also accepts but does not use.
-        silently_ignored_key("ae_interval"),
-        silently_ignored_key("build_date"),
-        silently_ignored_key("check_deregister_interval_min"),
-        silently_ignored_key("check_reap_interval"),
-        silently_ignored_key("consul"),
-        silently_ignored_key("revision"),
-        silently_ignored_key("segment_limit"),
-        silently_ignored_key("segment_name_limit"),
-        silently_ignored_key("sync_coordinate_interval_min"),
-        silently_ignored_key("sync_coordinate_rate_target"),
-        silently_ignored_key("version"),
-        silently_ignored_key("version_metadata"),
-        silently_ignored_key("version_prerelease"),
+        discarded_key("ae_interval", reason::INTERNAL),
+        discarded_key("build_date", reason::INTERNAL),
+        discarded_key("check_deregister_interval_min", reason::INTERNAL),
+        discarded_key("check_reap_interval", reason::INTERNAL),
+        discarded_key("consul", reason::INTERNAL),
+        discarded_key("revision", reason::INTERNAL),
+        discarded_key("segment_limit", reason::INTERNAL),
+        discarded_key("segment_name_limit", reason::INTERNAL),
+        discarded_key("sync_coordinate_interval_min", reason::INTERNAL),
+        discarded_key("sync_coordinate_rate_target", reason::INTERNAL),
+        discarded_key("version", reason::INTERNAL),
+        discarded_key("version_metadata", reason::INTERNAL),
+        discarded_key("version_prerelease", reason::INTERNAL),
     ],
 };

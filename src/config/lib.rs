@@ -39,6 +39,8 @@ mod hcl;
 
 mod duplicates;
 
+mod ignore_reason;
+
 mod schema;
 
 mod settings;

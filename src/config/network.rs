@@ -391,7 +391,7 @@ const ADVERTISE_KEYS: [(&str, &str); 5] = [
     ("advertise_addr_wan_ipv6", "wan_ipv6"),
 ];
 
-/// Address keys that have no effect yet.
+/// Address keys that have no effect.
 const UNUSED_ADDRESS_KEYS: [&str; 2] = ["addresses.grpc", "serf_lan"];
 
 /// Maximum length of a template quoted in an error message.

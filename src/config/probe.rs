@@ -13,7 +13,8 @@ use lictor_base::model::time::GoDuration;
 use serde_json::{Value as Json, json};
 
 use crate::error::ConfigError;
-use crate::keys::{silently_ignored_key, supported_key};
+use crate::ignore_reason as reason;
+use crate::keys::{discarded_key, supported_key};
 use crate::read::{self, Diagnostics};
 use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::value::{ConfigValue, ValueKind};
@@ -455,11 +456,11 @@ pub(crate) static CHECK_SCHEMA: Schema = Schema {
         supported_key("h2ping", SchemaType::Text),
         supported_key("h2ping_use_tls", SchemaType::Bool),
         supported_key("os_service", SchemaType::Text),
-        silently_ignored_key("namespace"),
-        silently_ignored_key("partition"),
-        silently_ignored_key("proxy_http"),
-        silently_ignored_key("proxy_grpc"),
-        silently_ignored_key("exposed_port"),
+        discarded_key("namespace", reason::TENANCY),
+        discarded_key("partition", reason::TENANCY),
+        discarded_key("proxy_http", reason::MESH),
+        discarded_key("proxy_grpc", reason::MESH),
+        discarded_key("exposed_port", reason::MESH),
     ],
 };
 

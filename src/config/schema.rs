@@ -2,7 +2,7 @@
 //!
 //! In canonical form, every key is known and uses the schema's spelling, and every value has the
 //! right type. A list of objects is a list even if it was written as a single block. Nulls and
-//! ignored keys are removed.
+//! discarded keys are removed.
 
 use lictor_base::model::limits::{
     ERRORS_COLLECTED_MAX, HCL_BLOCKS_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX,
@@ -11,6 +11,7 @@ use lictor_base::model::time::{DurationError, parse_duration};
 
 use crate::duplicates::{DuplicateKey, merge_duplicate_fields};
 use crate::error::SourceLocation;
+use crate::ignore_reason::{IgnoreReason, IgnoredKeys};
 use crate::sources::ConfigFormat;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
@@ -38,11 +39,21 @@ pub(crate) enum SchemaType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeySupport {
     Supported,
-    /// The key has no effect, and the agent warns about it at startup.
-    NoEffect,
-    /// The key is silently ignored, for example because it belongs to the service mesh or Consul's
-    /// commercial editions.
-    Ignored,
+    /// The key is type-checked but has no effect.
+    NoEffect(IgnoreReason),
+    /// The key has no effect, and its value is discarded without a type check.
+    Discarded(IgnoreReason),
+}
+
+impl KeySupport {
+    /// Returns the reason to report if the key is set, or `None` if the key causes no warning.
+    pub(crate) fn warning_reason(self) -> Option<IgnoreReason> {
+        match self {
+            Self::Supported => None,
+            Self::NoEffect(reason) => Some(reason),
+            Self::Discarded(reason) => reason.has_impact().then_some(reason),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,8 +128,10 @@ pub(crate) enum SchemaErrorKind {
 pub(crate) struct SchemaValidator {
     pub(crate) origin: InputOrigin,
     pub(crate) errors: Vec<SchemaError>,
-    /// Dotted paths of the keys that are set but have no effect.
-    pub(crate) no_effect_keys: Vec<String>,
+    /// The keys that are set but have no effect, and that cause a warning.
+    pub(crate) no_effect_keys: IgnoredKeys,
+    /// Whether the value being validated is nested in a key without effect.
+    is_in_ignored_block: bool,
     /// Keys that occur in more than one block of the same object.
     pub(crate) duplicates: Vec<DuplicateKey>,
     /// The path from the root to the value being validated.
@@ -134,7 +147,8 @@ pub(crate) fn validate_document(
     let mut validator = SchemaValidator {
         origin,
         errors: Vec::new(),
-        no_effect_keys: Vec::new(),
+        no_effect_keys: IgnoredKeys::new(),
+        is_in_ignored_block: false,
         duplicates: Vec::new(),
         path: Vec::new(),
     };
@@ -399,19 +413,20 @@ impl SchemaValidator {
             return self
                 .report(&entry.location, SchemaErrorKind::UnknownKey { nearest, is_object });
         };
-        if key.support == KeySupport::Ignored || entry.value.kind == ValueKind::Null {
+        let is_nested = self.is_in_ignored_block;
+        if let Some(reason) = key.support.warning_reason()
+            && !is_nested
+            && !entry.value.is_off()
+        {
+            self.no_effect_keys.insert(self.path.join("."), reason);
+        }
+        if matches!(key.support, KeySupport::Discarded(_)) || entry.value.kind == ValueKind::Null {
             return;
         }
-        if key.support == KeySupport::NoEffect && !entry.value.is_false_or_negative() {
-            let path = self.path.join(".");
-            // Do not list a key as having no effect if its enclosing block is already listed.
-            let outer =
-                self.no_effect_keys.last().and_then(|outer| path.strip_prefix(outer.as_str()));
-            if !outer.is_some_and(|rest| rest.starts_with('.')) {
-                self.no_effect_keys.push(path);
-            }
-        }
-        let Some(value) = self.validate_value(entry.value, key.value_type) else { return };
+        self.is_in_ignored_block = is_nested || key.support != KeySupport::Supported;
+        let value = self.validate_value(entry.value, key.value_type);
+        self.is_in_ignored_block = is_nested;
+        let Some(value) = value else { return };
         let entry = ConfigField { key: key.name.to_owned(), location: entry.location, value };
         match validated.iter_mut().find(|existing| existing.key == entry.key) {
             Some(existing) if self.origin == InputOrigin::ApiClient => *existing = entry,
@@ -446,7 +461,8 @@ impl Schema {
         let input: String = input.chars().take(KEY_COMPARED_CHARS_MAX).collect();
         let folded = input.to_lowercase();
         let distance = |key: &SchemaKey| strsim::damerau_levenshtein(key.name, &folded);
-        let candidates = self.keys.iter().filter(|key| key.support != KeySupport::Ignored);
+        let candidates =
+            self.keys.iter().filter(|key| !matches!(key.support, KeySupport::Discarded(_)));
         let nearest = candidates.min_by_key(|key| distance(key))?;
         (distance(nearest) <= 1 + folded.len() / 4).then_some(nearest.name)
     }

@@ -18,7 +18,8 @@ use lictor_base::model::service::{TaggedAddress, TagsError, parse_tags};
 
 use crate::check::{self, CheckContext};
 use crate::error::ConfigError;
-use crate::keys::{silently_ignored_key, supported_key};
+use crate::ignore_reason as reason;
+use crate::keys::{discarded_key, supported_key};
 use crate::mesh::to_json;
 use crate::network;
 use crate::probe::CHECK_SCHEMA;
@@ -430,11 +431,12 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
         supported_key("kind", SchemaType::Text),
         supported_key("proxy", SchemaType::Any),
         supported_key("connect", SchemaType::Any),
-        silently_ignored_key("proxy_destination"),
-        silently_ignored_key("socket_path"),
-        silently_ignored_key("namespace"),
-        silently_ignored_key("partition"),
-        silently_ignored_key("peer_name"),
+        discarded_key("proxy_destination", reason::MESH),
+        discarded_key("socket_path", reason::MESH),
+        discarded_key("namespace", reason::TENANCY),
+        discarded_key("partition", reason::TENANCY),
+        discarded_key("peer_name", reason::GRPC),
+        discarded_key("ai", reason::ENTERPRISE),
     ],
 };
 

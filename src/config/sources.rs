@@ -6,7 +6,6 @@
     reason = "`ConfigError` already includes the path and adds its own hints"
 )]
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -21,6 +20,7 @@ use crate::duplicates::{self, DuplicateKey};
 use crate::error::{ConfigError, SourceLocation};
 use crate::exposure::world_readable_secrets_warning;
 use crate::flags::flag_to_document;
+use crate::ignore_reason::{self, IgnoredKeys};
 use crate::keys::CONFIG_SCHEMA;
 use crate::outline::{ConfigOutline, is_secret_key};
 use crate::schema::{self, InputOrigin, SchemaError, SchemaErrorKind};
@@ -79,8 +79,7 @@ pub(crate) struct MergedSources {
     pub(crate) warnings: Vec<String>,
     /// One line per world-readable file that contains secrets.
     pub(crate) permission_warnings: Vec<String>,
-    /// Dotted paths of the keys that are set but have no effect.
-    no_effect_keys: BTreeSet<String>,
+    no_effect_keys: IgnoredKeys,
 }
 
 pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
@@ -92,7 +91,7 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
         errors: Vec::new(),
         warnings: Vec::new(),
         permission_warnings: Vec::new(),
-        no_effect_keys: BTreeSet::new(),
+        no_effect_keys: IgnoredKeys::new(),
     };
     for path in &sources.paths {
         merged.add_path(path, sources.format);
@@ -112,7 +111,7 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
     merged.outline = ConfigOutline::new(&files, &merged.root);
     let flags = std::mem::replace(&mut merged.root, files);
     merged.root.merge(flags);
-    merged.warnings.extend(no_effect_keys_warning(&merged.no_effect_keys));
+    merged.warnings.extend(ignore_reason::format_warnings(&merged.no_effect_keys));
     merged
 }
 
@@ -253,17 +252,6 @@ impl MergedSources {
 
     fn warn_of_duplicates(&mut self, duplicates: &[DuplicateKey]) {
         self.warnings.extend(duplicates.iter().map(ToString::to_string));
-    }
-}
-
-/// Returns a single warning for all keys without effect, since a file written for another version
-/// may have dozens.
-fn no_effect_keys_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
-    let keys: Vec<String> = no_effect_keys.iter().map(|key| format!("`{key}`")).collect();
-    match keys.as_slice() {
-        [] => None,
-        [key] => Some(format!("{key} is accepted but has no effect")),
-        _ => Some(format!("{} are accepted but have no effect", keys.join(", "))),
     }
 }
 

@@ -36,17 +36,23 @@ pub(crate) struct ConfigField {
 }
 
 impl ConfigValue {
-    /// Returns whether the value turns a feature off: `false`, or a negative number as in
-    /// `ports.grpc = -1`. A key that lictor does not implement causes no warning if it has such a
-    /// value.
-    pub(crate) fn is_false_or_negative(&self) -> bool {
+    /// Returns whether the value requests no feature, as in `ports.grpc = -1`, `segments = []`,
+    /// `partition = "default"` or `audit { enabled = false }`. A key that lictor does not implement
+    /// causes no warning if it has such a value.
+    pub(crate) fn is_off(&self) -> bool {
         match &self.kind {
+            ValueKind::Null => true,
             ValueKind::Bool(is_on) => !is_on,
             ValueKind::Number(number) => number.starts_with('-'),
-            ValueKind::Text(text) => text == "false" || text.starts_with('-'),
-            ValueKind::Null | ValueKind::List(_) | ValueKind::Object(_) | ValueKind::Blocks(_) => {
-                false
+            ValueKind::Text(text) => {
+                matches!(text.as_str(), "" | "false" | "disabled" | "default" | "allow")
+                    || text.starts_with('-')
             }
+            ValueKind::List(items) | ValueKind::Blocks(items) => items.iter().all(Self::is_off),
+            ValueKind::Object(fields) => match self.get("enabled").or_else(|| self.get("mode")) {
+                Some(switch) => switch.is_off(),
+                None => fields.iter().all(|field| field.value.is_off()),
+            },
         }
     }
 

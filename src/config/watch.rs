@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use lictor_base::model::watch::{WatchDefinition, WatchHandler, WatchQuery};
 
-use crate::keys::{silently_ignored_key, supported_key};
+use crate::ignore_reason as reason;
+use crate::keys::{discarded_key, supported_key};
 use crate::read::{self, Diagnostics};
 use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::sources::to_config_error;
@@ -126,10 +127,10 @@ pub(crate) static WATCH_SCHEMA: Schema = Schema {
         supported_key("http_handler_config", SchemaType::Any),
         supported_key("timeout", SchemaType::Duration),
         supported_key("filter", SchemaType::Text),
-        silently_ignored_key("namespace"),
-        silently_ignored_key("partition"),
-        silently_ignored_key("service_id"),
-        silently_ignored_key("proxy_service_id"),
+        discarded_key("namespace", reason::TENANCY),
+        discarded_key("partition", reason::TENANCY),
+        discarded_key("service_id", reason::MESH),
+        discarded_key("proxy_service_id", reason::MESH),
     ],
 };
 

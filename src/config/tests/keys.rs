@@ -13,7 +13,7 @@ use crate::schema::{KeySupport, Schema, SchemaType};
 fn keys_of_all_consul_versions_are_known() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/config/versions");
     let mut keys = 0;
-    for version in ["0.7", "1.8", "1.22"] {
+    for version in ["0.7", "1.8", "1.22", "2.1"] {
         let file = dir.join(format!("{version}.txt"));
         let text = fs::read_to_string(&file).unwrap();
         let mut output = String::new();
@@ -45,8 +45,8 @@ fn describe_support(schema: &Schema, path: &str) -> Option<&'static str> {
     })?;
     let description = match key.support {
         KeySupport::Supported => "works",
-        KeySupport::NoEffect => "no effect, with a warning at startup",
-        KeySupport::Ignored => "no effect",
+        support if support.warning_reason().is_some() => "no effect, with a warning at startup",
+        KeySupport::NoEffect(_) | KeySupport::Discarded(_) => "no effect",
     };
     match key.value_type {
         _ if rest.is_empty() => Some(description),

@@ -7,6 +7,7 @@ use std::path::Path;
 use expect_test::expect_file;
 use fs_err as fs;
 
+use crate::ignore_reason::{IgnoredKeys, format_keys_by_reason};
 use crate::keys::CONFIG_SCHEMA;
 use crate::probe::CHECK_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
@@ -22,6 +23,12 @@ fn manual_tables_match_setting_rows() {
     let (mut section, mut paragraphs) = ("", Vec::new());
     for paragraph in page.split("\n\n") {
         section = paragraph.strip_prefix("## ").unwrap_or(section);
+        if matches!(section, "Unimplemented keys" | "Ignored keys") && paragraph.starts_with("- ") {
+            let list = format_ignored_keys(section == "Unimplemented keys");
+            let end = if paragraph.ends_with('\n') { "\n" } else { "" };
+            paragraphs.push(list + end);
+            continue;
+        }
         let mut rows = ROWS.iter().filter(|row| row.section == section).peekable();
         if !paragraph.starts_with("| key | type |") || rows.peek().is_none() {
             paragraphs.push(paragraph.to_owned());
@@ -86,6 +93,32 @@ fn manual_defaults_match_actual_defaults() {
     assert!(50 < tried, "only {tried} defaults were compared");
 }
 
+/// Formats the manual's list of the keys without effect that cause a warning, or of the others.
+fn format_ignored_keys(has_warning: bool) -> String {
+    let mut keys = collect_keys(&CONFIG_SCHEMA, "");
+    keys.extend(collect_keys(&SERVICE_SCHEMA, "service."));
+    let mut ignored = IgnoredKeys::new();
+    for (key, (support, _)) in keys {
+        if let KeySupport::NoEffect(reason) | KeySupport::Discarded(reason) = support
+            && support.warning_reason().is_some() == has_warning
+        {
+            ignored.insert(key, reason);
+        }
+    }
+    let mut lines = Vec::new();
+    for item in format_keys_by_reason(&ignored) {
+        let mut line = "-".to_owned();
+        for word in format!("{item}.").split(' ') {
+            if 120 <= line.len() + word.len() {
+                lines.push(std::mem::replace(&mut line, " ".to_owned()));
+            }
+            write!(line, " {word}").unwrap();
+        }
+        lines.push(line);
+    }
+    lines.join("\n")
+}
+
 /// Asserts that the page documents every key. A supported key needs a row with its type or a
 /// mention in another row; other keys must be mentioned outside the tables.
 fn assert_keys_documented(page: &str, keys: &BTreeMap<String, (KeySupport, &str)>) {
@@ -101,7 +134,7 @@ fn assert_keys_documented(page: &str, keys: &BTreeMap<String, (KeySupport, &str)
                     .push(format!("`{key}` is a {value_type}, but is documented as {documented}"));
             }
             (KeySupport::Supported, None) if !in_row => errors.push(format!("`{key}` has no row")),
-            (KeySupport::NoEffect | KeySupport::Ignored, _) if !below => {
+            (KeySupport::NoEffect(_) | KeySupport::Discarded(_), _) if !below => {
                 errors.push(format!("`{key}` has no effect, but the page does not mention it"));
             }
             _ => {}
