@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 
 use clap::{ArgAction, Args};
+use lictor_base::platform::process::shell;
 use nix::sys::signal::{Signal, kill, raise};
 use nix::unistd::Pid;
 use tokio::process::{Child, ChildStdin, Command};
@@ -30,8 +31,7 @@ impl ShellFlags {
     /// program with arguments.
     pub(super) fn build_command(&self, args: &[OsString]) -> Command {
         if self.shell {
-            let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
-            let mut command = Command::new(shell.unwrap_or_else(|| OsString::from("/bin/sh")));
+            let mut command = Command::new(shell());
             command.arg("-c").arg(args.join(OsStr::new(" ")));
             return command;
         }

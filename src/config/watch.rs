@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use lictor_base::model::watch::{WatchDefinition, WatchHandler, WatchQuery};
+use lictor_base::platform::process::shell;
 
 use crate::ignore_reason as reason;
 use crate::keys::{discarded_key, supported_key};
@@ -67,7 +68,7 @@ fn parse_script_handler(object: &ConfigValue) -> Result<WatchHandler, String> {
         ("", args) if args.is_empty() => Err("it has neither `args` nor `handler`".to_owned()),
         ("", args) => Ok(WatchHandler::Program(args)),
         (line, args) if args.is_empty() => {
-            Ok(WatchHandler::Program(["/bin/sh", "-c", line].map(str::to_owned).into()))
+            Ok(WatchHandler::Program(vec![shell(), "-c".to_owned(), line.to_owned()]))
         }
         _ => Err("it has both `args` and `handler`".to_owned()),
     }

@@ -128,8 +128,11 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
             let mut signals = AgentSignals::install().map_err(ServerError::Runtime)?;
             // Start watching before readiness is reported, so that a file changed right afterwards
             // is not missed.
-            let config_watcher =
-                loaded.config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone()));
+            let config_watcher = loaded
+                .config
+                .settings
+                .auto_reload
+                .then(|| ConfigWatcher::new(sources.clone(), &loaded.config.tls));
             let starting = async {
                 let mut loaded = loaded;
                 if enrolment::enrol_at_first_start(&loaded.config).await? {

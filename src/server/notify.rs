@@ -3,8 +3,11 @@
 //!
 //! Notifications are skipped unless `NOTIFY_SOCKET` is set, which only systemd does.
 
+use std::fmt::Write as _;
 use std::io;
+use std::os::fd::BorrowedFd;
 
+use lictor_base::platform::net::send_unix_datagram;
 use sd_notify::NotifyState;
 
 /// Notifies systemd that all listeners are up.
@@ -42,9 +45,24 @@ pub(in crate::server) fn send_stopping() {
 }
 
 pub(in crate::server) fn send(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
+    if let Err(error) = send_with_descriptors(states, &[]) {
         warn_send_failed(&error);
     }
+}
+
+/// Sends a notification with file descriptors. The `sd_notify` crate only formats the message,
+/// because its own functions cannot reach a socket in the abstract namespace.
+pub(in crate::server) fn send_with_descriptors(
+    states: &[NotifyState<'_>],
+    descriptors: &[BorrowedFd<'_>],
+) -> io::Result<()> {
+    let Some(address) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let mut message = String::new();
+    for state in states {
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(message, "{state}");
+    }
+    send_unix_datagram(&address, message.as_bytes(), descriptors)
 }
 
 fn warn_send_failed(error: &io::Error) {

@@ -128,6 +128,28 @@ fn auto_reload_config_picks_up_changed_files() {
 }
 
 #[test]
+fn agent_accepts_the_flags_of_newer_consul_versions() {
+    let flags = "-auto-reload-config -grpc-tls-port 8503 -primary-gateway 127.0.0.1:1";
+    let agent = TestAgent::dev().args(flags.split(' ')).start();
+    let info: Value = serde_json::from_str(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
+    assert_eq!(info["DebugConfig"]["AutoReloadConfig"], true);
+}
+
+#[test]
+fn watch_handler_runs_in_the_shell_unless_it_denies_logins() {
+    // `echo` stands in for a shell: it prints its arguments instead of running them.
+    for (shell, expected) in [("/bin/echo", "-c echo in sh"), ("/bin/false", "in sh")] {
+        let watch = r#"watches = [{ type = "nodes" handler = "echo in sh" }]"#;
+        let agent = TestAgent::dev()
+            .args(["-log-level", "trace", "-hcl", watch])
+            .with_wrapper(["env", &format!("SHELL={shell}")])
+            .start();
+        let line = agent.wait_for_line("watch handler output");
+        assert!(line.contains(&format!("\"{expected}")), "{line}");
+    }
+}
+
+#[test]
 fn failed_reload_changes_nothing_and_logs_location() {
     let dir = tempfile::tempdir().unwrap();
     write_file(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);

@@ -39,7 +39,20 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("raft", &["model", "supervise", "platform", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
-    ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls", "config"]),
+    (
+        "agent",
+        &[
+            "model",
+            "supervise",
+            "durable",
+            "catalog",
+            "publish",
+            "cluster",
+            "tls",
+            "config",
+            "platform",
+        ],
+    ),
     ("config", &["model", "platform", "acl", "zone", "signer", "catalog"]),
     (
         "api",

@@ -12,6 +12,7 @@ use fs_err::{self as fs, OpenOptions};
 use lictor_base::model::limits::{REMOTE_JOB_CHUNK_BYTES, REMOTE_JOB_OUTPUT_BYTES_MAX};
 use lictor_base::model::remote_job::RemoteJob;
 use lictor_base::model::session::SessionId;
+use lictor_base::platform::process;
 use tokio::time::{Instant, sleep_until};
 
 use crate::program::{ProgramEvent, RunningProgram};
@@ -134,8 +135,7 @@ fn spawn_job_program(
         tracing::info!(%session, program, "running a remote job");
         return Ok((spawn_program(program, args)?, None));
     }
-    let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty());
-    let shell = shell.unwrap_or_else(|| "/bin/sh".to_owned());
+    let shell = process::shell();
     if job.script.is_empty() {
         tracing::info!(%session, command = job.command, "running a remote job");
         return Ok((spawn_program(&shell, &["-c".to_owned(), job.command.clone()])?, None));

@@ -1,8 +1,12 @@
-//! Finds the default route and sets platform-specific TCP options.
+//! Finds the default route, sets platform-specific TCP options, and sends Unix datagrams.
 
-use std::io;
+use std::ffi::OsStr;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
+use nix::sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg};
 use socket2::Socket;
 
 use crate::platform::{IS_LINUX, utility_output};
@@ -30,6 +34,32 @@ pub fn set_tcp_user_timeout(socket: &Socket, timeout: Duration) -> io::Result<()
     #[cfg(not(target_os = "linux"))]
     let _ = (socket, timeout);
     Ok(())
+}
+
+/// Sends one datagram, and any file descriptors, to a Unix socket. On Linux, an address that begins
+/// with `@` is in the abstract namespace (unix(7)).
+///
+/// # Errors
+/// Returns an error if the address is invalid or the datagram cannot be sent.
+pub fn send_unix_datagram(
+    address: &OsStr,
+    message: &[u8],
+    descriptors: &[BorrowedFd<'_>],
+) -> io::Result<()> {
+    let (socket, address) = (UnixDatagram::unbound()?, parse_unix_address(address)?);
+    let descriptors: Vec<RawFd> = descriptors.iter().map(AsRawFd::as_raw_fd).collect();
+    let rights = (!descriptors.is_empty()).then_some(ControlMessage::ScmRights(&descriptors));
+    let buffers = [IoSlice::new(message)];
+    sendmsg(socket.as_raw_fd(), &buffers, rights.as_slice(), MsgFlags::empty(), Some(&address))?;
+    Ok(())
+}
+
+fn parse_unix_address(address: &OsStr) -> nix::Result<UnixAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = address.as_encoded_bytes().strip_prefix(b"@") {
+        return UnixAddr::new_abstract(name);
+    }
+    UnixAddr::new(address)
 }
 
 /// Parses `/proc/net/route` and returns the interface of the first default route that has a
@@ -71,6 +101,21 @@ mod tests {
         assert_eq!(routes(&format!("{through_tun}{network}")), None);
         let all = format!("{through_tun}{network}{through_eth0}");
         assert_eq!(routes(&all).as_deref(), Some("eth0"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn at_sign_selects_the_abstract_namespace() {
+        use std::os::linux::net::SocketAddrExt as _;
+        use std::os::unix::net::SocketAddr;
+
+        let name = format!("lictor-test-{}", std::process::id());
+        let address = SocketAddr::from_abstract_name(&name).unwrap();
+        let socket = UnixDatagram::bind_addr(&address).unwrap();
+        send_unix_datagram(OsStr::new(&format!("@{name}")), b"READY=1", &[]).unwrap();
+        let mut message = [0; 16];
+        let length = socket.recv(&mut message).unwrap();
+        assert_eq!(&message[..length], b"READY=1");
     }
 
     #[test]

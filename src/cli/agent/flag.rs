@@ -63,6 +63,12 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         FlagEffect::ConfigFormat,
         "`json` or `hcl`, regardless of file extensions",
     ),
+    define_config_key_flag(
+        "auto-reload-config",
+        FlagValueKind::Bool,
+        "auto_reload_config",
+        "Reloads when a configuration file or certificate changes",
+    ),
     define_flag("hcl", TEXT, FlagEffect::Fragment, "Inline HCL configuration; repeatable"),
     define_config_key_flag(
         "server",
@@ -171,6 +177,7 @@ pub(super) const FLAGS: &[AgentFlag] = &[
         "HTTPS port; -1 for none [default: -1]",
     ),
     define_ignored_flag("grpc-port", NUMBER, "ports.grpc"),
+    define_ignored_flag("grpc-tls-port", NUMBER, "ports.grpc_tls"),
     define_config_key_flag(
         "server-port",
         NUMBER,
@@ -352,6 +359,7 @@ pub(super) const FLAGS: &[AgentFlag] = &[
     ),
     define_ignored_flag("raft-protocol", NUMBER, "raft_protocol"),
     define_ignored_flag("protocol", NUMBER, "protocol"),
+    define_ignored_flag("primary-gateway", ADDRESS, "primary_gateways"),
     define_ignored_flag("segment", TEXT, "segment"),
     define_config_key_flag(
         "non-voting-server",

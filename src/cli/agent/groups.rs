@@ -26,7 +26,15 @@ const FLAG_GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Configuration and files",
-        &["config-file", "config-dir", "config-format", "hcl", "data-dir", "pid-file"],
+        &[
+            "config-file",
+            "config-dir",
+            "config-format",
+            "hcl",
+            "auto-reload-config",
+            "data-dir",
+            "pid-file",
+        ],
     ),
     ("Node identity", &["node", "node-id", "node-meta", "datacenter"]),
     (
@@ -107,6 +115,8 @@ const FLAG_GROUPS: &[(&str, &[&str])] = &[
         &[
             "disable-host-node-id",
             "grpc-port",
+            "grpc-tls-port",
+            "primary-gateway",
             "serf-lan-bind",
             "raft-protocol",
             "protocol",

@@ -345,7 +345,7 @@ settings! {
         "syslog_facility": Text, "`LOCAL0`", Restart;
         /// file to write the process ID to
         "pid_file": Text, "none", Restart => pid_file: Option<PathBuf>, "PidFile";
-        /// reload when a configuration file changes
+        /// reload when a configuration file, `cert_file` or `key_file` changes
         "auto_reload_config": Bool, "`false`", Restart => auto_reload: bool, "AutoReloadConfig";
         /// prefix of metric names
         "telemetry.metrics_prefix": Text, "`consul`", Restart;

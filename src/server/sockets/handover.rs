@@ -84,7 +84,7 @@ impl SocketHandover {
 
     pub(in crate::server) fn store_in_systemd(self) {
         let store = |socket: &OwnedFd| {
-            sd_notify::notify_with_fds(&[NotifyState::FdStore, FD_NAME], &[socket.as_fd()])
+            notify::send_with_descriptors(&[NotifyState::FdStore, FD_NAME], &[socket.as_fd()])
         };
         if let Err(error) = self.0.iter().try_for_each(store) {
             tracing::warn!(%error, "cannot store the DNS sockets in systemd");

@@ -39,6 +39,21 @@ pub fn executable_path() -> PathBuf {
     if IS_LINUX { PathBuf::from("/proc/self/exe") } else { portable::executable_path() }
 }
 
+/// Returns the shell that runs command lines: `$SHELL`, as in Consul, or `/bin/sh` if that is unset
+/// or unusable.
+#[must_use]
+pub fn shell() -> String {
+    let shell = std::env::var("SHELL").ok().filter(|shell| is_usable_shell(Path::new(shell)));
+    shell.unwrap_or_else(|| "/bin/sh".to_owned())
+}
+
+/// systemd sets `$SHELL` to the login shell of the service's user. For a system user, that is
+/// usually a program that only exits, or a file that does not exist.
+fn is_usable_shell(shell: &Path) -> bool {
+    let Some(name) = shell.file_name().and_then(|name| name.to_str()) else { return false };
+    !matches!(name, "nologin" | "false" | "true") && (shell.is_relative() || shell.is_file())
+}
+
 /// Returns the number of CPUs in this process's affinity mask, or else of the available CPUs.
 #[must_use]
 pub fn cpu_count() -> usize {

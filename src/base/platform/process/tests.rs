@@ -63,3 +63,14 @@ fn check_process_search(find: fn(&str) -> Vec<Pid>, is_running: fn(Pid) -> bool)
     child.wait().unwrap();
     assert_eq!((find(&variable), is_running(pid)), (vec![], false));
 }
+
+#[test]
+fn shells_that_deny_logins_are_unusable() {
+    let is_usable = |shell: &str| process::is_usable_shell(Path::new(shell));
+    for shell in ["/bin/sh", "bash"] {
+        assert!(is_usable(shell), "{shell}");
+    }
+    for shell in ["", "/usr/sbin/nologin", "/bin/false", "/bin/true", "/dev/null", "/no/such"] {
+        assert!(!is_usable(shell), "{shell}");
+    }
+}
