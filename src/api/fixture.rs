@@ -160,6 +160,9 @@ impl AgentBackend for StubBackend {
     fn force_leave(&self, _: NodeName, _: bool) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
+    fn force_leave_wan(&self, _: String, _: bool) -> BackendFuture<'_> {
+        Box::pin(async { Ok(()) })
+    }
     fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
         Box::pin(async { Err("this server is not waiting for an earlier cluster".to_owned()) })
     }

@@ -140,6 +140,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn join_gossip_pool(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
     /// Marks a failed member as left. If `is_pruned`, also removes it from the member list.
     fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_>;
+    /// Like `force_leave`, but changes only the WAN pool. `name` has the form `NODE.DATACENTER`.
+    fn force_leave_wan(&self, name: String, is_pruned: bool) -> BackendFuture<'_>;
     /// Handles `lictor operator start-over`: if this server is waiting for the servers of an
     /// earlier Raft cluster to return, it stops waiting, so that a new cluster can be bootstrapped.
     fn abandon_previous_cluster(&self) -> BackendFuture<'_>;

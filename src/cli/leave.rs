@@ -35,6 +35,9 @@ pub(super) struct ForceLeaveFlags {
     /// Also removes the node from the member list
     #[arg(long)]
     prune: bool,
+    /// Changes only the WAN pool, whose members are named `NODE.DATACENTER`
+    #[arg(long)]
+    wan: bool,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
@@ -60,6 +63,9 @@ pub(super) fn force_leave(flags: &ForceLeaveFlags, output: &mut Output) -> Resul
     let mut request = ApiRequest::put("Error force leaving", path, vec![]);
     if flags.prune {
         request = request.with_param("prune", Some("1".to_owned()));
+    }
+    if flags.wan {
+        request = request.with_param("wan", Some("1".to_owned()));
     }
     client.fetch(&request).map(|_| ())
 }

@@ -20,6 +20,9 @@ pub(super) struct Flags {
     /// Only members whose status matches this regular expression
     #[arg(long, value_name = "REGEX", default_value = ".*")]
     status: String,
+    /// Only members that match this filter expression
+    #[arg(long, value_name = "EXPRESSION")]
+    filter: Option<String>,
     /// Only members of this network segment
     #[arg(long, hide = true)]
     segment: Option<String>,
@@ -41,6 +44,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         .with_param("segment", Some(segment));
     if flags.wan {
         request = request.with_param("wan", Some("1".to_owned()));
+    }
+    if flags.filter.is_some() {
+        request = request.with_param("filter", flags.filter.clone());
     }
     let mut members: Vec<AgentMember> = client.fetch_json(&request)?;
     client.warn_if_acl_filtered(output);

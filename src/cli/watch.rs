@@ -47,6 +47,9 @@ pub(super) struct Flags {
     /// Only events with this name, for `event`
     #[arg(long)]
     name: Option<String>,
+    /// A filter expression, for `services`, `nodes`, `service` and `checks`
+    #[arg(long, value_name = "EXPRESSION")]
+    filter: Option<String>,
     /// Selects whether the program runs through a shell.
     #[command(flatten)]
     start: ShellFlags,
@@ -178,7 +181,9 @@ fn watch_query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
         .map(parse_passing_only)
         .transpose()?
         .map(|is_on| is_on.to_string());
+    let filter = flags.filter.clone().filter(|filter| !filter.is_empty());
     let single = [
+        ("filter", &filter),
         ("key", &flags.key),
         ("name", &flags.name),
         ("passingonly", &passing),

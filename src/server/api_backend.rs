@@ -210,6 +210,17 @@ impl AgentBackend for RunningAgentHandle {
         })
     }
 
+    fn force_leave_wan(&self, name: String, is_pruned: bool) -> BackendFuture<'_> {
+        Box::pin(async move {
+            let not_a_server = "only servers are in the WAN pool, and this is a client agent";
+            let pool = self.wan_members.as_ref().ok_or(not_a_server)?;
+            let server = self.wan_members().into_iter().find(|member| member.name.as_str() == name);
+            let server =
+                server.ok_or_else(|| format!("agent: No node found with name '{name}'"))?;
+            pool.force_leave(&server.name, is_pruned).await
+        })
+    }
+
     fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
         Box::pin(self.role.abandon_earlier_cluster())
     }

@@ -177,6 +177,10 @@ fn every_agent_answers_for_every_datacenter() {
             serde_json::from_str(&http_ok(agent, "GET", "/v1/query/web/execute", "")).unwrap();
         assert_eq!((&found["Datacenter"], &found["Failovers"]), (&"dc2".into(), &1.into()));
         assert_eq!(found["Nodes"][0]["Node"]["Node"], "n1");
+        let usage: Value =
+            serde_json::from_str(&http_ok(agent, "GET", "/v1/operator/usage?global", "")).unwrap();
+        assert_eq!(usage["Usage"]["dc1"]["BillableServiceInstances"], 0);
+        assert_eq!(usage["Usage"]["dc2"]["BillableServiceInstances"], 1);
         let unknown = dig(agent, "web.service.dc3.consul");
         assert!(unknown.contains("status NXDOMAIN"), "{unknown}");
         let (status, _, body) = http_exchange(agent.http, "GET", "/v1/kv/from?dc=dc3", b"");

@@ -9,7 +9,7 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterHealth;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::response::QueryMeta;
 
@@ -227,14 +227,14 @@ impl UsageJson {
 }
 
 /// The usage counts of one datacenter.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct UsageCountsJson {
     nodes: usize,
     services: usize,
     service_instances: usize,
     /// The number of service mesh instances of each kind; always 0.
-    connect_service_instances: BTreeMap<&'static str, usize>,
+    connect_service_instances: BTreeMap<String, usize>,
     /// All instances except those of the servers' own `consul` service.
     billable_service_instances: usize,
 }
@@ -248,7 +248,7 @@ impl UsageCountsJson {
             nodes: view.node_count(),
             services: view.services().count(),
             service_instances: instances,
-            connect_service_instances: MESH_KINDS.iter().map(|kind| (*kind, 0)).collect(),
+            connect_service_instances: MESH_KINDS.map(|kind| (kind.to_owned(), 0)).into(),
             billable_service_instances: instances.saturating_sub(server_instances),
         }
     }

@@ -58,7 +58,7 @@ enum WatchResponseShape {
 
 impl WatchQuery {
     /// Builds the query for the watch type `kind`. The options are `key`, `prefix`, `service`,
-    /// `tag`, `passingonly`, `state` and `name`.
+    /// `tag`, `passingonly`, `state`, `name` and `filter`.
     ///
     /// # Errors
     /// Returns Consul's error message if an option is missing or not valid for this type.
@@ -75,18 +75,22 @@ impl WatchQuery {
         let (route, subject, shape, allowed): (_, _, _, &[&str]) = match kind {
             "key" => (KV_ROUTE, key("key")?, Entry, &["key"]),
             "keyprefix" => (KV_ROUTE, key("prefix")?, Entries, &["prefix"]),
-            "services" => ("/v1/catalog/services", "", Plain, &[]),
-            "nodes" => ("/v1/catalog/nodes", "", Plain, &[]),
+            "services" => ("/v1/catalog/services", "", Plain, &["filter"]),
+            "nodes" => ("/v1/catalog/nodes", "", Plain, &["filter"]),
             "service" => (
                 "/v1/health/service/",
                 single("service")?,
                 Plain,
-                &["service", "tag", "passingonly"],
+                &["service", "tag", "passingonly", "filter"],
             ),
             "checks" => match (find("service"), find("state")) {
                 (Some(_), Some(_)) => return Err("Cannot specify service and state".to_owned()),
-                (Some(service), None) => ("/v1/health/checks/", service, Plain, &["service"]),
-                (None, state) => ("/v1/health/state/", state.unwrap_or("any"), Plain, &["state"]),
+                (Some(service), None) => {
+                    ("/v1/health/checks/", service, Plain, &["service", "filter"])
+                }
+                (None, state) => {
+                    ("/v1/health/state/", state.unwrap_or("any"), Plain, &["state", "filter"])
+                }
             },
             "event" => ("/v1/event/list", "", Events, &["name"]),
             kind => return Err(format!("Unsupported watch type: {kind}")),
@@ -97,7 +101,7 @@ impl WatchQuery {
             return Err(format!("Invalid parameters: [{}]", Vec::from_iter(unexpected).join(" ")));
         }
         let params = options.iter().filter_map(|(key, value)| match *key {
-            "tag" | "name" => Some((*key, Some(value.clone()))),
+            "tag" | "name" | "filter" => Some((*key, Some(value.clone()))),
             "passingonly" if value == "true" => Some(("passing", None)),
             "prefix" => Some(("recurse", None)),
             _ => None,

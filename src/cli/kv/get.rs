@@ -23,7 +23,7 @@ pub(in crate::cli) struct Flags {
     /// Prints the keys under the prefix, up to the next separator
     #[arg(long)]
     keys: bool,
-    /// Prints all entries under the prefix
+    /// Prints all entries under the prefix; with `-keys`, all keys
     #[arg(long)]
     recurse: bool,
     /// Separator at which `-keys` truncates keys
@@ -47,8 +47,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?);
-    if flags.keys {
-        let separator = Some(flags.separator.clone());
+    let needs_metadata = flags.recurse && flags.detailed && flags.format == OutputFormat::Pretty;
+    if flags.keys && !needs_metadata {
+        let separator = Some(if flags.recurse { String::new() } else { flags.separator.clone() });
         let body = client.fetch_if_exists(
             &request.with_param("keys", None).with_param("separator", separator),
         )?;
@@ -89,15 +90,18 @@ fn print_entry(entry: &KvPair, flags: &Flags, output: &mut Output) -> Result<(),
     if flags.detailed {
         let session = entry.session.as_deref().unwrap_or("-");
         let value_label = if value.is_empty() { "Value" } else { "Value            " };
-        return output.print_lines(&[
+        let mut lines = vec![
             format!("CreateIndex      {}", entry.create_index).into_bytes(),
             format!("Flags            {}", entry.flags).into_bytes(),
             format!("Key              {}", entry.key).into_bytes(),
             format!("LockIndex        {}", entry.lock_index).into_bytes(),
             format!("ModifyIndex      {}", entry.modify_index).into_bytes(),
             format!("Session          {session}").into_bytes(),
-            [value_label.as_bytes(), &value].concat(),
-        ]);
+        ];
+        if !flags.keys {
+            lines.push([value_label.as_bytes(), &value].concat());
+        }
+        return output.print_lines(&lines);
     }
     if flags.recurse {
         return output.print_lines(&[[entry.key.as_bytes(), b":", &value].concat()]);

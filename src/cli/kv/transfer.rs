@@ -104,6 +104,13 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         })?;
         decoded.push((key, entry.flags, value));
     }
+    let prefix = &flags.prefix;
+    if !prefix.is_empty() && !prefix.ends_with('/') {
+        output.print_diagnostic(&format!(
+            "warning: unlike Consul, lictor adds no slash after the prefix; did you mean \
+             `-prefix {prefix}/`?"
+        ));
+    }
     let client = AgentClient::new(&flags.client, output)?;
     for (key, entry_flags, value) in decoded {
         let context = format!("Error! Failed writing data for key {key}");

@@ -22,6 +22,12 @@ pub(in crate::cli) enum UsageCommand {
 /// Flags of `lictor operator usage instances`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
+    /// Also counts the other datacenters
+    #[arg(long)]
+    all_datacenters: bool,
+    /// Ignored: Consul uses it to hide the counts of the service mesh
+    #[arg(long = "billable", hide = true)]
+    _billable: bool,
     /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
@@ -30,8 +36,22 @@ pub(in crate::cli) struct Flags {
 pub(super) fn run(command: &UsageCommand, output: &mut Output) -> Result<(), CliError> {
     let UsageCommand::Instances(flags) = command;
     let client = flags.listing.open_client(output)?;
-    let request = ApiRequest::get("Error fetching usage information", "/v1/operator/usage");
+    let context = "Error fetching usage information";
+    let mut request = ApiRequest::get(context, "/v1/operator/usage");
+    if flags.all_datacenters {
+        request = request.with_param("global", None);
+    }
     let usage: OperatorUsage = client.fetch_json(&request)?;
+    if flags.all_datacenters {
+        // The server omits a datacenter that it cannot query, and an older server ignores `global`.
+        let datacenters: Vec<String> =
+            client.fetch_json(&ApiRequest::get(context, "/v1/catalog/datacenters"))?;
+        for name in datacenters {
+            if !usage.usage.contains_key(&name.to_lowercase()) {
+                output.print_diagnostic(&format!("warning: no counts for datacenter {name}"));
+            }
+        }
+    }
     flags.listing.print(&usage, output, |usage| {
         let rows = usage.usage.iter().map(|(datacenter, counts)| {
             let numbers = [

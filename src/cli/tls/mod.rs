@@ -65,6 +65,12 @@ pub(super) struct CaFlags {
     /// An additional domain for `-name-constraint`
     #[arg(long, value_name = "DOMAIN")]
     additional_name_constraint: Vec<String>,
+    /// Common name of the CA [default: `lictor agent CA` and a random number]
+    #[arg(long, value_name = "NAME")]
+    common_name: Option<String>,
+    /// Ignored with a warning: Consul uses it for a SPIFFE ID
+    #[arg(long, hide = true)]
+    cluster_id: Option<String>,
 }
 
 #[derive(Args)]
@@ -123,7 +129,11 @@ fn create_ca(flags: &CaFlags, output: &mut Output) -> Result<(), CliError> {
     }
     let [certificate, key] = ca_file_paths(&flags.domain);
     let number: u64 = rand::random();
-    let name = format!("lictor agent CA {number}");
+    let name = flags.common_name.clone().filter(|name| !name.is_empty());
+    let name = name.unwrap_or_else(|| format!("lictor agent CA {number}"));
+    if flags.cluster_id.is_some() {
+        output.print_diagnostic("warning: -cluster-id has no effect: the CA has no SPIFFE ID");
+    }
     let pem = create::create_ca(&name, &domains, validity_from_now(flags.days))
         .map_err(tls_to_cli_error)?;
     save_new_certificate(&pem, &certificate, &key, output)

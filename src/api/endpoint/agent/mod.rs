@@ -187,24 +187,22 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 /// Marks a failed member as having left. A live member is not changed, because it would rejoin
-/// immediately.
+/// immediately. With `?wan`, only the WAN pool is changed.
 async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let name = call.path_suffix()?;
     let backend = &api.services.backend;
-    let mut members = backend.members().into_iter().chain(backend.wan_members());
-    let member = members.find(|member| member.name.as_str() == name);
-    match member {
-        None => return Err(ApiError::Refused(format!("agent: No node found with name '{name}'"))),
-        Some(member) => {
-            let should_prune = call.params.has("prune");
-            api.services
-                .backend
-                .force_leave(member.name, should_prune)
-                .await
-                .map_err(ApiError::Refused)?;
-        }
-    }
+    let should_prune = call.params.has("prune");
+    let leaving = if call.params.has("wan") {
+        backend.force_leave_wan(name, should_prune)
+    } else {
+        let mut members = backend.members().into_iter().chain(backend.wan_members());
+        let Some(member) = members.find(|member| member.name.as_str() == name) else {
+            return Err(ApiError::Refused(format!("agent: No node found with name '{name}'")));
+        };
+        backend.force_leave(member.name, should_prune)
+    };
+    leaving.await.map_err(ApiError::Refused)?;
     Ok(empty_ok_response())
 }
 
