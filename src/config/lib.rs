@@ -109,6 +109,8 @@ mod acl;
 
 mod acl_rules;
 
+mod acl_templates;
+
 mod acl_translation;
 
 mod build;
@@ -121,6 +123,7 @@ mod consul_dir;
 
 pub use self::acl::{AclConfig, AgentTokens, DownPolicy};
 pub use self::acl_rules::{parse_acl_rules, parse_legacy_acl_rules};
+pub use self::acl_templates::parse_templated_policies;
 pub use self::acl_translation::translate_acl_rules;
 pub use self::body::{BodyDecodeError, check_from_json, service_from_json};
 pub use self::config::{Config, ListenerAddresses, ListenerPorts, RequestLimits};
