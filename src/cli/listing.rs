@@ -17,7 +17,7 @@ pub(super) struct ListingFlags {
     /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Positional arguments, which are ignored or rejected, depending on the command.
+    /// Positional arguments, which are used, ignored or rejected, depending on the command.
     #[arg(hide = true)]
     operands: Vec<String>,
     /// Connection flags.
@@ -45,6 +45,17 @@ impl ListingFlags {
     ) -> Result<AgentClient, CliError> {
         reject_extra_args(&self.operands)?;
         self.open_client(output)
+    }
+
+    /// Creates the client, and returns it with the positional arguments.
+    ///
+    /// # Errors
+    /// Returns an error if the connection flags are invalid.
+    pub(super) fn open_client_with_args(
+        &self,
+        output: &mut Output,
+    ) -> Result<(AgentClient, &[String]), CliError> {
+        Ok((AgentClient::new(&self.client, output)?, self.operands.as_slice()))
     }
 
     /// Prints `result` as JSON or with `render`, depending on `-format`.

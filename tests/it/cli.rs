@@ -50,7 +50,7 @@ mod with_tokens {
     }
 
     each_file! { "tests/cli/acl", "txt", check_transcript,
-        acl login
+        acl login templates token_update
     }
 }
 

@@ -121,6 +121,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "model",
             "platform",
             "signer",
+            "acl",
             "catalog",
             "responder",
             "forward",
@@ -134,6 +135,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
 /// Pairs of a module and the only submodule that it may import from another module.
 const RESTRICTED_IMPORTS: &[(&str, &str)] = &[
     ("forward", "responder::upstream"),
+    ("cli", "acl::PolicyTemplate"),
     ("cli", "catalog::archive"),
     ("cli", "forward::parse_name_servers"),
 ];

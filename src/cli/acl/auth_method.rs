@@ -69,6 +69,9 @@ pub(in crate::cli) struct AuthMethodFlags {
     /// Scope of its tokens: `local` or `global`
     #[arg(long, value_name = "WHERE")]
     token_locality: Option<String>,
+    /// Template for the names of its tokens, such as `sso-${value.name}`
+    #[arg(long, value_name = "TEMPLATE")]
+    token_name_format: Option<String>,
     /// Configuration as JSON, `@FILE`, or `-` for standard input
     #[arg(long, value_name = "JSON")]
     config: Option<String>,
@@ -153,6 +156,7 @@ impl AuthMethodFlags {
         set_field_if_some(&mut method, "Description", self.description.clone());
         set_field_if_some(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
         set_field_if_some(&mut method, "TokenLocality", self.token_locality.clone());
+        set_field_if_some(&mut method, "TokenNameFormat", self.token_name_format.clone());
         if let Some(config) = &self.config {
             let config: Value = serde_json::from_str(&read_file_stdin_or_literal(config)?)
                 .map_err(|error| CliError::Message(format!("Error parsing JSON: {error}")))?;

@@ -1,11 +1,10 @@
 //! Implements `lictor acl binding-rule`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::cli::acl::auth_method::require_flag;
 use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
-use crate::cli::acl::token::AclIdFlags;
 use crate::cli::acl::{
     AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object,
     set_field_if_some,
@@ -25,7 +24,7 @@ pub(in crate::cli) enum BindingRuleCommand {
     #[command(
         after_help = "lictor acl binding-rule delete -id 43cb72df\nlictor acl binding-rule delete -id 43cb72df-9c6f-4315-ac8a-01a9d98155ef"
     )]
-    Delete(AclIdFlags),
+    Delete(BindingRuleIdFlags),
     /// Lists binding rules
     #[command(
         after_help = "lictor acl binding-rule list\nlictor acl binding-rule list -method sso"
@@ -35,12 +34,21 @@ pub(in crate::cli) enum BindingRuleCommand {
     #[command(
         after_help = "lictor acl binding-rule read -id 43cb72df\nlictor acl binding-rule read -id 43cb72df -meta"
     )]
-    Read(AclIdFlags),
+    Read(BindingRuleIdFlags),
     /// Updates a binding rule; omitted fields are unchanged
     #[command(
         after_help = "lictor acl binding-rule update -id 43cb72df -bind-name web\nlictor acl binding-rule update -id 43cb72df -selector 'admins in list.groups'"
     )]
     Update(BindingRuleFlags),
+}
+
+#[derive(Args)]
+pub(in crate::cli) struct BindingRuleIdFlags {
+    /// ID of the binding rule, or a unique prefix
+    #[arg(long)]
+    id: Option<String>,
+    #[command(flatten)]
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
@@ -60,12 +68,15 @@ pub(in crate::cli) struct BindingRuleFlags {
     /// Auth method that the rule belongs to
     #[arg(long, value_name = "NAME")]
     method: Option<String>,
-    /// What to bind: `service`, `node` or `role`; a new rule defaults to `service`
+    /// What to bind: `service` (the default), `node`, `role`, `policy` or `templated-policy`
     #[arg(long, value_name = "TYPE")]
     bind_type: Option<String>,
     /// Name to bind; `${…}` inserts an attribute of the login identity
     #[arg(long, value_name = "NAME")]
     bind_name: Option<String>,
+    /// Variable for a templated policy, such as `name=${value.service}`
+    #[arg(long, value_name = "VARIABLE=VALUE", value_parser = parse_name_variable)]
+    bind_vars: Vec<String>,
     /// Filter that selects the matching logins; all logins by default
     #[arg(long, value_name = "FILTER")]
     selector: Option<String>,
@@ -139,6 +150,12 @@ impl BindingRuleFlags {
         set_field_if_some(&mut rule, "AuthMethod", self.method.clone());
         set_field_if_some(&mut rule, "BindType", self.bind_type.clone());
         set_field_if_some(&mut rule, "BindName", self.bind_name.clone());
+        // Only a templated policy has variables, so a change to another type removes them.
+        if self.bind_type.as_ref().is_some_and(|kind| kind != "templated-policy") {
+            rule.remove("BindVars");
+        }
+        let variables = self.bind_vars.last().map(|name| json!({ "Name": name }));
+        set_field_if_some(&mut rule, "BindVars", variables);
         set_field_if_some(&mut rule, "Selector", self.selector.clone());
         set_field_if_some(&mut rule, "Description", self.description.clone());
         self.listing.print(
@@ -146,6 +163,14 @@ impl BindingRuleFlags {
             output,
             format_binding_rule,
         )
+    }
+}
+
+/// Parses `name=VALUE` and returns the value. No template has another variable.
+fn parse_name_variable(text: &str) -> Result<String, String> {
+    match text.split_once('=') {
+        Some((variable, value)) if variable.eq_ignore_ascii_case("name") => Ok(value.to_owned()),
+        _ => Err("expected `name=VALUE`".to_owned()),
     }
 }
 

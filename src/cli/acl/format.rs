@@ -14,10 +14,22 @@ pub(super) fn format_token(token: &Value) -> String {
 /// Formats a token as text. `is_listed` means that it is an entry of `lictor acl token list`, which
 /// omits the secret.
 fn format_token_entry(token: &Value, is_listed: bool) -> String {
+    let mut text = format_token_header(token, is_listed);
+    write_policy_or_role_links(&mut text, "Policies", token, "");
+    write_policy_or_role_links(&mut text, "Roles", token, "");
+    write_service_and_node_identities(&mut text, token, "");
+    text.trim_end().to_owned()
+}
+
+/// Formats the fields of a token that precede its policies, roles and identities.
+pub(super) fn format_token_header(token: &Value, is_listed: bool) -> String {
     let mut text = String::new();
     write_labeled_field(&mut text, "AccessorID", token, "AccessorID");
     if !is_listed {
         write_labeled_field(&mut text, "SecretID", token, "SecretID");
+    }
+    if !string_field(token, "Name").is_empty() {
+        write_labeled_field(&mut text, "Name", token, "Name");
     }
     write_labeled_field(&mut text, "Description", token, "Description");
     let is_local = token.get("Local").and_then(Value::as_bool).unwrap_or(false);
@@ -44,10 +56,7 @@ fn format_token_entry(token: &Value, is_listed: bool) -> String {
         let _ = writeln!(text, "{:<18}{is_legacy}", "Legacy:");
     }
     write_hash_and_indexes(&mut text, token, "", 18);
-    write_policy_or_role_links(&mut text, "Policies", token, "");
-    write_policy_or_role_links(&mut text, "Roles", token, "");
-    write_service_and_node_identities(&mut text, token, "");
-    text.trim_end().to_owned()
+    text
 }
 
 pub(super) fn format_policy(policy: &Value) -> String {
@@ -122,10 +131,11 @@ pub(super) fn format_auth_method(method: &Value) -> String {
         ("Description", "Description"),
         ("MaxTokenTTL", "MaxTokenTTL"),
         ("TokenLocality", "TokenLocality"),
+        ("TokenNameFormat", "TokenNameFormat"),
     ] {
         let value = string_field(method, key);
         if !value.is_empty() || key == "Description" {
-            let _ = writeln!(text, "{:<15}{value}", format!("{name}:"));
+            let _ = writeln!(text, "{:<14} {value}", format!("{name}:"));
         }
     }
     write_hash_and_indexes(&mut text, method, "", 15);
@@ -165,6 +175,10 @@ fn write_binding_rule_fields(text: &mut String, rule: &Value, indent: &str) {
     for key in ["AuthMethod", "Description", "BindType", "BindName", "Selector"] {
         let _ = writeln!(text, "{indent}{:<14}{}", format!("{key}:"), string_field(rule, key));
     }
+    let name = rule.get("BindVars").map_or("", |variables| string_field(variables, "Name"));
+    if !name.is_empty() {
+        let _ = writeln!(text, "{indent}BindVars:\n{indent} - Name: {name}");
+    }
     write_hash_and_indexes(text, rule, indent, 14);
 }
 
@@ -200,7 +214,7 @@ fn format_go_time(timestamp: &str) -> String {
     timestamp.replacen('T', " ", 1).trim_end_matches('Z').to_owned() + " +0000 UTC"
 }
 
-fn format_datacenters(policy: &Value) -> String {
+pub(super) fn format_datacenters(policy: &Value) -> String {
     let list = policy.get("Datacenters").and_then(Value::as_array).into_iter().flatten();
     list.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -6,6 +6,10 @@ mod auth_method;
 
 mod binding_rule;
 
+mod expanded;
+
+mod grants;
+
 mod missing;
 
 mod policy;
@@ -13,6 +17,8 @@ mod policy;
 mod role;
 
 mod format;
+
+mod templated_policy;
 
 mod token;
 
@@ -41,8 +47,8 @@ pub(super) enum AclCommand {
     /// Manages binding rules, which assign permissions at login
     #[command(subcommand)]
     BindingRule(binding_rule::BindingRuleCommand),
-    /// Creates the initial management token
-    #[command(after_help = "lictor acl bootstrap\nlictor acl bootstrap -explain")]
+    /// Creates the initial management token; a file argument or `-` supplies its secret
+    #[command(after_help = "lictor acl bootstrap -explain\nlictor acl bootstrap ./secret")]
     Bootstrap(BootstrapFlags),
     /// Lists the rules that tokens need before the default policy can be `deny`
     #[command(after_help = "lictor acl missing\nlictor acl missing -id anonymous > anonymous.hcl")]
@@ -55,9 +61,12 @@ pub(super) enum AclCommand {
     Role(role::RoleCommand),
     /// Sets one of the agent's tokens
     #[command(
-        after_help = "lictor acl set-agent-token agent 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f\nlictor acl set-agent-token dns 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f"
+        after_help = "lictor acl set-agent-token agent 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f\nlictor acl set-agent-token dns @dns.token"
     )]
     SetAgentToken(AgentTokenFlags),
+    /// Lists, shows and previews policy templates
+    #[command(subcommand)]
+    TemplatedPolicy(templated_policy::TemplatedPolicyCommand),
     /// Manages tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -87,7 +96,8 @@ pub(super) struct BootstrapFlags {
 
 #[derive(Args)]
 pub(super) struct AgentTokenFlags {
-    /// Token kind (`default`, `agent`, `recovery`, `dns` or `replication`), then the token
+    /// Token kind (`default`, `agent`, `recovery`, `dns`, `replication` or
+    /// `config_file_service_registration`), then the token, `@FILE`, or `-` for standard input
     #[arg(value_name = "KIND TOKEN")]
     words: Vec<String>,
     #[command(flatten)]
@@ -203,6 +213,7 @@ pub(super) fn run(command: &AclCommand, output: &mut Output) -> Result<(), CliEr
         AclCommand::Policy(command) => policy::run(command, output),
         AclCommand::Role(command) => role::run(command, output),
         AclCommand::SetAgentToken(flags) => set_agent_token(flags, output),
+        AclCommand::TemplatedPolicy(command) => templated_policy::run(command, output),
         AclCommand::Token(command) => token::run(command, output),
         AclCommand::TranslateRules(flags) => translate_rules(flags, output),
         AclCommand::Whoami(flags) => whoami(flags, output),
@@ -211,14 +222,32 @@ pub(super) fn run(command: &AclCommand, output: &mut Output) -> Result<(), CliEr
 }
 
 fn bootstrap(flags: &BootstrapFlags, output: &mut Output) -> Result<(), CliError> {
-    let client = flags.listing.open_client(output)?;
-    let request = ApiRequest::put("Failed ACL bootstrapping", "/v1/acl/bootstrap", vec![]);
+    let (client, arguments) = flags.listing.listing.open_client_with_args(output)?;
+    let body = match arguments {
+        [] => Vec::new(),
+        [path] => json!({ "BootstrapSecret": read_secret_file(path)? }).to_string().into_bytes(),
+        _ => return Err(too_many_args_error("0 or 1", arguments.len())),
+    };
+    let request = ApiRequest::put("Failed ACL bootstrapping", "/v1/acl/bootstrap", body);
     let token: Value = client.fetch_json(&request)?;
     flags.listing.print(&token, output, format_token)?;
     if flags.explain {
         output.print_stderr(NEXT_STEPS);
     }
     Ok(())
+}
+
+/// Reads a secret from a file, or from standard input for `-`. An I/O error omits `path`, which may
+/// be the secret itself, passed by mistake.
+fn read_secret_file(path: &str) -> Result<String, CliError> {
+    match file::read_text(OsStr::new(path)) {
+        Ok(text) => Ok(text.trim().to_owned()),
+        Err(CliError::File(error)) => Err(CliError::WithHint {
+            message: format!("Error reading provided token: {}", error.kind()),
+            hint: "name a file that contains the secret, or `-` for standard input".to_owned(),
+        }),
+        Err(error) => Err(error),
+    }
 }
 
 fn whoami(flags: &AclOutputFlags, output: &mut Output) -> Result<(), CliError> {
@@ -236,12 +265,17 @@ fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), C
             hint: "for example `lictor acl set-agent-token agent TOKEN`".to_owned(),
         });
     };
+    let token = match token.strip_prefix('@') {
+        Some(path) => read_secret_file(path)?,
+        None if token == "-" => read_secret_file(token)?,
+        None => token.clone(),
+    };
     let client = AgentClient::new(&flags.client, output)?;
     let context = format!("Failed to set ACL token {kind:?}");
     let path = if kind == "recovery" { "agent_recovery" } else { kind.as_str() };
     let body = json!({ "Token": token }).to_string().into_bytes();
     // Check first, because a new default token can change the caller's own permissions.
-    let warning = agent_token::find_problem(&client, &flags.client, path, token, output);
+    let warning = agent_token::find_problem(&client, &flags.client, path, &token, output);
     client.fetch(&ApiRequest::put(&context, format!("/v1/agent/token/{path}"), body))?;
     output.print_line(&format!("ACL token {kind:?} set successfully"))?;
     if let Some(warning) = warning {
@@ -287,7 +321,7 @@ fn initial_fields_for_update(existing: Value, is_replaced: bool) -> Map<String, 
     }
 }
 
-/// Expands an ID prefix to the full ID.
+/// Expands an ID prefix, or the name of a built-in policy, to the full ID.
 ///
 /// `kind` is the object type, such as `token`. `list` is the request that lists all objects of that
 /// kind.
@@ -303,6 +337,11 @@ fn resolve_id_prefix(
     let id = id.ok_or_else(|| CliError::Message("Must specify the -id parameter".to_owned()))?;
     if id.len() == UUID_CHARS {
         return Ok(id.clone());
+    }
+    let builtin =
+        BUILTIN_POLICIES.iter().find(|(name, _)| kind == "policy" && *name == id.as_str());
+    if let Some((_, builtin_id)) = builtin {
+        return Ok((*builtin_id).to_owned());
     }
     let all: Value = client.fetch_json(list)?;
     let key = if kind == "token" { "AccessorID" } else { "ID" };
@@ -337,31 +376,6 @@ fn read_file_stdin_or_literal(text: &str) -> Result<String, CliError> {
     }
 }
 
-/// Builds the `Policies` or `Roles` list of an ACL object: one `{"ID": …}` for each ID, and one
-/// `{"Name": …}` for each name.
-fn build_policy_or_role_links(ids: &[String], names: &[String]) -> Vec<Value> {
-    let ids = ids.iter().map(|id| json!({ "ID": id }));
-    ids.chain(names.iter().map(|name| json!({ "Name": name }))).collect()
-}
-
-/// Parses a service identity such as `web:dc1,dc2`. Without a datacenter list it applies in all
-/// datacenters.
-fn parse_service_identity(text: &str) -> Value {
-    match text.split_once(':') {
-        None => json!({ "ServiceName": text }),
-        Some((name, datacenters)) => {
-            let datacenters: Vec<&str> = datacenters.split(',').collect();
-            json!({ "ServiceName": name, "Datacenters": datacenters })
-        }
-    }
-}
-
-/// Parses a node identity of the form `NODE:DATACENTER`.
-fn parse_node_identity(text: &str) -> Value {
-    let (name, datacenter) = text.split_once(':').unwrap_or((text, ""));
-    json!({ "NodeName": name, "Datacenter": datacenter })
-}
-
 /// Sets a field, unless `new_value` is `None`.
 fn set_field_if_some(
     object: &mut Map<String, Value>,
@@ -377,6 +391,12 @@ fn set_field_if_some(
 fn set_list_unless_empty(object: &mut Map<String, Value>, key: &str, new_value: Vec<Value>) {
     set_field_if_some(object, key, (!new_value.is_empty()).then_some(new_value));
 }
+
+/// Names and IDs of the policies that exist in every cluster.
+pub(in crate::cli) const BUILTIN_POLICIES: [(&str, &str); 2] = [
+    ("global-management", "00000000-0000-0000-0000-000000000001"),
+    ("builtin/global-read-only", "00000000-0000-0000-0000-000000000002"),
+];
 
 /// Length of a UUID, including hyphens.
 const UUID_CHARS: usize = 36;

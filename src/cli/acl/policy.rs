@@ -122,6 +122,6 @@ fn read_policy(client: &AgentClient, policy: &IdOrNameFlags) -> Result<Value, Cl
     client.fetch_json(&ApiRequest::get("Error reading policy", path))
 }
 
-fn list_policies_request() -> ApiRequest<'static> {
+pub(super) fn list_policies_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the policy list", "/v1/acl/policies")
 }

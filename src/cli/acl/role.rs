@@ -1,13 +1,13 @@
 //! Implements `lictor acl role`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::cli::acl::format::{format_role, format_roles, string_field};
+use crate::cli::acl::grants::{GrantFlags, TemplateUpdateFlags, prepend_existing_list_entries};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, build_policy_or_role_links, delete_acl_object,
-    initial_fields_for_update, parse_node_identity, parse_service_identity, save_acl_object,
-    set_field_if_some, set_list_unless_empty,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, initial_fields_for_update,
+    save_acl_object, set_field_if_some,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
@@ -37,7 +37,7 @@ pub(in crate::cli) enum RoleCommand {
     #[command(
         after_help = "lictor acl role update -name web -policy-name writer\nlictor acl role update -id 4d6fd949-01a7-af81-8b82-a6bf2834bfa9 -description \"the web servers\""
     )]
-    Update(RoleFlags),
+    Update(RoleUpdateFlags),
 }
 
 #[derive(Args)]
@@ -56,69 +56,41 @@ pub(in crate::cli) struct RoleFlags {
     listing: AclOutputFlags,
 }
 
-/// Flags that attach policies and identities to a role or token.
-#[derive(Args)]
-pub(super) struct GrantFlags {
-    /// ID of a policy to attach; may be repeated
-    #[arg(long, value_name = "ID")]
-    policy_id: Vec<String>,
-    /// Name of a policy to attach; may be repeated
-    #[arg(long, value_name = "NAME")]
-    policy_name: Vec<String>,
-    /// Service identity, which lets a service register itself; may be repeated
-    #[arg(long, value_name = "NAME:DATACENTER,…")]
-    service_identity: Vec<String>,
-    /// Node identity, which lets an agent register its node; may be repeated
-    #[arg(long, value_name = "NAME:DATACENTER")]
-    node_identity: Vec<String>,
-    /// Policy template to attach, such as `builtin/service`
-    #[arg(long, value_name = "TEMPLATE")]
-    templated_policy: Option<String>,
-    /// Variable for the policy template, such as `name:web`
-    #[arg(long, value_name = "VARIABLE:VALUE", requires = "templated_policy", value_parser = parse_template_variable)]
-    var: Vec<(String, String)>,
-}
-
-impl GrantFlags {
-    /// Writes the policies and identities given by these flags into `object`, the JSON of a role or
-    /// token.
-    pub(super) fn apply_to_role_or_token(&self, object: &mut Map<String, Value>) {
-        set_list_unless_empty(
-            object,
-            "Policies",
-            build_policy_or_role_links(&self.policy_id, &self.policy_name),
-        );
-        let services =
-            self.service_identity.iter().map(|text| parse_service_identity(text)).collect();
-        set_list_unless_empty(object, "ServiceIdentities", services);
-        let nodes = self.node_identity.iter().map(|text| parse_node_identity(text)).collect();
-        set_list_unless_empty(object, "NodeIdentities", nodes);
-        let templated = self.templated_policy.iter().map(|name| {
-            let variables = self.var.iter().map(|(name, value)| (name.clone(), json!(value)));
-            let variables: Map<String, Value> = variables.collect();
-            json!({ "TemplateName": name, "TemplateVariables": variables })
-        });
-        set_list_unless_empty(object, "TemplatedPolicies", templated.collect());
+impl RoleFlags {
+    /// Sets the fields of `role` for which a flag was given, and adds to its lists.
+    fn apply_to_role(
+        &self,
+        client: &AgentClient,
+        role: &mut Map<String, Value>,
+    ) -> Result<(), CliError> {
+        let existing = role.clone();
+        set_field_if_some(role, "Name", self.role.name.clone());
+        set_field_if_some(role, "Description", self.description.clone());
+        self.grants.apply_to_role_or_token(client, role)?;
+        for key in ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"] {
+            prepend_existing_list_entries(&existing, role, key);
+        }
+        Ok(())
     }
 }
 
-fn parse_template_variable(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once(':').ok_or("expected `:` between variable and value")?;
-    Ok((name.to_owned(), value.to_owned()))
+#[derive(Args)]
+pub(in crate::cli) struct RoleUpdateFlags {
+    #[command(flatten)]
+    common: RoleFlags,
+    #[command(flatten)]
+    templates: TemplateUpdateFlags,
 }
 
 pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         RoleCommand::Create(flags) => {
             let client = flags.listing.open_client(output)?;
-            save_role(
-                &client,
-                "Failed to create new role",
-                "/v1/acl/role",
-                Map::new(),
-                flags,
-                output,
-            )
+            let mut role = Map::new();
+            flags.apply_to_role(&client, &mut role)?;
+            let stored =
+                save_acl_object(&client, "Failed to create new role", "/v1/acl/role", role)?;
+            flags.listing.print(&stored, output, format_role)
         }
         RoleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -133,55 +105,17 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
             let client = flags.listing.open_client(output)?;
             flags.listing.print(&read_role(&client, &flags.object)?, output, format_role)
         }
-        RoleCommand::Update(flags) => {
+        RoleCommand::Update(RoleUpdateFlags { common: flags, templates }) => {
             let client = flags.listing.open_client(output)?;
             let role = read_role(&client, &flags.role)?;
             let path = format!("/v1/acl/role/{}", string_field(&role, "ID"));
-            let role = initial_fields_for_update(role, flags.no_merge);
-            save_role(&client, "Error updating role", &path, role, flags, output)
+            let mut role = initial_fields_for_update(role, flags.no_merge);
+            flags.apply_to_role(&client, &mut role)?;
+            templates.apply_to_role_or_token(&flags.grants, &mut role)?;
+            let stored = save_acl_object(&client, "Error updating role", &path, role)?;
+            flags.listing.print(&stored, output, format_role)
         }
     }
-}
-
-fn save_role(
-    client: &AgentClient,
-    context: &str,
-    path: &str,
-    mut role: Map<String, Value>,
-    flags: &RoleFlags,
-    output: &mut Output,
-) -> Result<(), CliError> {
-    let existing = role.clone();
-    set_field_if_some(&mut role, "Name", flags.role.name.clone());
-    set_field_if_some(&mut role, "Description", flags.description.clone());
-    flags.grants.apply_to_role_or_token(&mut role);
-    for key in ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"] {
-        prepend_existing_list_entries(&existing, &mut role, key);
-    }
-    flags.listing.print(&save_acl_object(client, context, path, role)?, output, format_role)
-}
-
-/// Keeps the stored entries of a list such as `Policies` in an update, by prepending
-/// `existing[key]` to `object[key]` without duplicates.
-///
-/// If both lists have a service identity for the same service, only the one in `object` is kept.
-pub(super) fn prepend_existing_list_entries(
-    existing: &Map<String, Value>,
-    object: &mut Map<String, Value>,
-    key: &str,
-) {
-    let retained = existing.get(key).and_then(Value::as_array);
-    let (Some(retained), Some(Value::Array(list))) = (retained, object.get_mut(key)) else {
-        return;
-    };
-    let service = |identity: &Value| identity.get("ServiceName").cloned();
-    let is_replaced = |entry: &Value| {
-        list.contains(entry)
-            || list.iter().any(|new| service(new).is_some_and(|it| Some(it) == service(entry)))
-    };
-    let retained: Vec<Value> =
-        retained.iter().filter(|entry| !is_replaced(entry)).cloned().collect();
-    list.splice(0..0, retained);
 }
 
 fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Value, CliError> {
@@ -192,6 +126,6 @@ fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Value, CliErr
     decode_json(context, &found)
 }
 
-fn list_roles_request() -> ApiRequest<'static> {
+pub(super) fn list_roles_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the role list", "/v1/acl/roles")
 }

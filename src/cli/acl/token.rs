@@ -3,11 +3,15 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::format::{format_token, format_tokens};
-use crate::cli::acl::role::{GrantFlags, prepend_existing_list_entries};
+use crate::cli::acl::expanded::format_expanded_token;
+use crate::cli::acl::format::{format_token, format_tokens, string_field};
+use crate::cli::acl::grants::{
+    GrantFlags, LinkKind, TemplateUpdateFlags, append_to_list, build_links, parse_node_identities,
+    parse_service_identities, prepend_existing_list_entries,
+};
 use crate::cli::acl::{
-    AclOutputFlags, build_policy_or_role_links, delete_acl_object, resolve_id_prefix,
-    save_acl_object, set_field_if_some, set_list_unless_empty,
+    AclOutputFlags, delete_acl_object, resolve_id_prefix, save_acl_object, set_field_if_some,
+    set_list_unless_empty,
 };
 use crate::cli::client::{AgentClient, ApiRequest, endpoint};
 use crate::cli::error::CliError;
@@ -24,31 +28,36 @@ pub(in crate::cli) enum TokenCommand {
     #[command(
         after_help = "lictor acl token create -description \"web servers\" -policy-name web\nlictor acl token create -service-identity web -expires-ttl 1h"
     )]
-    Create(TokenCreateFlags),
+    Create(Box<TokenCreateFlags>),
     /// Deletes a token
     #[command(
         after_help = "lictor acl token delete -id 52335370\nlictor acl token delete -id 52335370-8a39-474a-6d80-8b77a9a9354c"
     )]
-    Delete(AclIdFlags),
+    Delete(TokenDeleteFlags),
     /// Lists tokens, without their secrets
     #[command(after_help = "lictor acl token list\nlictor acl token list -format json")]
     List(AclOutputFlags),
     /// Shows a token
-    #[command(after_help = "lictor acl token read -id 52335370\nlictor acl token read -self")]
+    #[command(
+        after_help = "lictor acl token read -accessor-id 52335370 -expanded\nlictor acl token read -self"
+    )]
     Read(TokenReadFlags),
     /// Updates a token; omitted fields are unchanged
     #[command(
-        after_help = "lictor acl token update -id 52335370 -policy-name web\nlictor acl token update -id 00000000-0000-0000-0000-000000000002 -policy-name dns"
+        after_help = "lictor acl token update -accessor-id 52335370 -append-policy-name web\nlictor acl token update -id 00000000-0000-0000-0000-000000000002 -policy-name dns"
     )]
-    Update(TokenUpdateFlags),
+    Update(Box<TokenUpdateFlags>),
 }
 
 #[derive(Args)]
 struct TokenFlags {
+    /// Name of the token
+    #[arg(long)]
+    name: Option<String>,
     /// Description of the token
     #[arg(long)]
     description: Option<String>,
-    /// ID of a role to attach; may be repeated
+    /// ID of a role to attach, or a unique prefix; may be repeated
     #[arg(long, value_name = "ID")]
     role_id: Vec<String>,
     /// Name of a role to attach; may be repeated
@@ -60,14 +69,85 @@ struct TokenFlags {
 
 impl TokenFlags {
     /// Sets the fields of `token` for which a flag was given.
-    fn apply_to_token(&self, token: &mut Map<String, Value>) {
+    fn apply_to_token(
+        &self,
+        client: &AgentClient,
+        token: &mut Map<String, Value>,
+    ) -> Result<(), CliError> {
+        set_field_if_some(token, "Name", self.name.clone());
         set_field_if_some(token, "Description", self.description.clone());
-        set_list_unless_empty(
-            token,
-            "Roles",
-            build_policy_or_role_links(&self.role_id, &self.role_name),
-        );
-        self.grants.apply_to_role_or_token(token);
+        let roles = build_links(client, LinkKind::Role, &self.role_id, &self.role_name)?;
+        set_list_unless_empty(token, "Roles", roles);
+        self.grants.apply_to_role_or_token(client, token)
+    }
+}
+
+/// Flags that select a token.
+#[derive(Args)]
+struct AccessorFlags {
+    /// Accessor ID of the token, a unique prefix, or `anonymous`
+    #[arg(long, value_name = "ID")]
+    accessor_id: Option<String>,
+    /// Same as `-accessor-id`
+    #[arg(long)]
+    id: Option<String>,
+}
+
+impl AccessorFlags {
+    /// Returns the full accessor ID. As in Consul, `-accessor-id` takes precedence over `-id`.
+    fn resolve(&self, client: &AgentClient) -> Result<String, CliError> {
+        let id = self.accessor_id.as_ref().or(self.id.as_ref());
+        if id.is_some_and(|id| id == "anonymous") {
+            return Ok(ANONYMOUS_ACCESSOR.to_owned());
+        }
+        resolve_id_prefix(client, "token", &list_tokens_request(), id)
+    }
+}
+
+/// Flags that add to a token's lists. Each conflicts with the flags that replace the same list.
+#[derive(Args)]
+struct AppendFlags {
+    /// ID of a policy to add, or a unique prefix; may be repeated
+    #[arg(long = "append-policy-id", value_name = "ID", conflicts_with_all = ["policy_id", "policy_name"])]
+    policy_ids: Vec<String>,
+    /// Name of a policy to add; may be repeated
+    #[arg(long = "append-policy-name", value_name = "NAME", conflicts_with_all = ["policy_id", "policy_name"])]
+    policy_names: Vec<String>,
+    /// ID of a role to add, or a unique prefix; may be repeated
+    #[arg(long = "append-role-id", value_name = "ID", conflicts_with_all = ["role_id", "role_name"])]
+    role_ids: Vec<String>,
+    /// Name of a role to add; may be repeated
+    #[arg(long = "append-role-name", value_name = "NAME", conflicts_with_all = ["role_id", "role_name"])]
+    role_names: Vec<String>,
+    /// Service identity to add; may be repeated
+    #[arg(
+        long = "append-service-identity",
+        value_name = "NAME:DATACENTER,…",
+        conflicts_with = "service_identity"
+    )]
+    services: Vec<String>,
+    /// Node identity to add; may be repeated
+    #[arg(
+        long = "append-node-identity",
+        value_name = "NAME:DATACENTER",
+        conflicts_with = "node_identity"
+    )]
+    nodes: Vec<String>,
+}
+
+impl AppendFlags {
+    fn apply_to_token(
+        &self,
+        client: &AgentClient,
+        token: &mut Map<String, Value>,
+    ) -> Result<(), CliError> {
+        let policies = build_links(client, LinkKind::Policy, &self.policy_ids, &self.policy_names)?;
+        append_to_list(token, "Policies", policies);
+        let roles = build_links(client, LinkKind::Role, &self.role_ids, &self.role_names)?;
+        append_to_list(token, "Roles", roles);
+        append_to_list(token, "ServiceIdentities", parse_service_identities(&self.services));
+        append_to_list(token, "NodeIdentities", parse_node_identities(&self.nodes));
+        Ok(())
     }
 }
 
@@ -93,9 +173,8 @@ pub(in crate::cli) struct TokenCreateFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenUpdateFlags {
-    /// Accessor ID of the token, or a unique prefix
-    #[arg(long)]
-    id: Option<String>,
+    #[command(flatten)]
+    accessor: AccessorFlags,
     /// Adds to the token's policies instead of replacing them
     #[arg(long)]
     merge_policies: bool,
@@ -111,14 +190,17 @@ pub(in crate::cli) struct TokenUpdateFlags {
     #[command(flatten)]
     token: TokenFlags,
     #[command(flatten)]
+    append: AppendFlags,
+    #[command(flatten)]
+    templates: TemplateUpdateFlags,
+    #[command(flatten)]
     listing: AclOutputFlags,
 }
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenCloneFlags {
-    /// Accessor ID of the token to clone, or a unique prefix
-    #[arg(long)]
-    id: Option<String>,
+    #[command(flatten)]
+    accessor: AccessorFlags,
     /// Description of the new token
     #[arg(long)]
     description: Option<String>,
@@ -126,21 +208,21 @@ pub(in crate::cli) struct TokenCloneFlags {
     listing: AclOutputFlags,
 }
 
-/// Flags of the commands that show or delete a token or binding rule.
 #[derive(Args)]
-pub(in crate::cli) struct AclIdFlags {
-    /// ID of the token or binding rule, or a unique prefix
-    #[arg(long)]
-    pub(super) id: Option<String>,
+pub(in crate::cli) struct TokenDeleteFlags {
     #[command(flatten)]
-    pub(super) listing: AclOutputFlags,
+    accessor: AccessorFlags,
+    #[command(flatten)]
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenReadFlags {
-    /// Accessor ID of the token, or a unique prefix
+    #[command(flatten)]
+    accessor: AccessorFlags,
+    /// Also shows the rules of the token's policies, identities and roles
     #[arg(long)]
-    id: Option<String>,
+    expanded: bool,
     /// Shows the current token
     #[arg(long = "self")]
     own: bool,
@@ -154,34 +236,37 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
         TokenCommand::Create(flags) => create(flags, output),
         TokenCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
-            delete_acl_object(
-                &client,
-                "Token",
-                &resolve_accessor_id(&client, flags.id.as_ref())?,
-                output,
-            )
+            delete_acl_object(&client, "Token", &flags.accessor.resolve(&client)?, output)
         }
         TokenCommand::List(flags) => {
             let client = flags.open_client(output)?;
             flags.print(&client.fetch_json(&list_tokens_request())?, output, format_tokens)
         }
-        TokenCommand::Read(flags) => {
-            let client = flags.listing.open_client(output)?;
-            let accessor = if flags.own {
-                "self".to_owned()
-            } else {
-                resolve_accessor_id(&client, flags.id.as_ref())?
-            };
-            flags.listing.print(&read_token(&client, &accessor)?, output, format_token)
-        }
+        TokenCommand::Read(flags) => read(flags, output),
         TokenCommand::Update(flags) => update(flags, output),
     }
+}
+
+fn read(flags: &TokenReadFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let mut accessor =
+        if flags.own { "self".to_owned() } else { flags.accessor.resolve(&client)? };
+    if !flags.expanded {
+        return flags.listing.print(&read_token(&client, &accessor)?, output, format_token);
+    }
+    if flags.own {
+        // `/v1/acl/token/self` does not expand the token.
+        let own = read_token(&client, &accessor)?;
+        string_field(&own, "AccessorID").clone_into(&mut accessor);
+    }
+    let request = read_token_request(&accessor).with_param("expanded", Some("true".to_owned()));
+    flags.listing.print(&client.fetch_json(&request)?, output, format_expanded_token)
 }
 
 fn create(flags: &TokenCreateFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
     let mut token = Map::new();
-    flags.token.apply_to_token(&mut token);
+    flags.token.apply_to_token(&client, &mut token)?;
     set_field_if_some(&mut token, "AccessorID", flags.accessor.clone());
     set_field_if_some(&mut token, "SecretID", flags.secret.clone());
     set_field_if_some(&mut token, "Local", flags.local.then_some(true));
@@ -192,10 +277,10 @@ fn create(flags: &TokenCreateFlags, output: &mut Output) -> Result<(), CliError>
 
 fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
-    let accessor = resolve_accessor_id(&client, flags.id.as_ref())?;
+    let accessor = flags.accessor.resolve(&client)?;
     let mut token = read_token(&client, &accessor)?.as_object().cloned().unwrap_or_default();
     let existing = token.clone();
-    flags.token.apply_to_token(&mut token);
+    flags.token.apply_to_token(&client, &mut token)?;
     let merged = [
         ("Policies", flags.merge_policies),
         ("Roles", flags.merge_roles),
@@ -205,6 +290,8 @@ fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError>
     for (key, _) in merged.into_iter().filter(|(_, is_merged)| *is_merged) {
         prepend_existing_list_entries(&existing, &mut token, key);
     }
+    flags.append.apply_to_token(&client, &mut token)?;
+    flags.templates.apply_to_role_or_token(&flags.token.grants, &mut token)?;
     let context = format!("Failed to update token {accessor}");
     let stored = save_acl_object(&client, &context, &format!("/v1/acl/token/{accessor}"), token)?;
     flags.listing.print(&stored, output, format_token)
@@ -212,7 +299,7 @@ fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError>
 
 fn clone_token(flags: &TokenCloneFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
-    let accessor = resolve_accessor_id(&client, flags.id.as_ref())?;
+    let accessor = flags.accessor.resolve(&client)?;
     let mut token = Map::new();
     set_field_if_some(&mut token, "Description", flags.description.clone());
     let path = format!("/v1/acl/token/{accessor}/clone");
@@ -221,20 +308,16 @@ fn clone_token(flags: &TokenCloneFlags, output: &mut Output) -> Result<(), CliEr
 }
 
 fn read_token(client: &AgentClient, accessor: &str) -> Result<Value, CliError> {
+    client.fetch_json(&read_token_request(accessor))
+}
+
+fn read_token_request(accessor: &str) -> ApiRequest<'static> {
     let path = format!("/v1/acl/token/{}", endpoint::percent_encode(accessor));
-    client.fetch_json(&ApiRequest::get("Error reading token", path))
+    ApiRequest::get("Error reading token", path)
 }
 
 fn list_tokens_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the token list", "/v1/acl/tokens")
-}
-
-/// Expands an accessor ID prefix, or the name `anonymous`, to the full accessor ID.
-fn resolve_accessor_id(client: &AgentClient, id: Option<&String>) -> Result<String, CliError> {
-    if id.is_some_and(|id| id == "anonymous") {
-        return Ok(ANONYMOUS_ACCESSOR.to_owned());
-    }
-    resolve_id_prefix(client, "token", &list_tokens_request(), id)
 }
 
 /// Accessor ID of the anonymous token, which applies to requests without a token. Consul's guides

@@ -13,6 +13,7 @@ use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::cli::acl::BUILTIN_POLICIES;
 use crate::cli::client::{ApiRequest, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::migration::compare::{
@@ -190,10 +191,10 @@ pub(super) fn collect_acls_for_comparison(
             .get_or_insert_answer(format!("role {}", str_field(&role, "Name")))
             .add(describe_grants(&role));
     }
-    // Skip the built-in policy, whose rules depend on the version.
-    for listed in
-        list("/v1/acl/policies")?.iter().filter(|it| str_field(it, "Name") != "global-management")
-    {
+    // Skip the built-in policies, whose existence and rules depend on the version.
+    let is_builtin =
+        |policy: &Value| BUILTIN_POLICIES.iter().any(|(_, id)| *id == str_field(policy, "ID"));
+    for listed in list("/v1/acl/policies")?.iter().filter(|policy| !is_builtin(policy)) {
         let policy = cluster.get_json(&format!(
             "/v1/acl/policy/{}",
             endpoint::percent_encode(str_field(listed, "ID"))
