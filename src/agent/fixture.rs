@@ -73,6 +73,7 @@ pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefiniti
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        socket_path: String::new(),
         checks: checks.map(with_service).collect(),
         token: String::new(),
     }

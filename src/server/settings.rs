@@ -11,6 +11,7 @@ use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
+use lictor_base::model::node::{SEGMENT_META_KEY, VERSION_META_KEY};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::{AgentTls, ServerCertNames};
@@ -137,9 +138,9 @@ pub(in crate::server) fn node_attributes(
     }
     tagged_addresses.extend(config.tagged_addresses.clone());
     let mut meta = config.node_meta.clone();
-    // Consul agents always set this node meta key, and API clients that read a node and register it
-    // again expect it.
-    meta.entry("consul-network-segment".to_owned()).or_default();
+    // Consul agents always set these node meta keys, and API clients expect them.
+    meta.entry(SEGMENT_META_KEY.to_owned()).or_default();
+    meta.insert(VERSION_META_KEY.to_owned(), CONSUL_VERSION.to_owned());
     NodeAttributes {
         id: identity.id.clone(),
         address: Address::Ip(identity.advertised),

@@ -32,6 +32,24 @@ fn get_json(agent: &TestAgent, path: &str) -> Value {
     serde_json::from_str(&agent.http_ok("GET", path, "")).unwrap()
 }
 
+/// Removes `consul-version` and `ModifyIndex` from the agent's own node. An upgraded agent adds the
+/// former, which raises the latter.
+fn remove_agent_version(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_agent_version),
+        Value::Object(fields) => {
+            if let Some(Value::Object(meta)) = fields.get_mut("Meta")
+                && meta.contains_key("consul-network-segment")
+            {
+                meta.remove("consul-version");
+                fields.remove("ModifyIndex");
+            }
+            fields.values_mut().for_each(remove_agent_version);
+        }
+        _ => {}
+    }
+}
+
 #[test]
 fn data_dirs_of_earlier_versions_open_intact() {
     for format in format_dirs() {
@@ -40,7 +58,12 @@ fn data_dirs_of_earlier_versions_open_intact() {
         tar::Archive::new(GzDecoder::new(packed)).unpack(dir.path()).unwrap();
         let agent = TestAgent::server(&dir.path().join("data")).start();
         for (path, expected) in recorded_responses(&format) {
-            assert_eq!(get_json(&agent, &path), expected, "{}: {path}", format.display());
+            let mut responses = [get_json(&agent, &path), expected];
+            for response in &mut responses {
+                remove_agent_version(response);
+            }
+            let [found, expected] = responses;
+            assert_eq!(found, expected, "{}: {path}", format.display());
         }
     }
 }

@@ -95,6 +95,7 @@ fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<
         ("address", before.address != after.address),
         ("port", before.port != after.port),
         ("ports", before.ports != after.ports),
+        ("socket_path", before.socket_path != after.socket_path),
         ("priority", before.priority != after.priority),
         ("locality", before.locality != after.locality),
         ("meta", before.meta != after.meta),

@@ -90,6 +90,8 @@ pub(crate) struct SyncScope {
     /// Whether to skip a node, service or check that differs only in the fields that the servers
     /// dropped. See [`old_servers`].
     skips_dropped_fields: bool,
+    /// Whether to skip a check that differs only in that the catalog lacks its settings.
+    skips_dropped_settings: bool,
 }
 
 impl SyncScope {
@@ -106,6 +108,7 @@ impl SyncScope {
             checks: checks.chain(local.checks.keys()).cloned().collect(),
             reregistered: BTreeSet::new(),
             skips_dropped_fields: false,
+            skips_dropped_settings: false,
         }
     }
 
@@ -221,7 +224,7 @@ pub(crate) fn plan_sync(
             before.eq_case_sensitive(&service)
                 || (scope.skips_dropped_fields
                     && !scope.reregistered.contains(id)
-                    && old_servers::lacks_only_selection_fields(before, &service))
+                    && old_servers::lacks_only_dropped_fields(before, &service))
         });
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
@@ -302,10 +305,14 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
         kind,
         definition: _,
         has_passed: _,
+        settings,
     } = check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
     let texts = [id.as_str(), name, notes, output, kind];
-    CHECK_FRAME_BYTES + service_id + texts.iter().map(|text| text.len()).sum::<usize>()
+    let settings = settings.as_ref();
+    let settings =
+        settings.map_or(0, |it| SETTINGS_FRAME_BYTES + it.interval.len() + it.timeout.len());
+    CHECK_FRAME_BYTES + service_id + settings + texts.iter().map(|text| text.len()).sum::<usize>()
 }
 
 /// Returns commands that deregister the node's catalog entries that are not registered locally.
@@ -378,6 +385,7 @@ fn to_catalog_service(
         priority: definition.priority,
         locality: definition.locality.clone(),
         ports: definition.ports.clone(),
+        socket_path: definition.socket_path.clone(),
         create_revision: before.map(|before| before.create_revision).unwrap_or_default(),
         modify_revision: before.map(|before| before.modify_revision).unwrap_or_default(),
     }
@@ -395,6 +403,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         kind: definition.probe.kind().to_owned(),
         definition: None,
         has_passed: local.has_passed_before.then_some(true),
+        settings: definition.probe.check_settings(),
     }
 }
 
@@ -412,6 +421,8 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
         && before.notes == after.notes
         && before.kind == after.kind
         && before.definition == after.definition
+        && (before.settings == after.settings
+            || (scope.skips_dropped_settings && before.settings.is_none()))
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()
         && (scope.skips_dropped_fields || !old_servers::lacks_check_history(before, after));
     match (is_same, before.output == after.output) {
@@ -423,6 +434,9 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
 
 /// Upper bound on the encoded size of a check's field names, status and length prefixes.
 const CHECK_FRAME_BYTES: usize = 128;
+
+/// Upper bound on the encoded size of a check's settings, without the interval and the timeout.
+const SETTINGS_FRAME_BYTES: usize = 64;
 
 #[cfg(test)]
 mod tests;

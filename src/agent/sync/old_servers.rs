@@ -1,10 +1,11 @@
-//! Keeps the sync working while a server is too old to store a priority, a locality, named ports or
-//! check history.
+//! Keeps the sync working while a server is too old to store a priority, a locality, named ports, a
+//! socket path, check history or check settings.
 //!
-//! An old server ignores these fields. An upgraded server drops a locality and check history, and
-//! refuses the other two, so the agent registers the service again without them. In each case the
+//! An old server ignores these fields. An upgraded server refuses a priority and named ports, so
+//! the agent registers the service again without them, and drops the others. In each case the
 //! catalog differs from the local state after a successful write. The agent then rewrites the
-//! affected entries only once per `RETRY_INTERVAL`, until the servers store the fields.
+//! affected entries only once per `RETRY_INTERVAL`, until the servers store the fields. Almost
+//! every check has settings, so they have the longer `SETTINGS_RETRY_INTERVAL`.
 
 use std::time::Duration;
 
@@ -19,12 +20,21 @@ use lictor_state::catalog::{Command, View};
 pub(crate) struct DroppedFields {
     /// The time of the next full sync that sends the fields again. `None` if none were dropped.
     retry_at: Option<Now>,
+    /// Until this time, missing check settings alone cause no write. The first periodic full sync
+    /// after it sends them again.
+    settings_retry_at: Option<Now>,
     has_warned: bool,
+    has_warned_of_socket_path: bool,
 }
 
 impl DroppedFields {
     pub(super) fn retry_at(&self) -> Option<Now> {
         self.retry_at
+    }
+
+    /// Returns whether the servers recently dropped the settings of a check.
+    pub(super) fn should_skip_check_settings(&self, now: Now) -> bool {
+        self.settings_retry_at.is_some_and(|retry_at| now < retry_at)
     }
 
     /// Cancels the retry, because a full sync is about to send all fields.
@@ -40,6 +50,23 @@ impl DroppedFields {
         };
         if written.checks.iter().any(lacks_history) {
             self.retry_at.get_or_insert(now.after(RETRY_INTERVAL));
+        }
+        let lacks_settings = |check: &CheckRegistration| {
+            check.settings.is_some()
+                && entry.checks.get(&check.id).is_some_and(|stored| stored.settings.is_none())
+        };
+        if !self.should_skip_check_settings(now) && written.checks.iter().any(lacks_settings) {
+            self.settings_retry_at = Some(now.after(SETTINGS_RETRY_INTERVAL));
+        }
+        let stored = written.service.as_ref().and_then(|service| entry.services.get(&service.id));
+        if written.has_socket_path() && stored.is_some_and(|it| it.socket_path.is_empty()) {
+            self.retry_at.get_or_insert(now.after(RETRY_INTERVAL));
+            if !std::mem::replace(&mut self.has_warned_of_socket_path, true) {
+                tracing::warn!(
+                    "the catalog cannot store `socket_path` until every server is known to run \
+                     lictor 0.6.0 or newer; the service is registered without it"
+                );
+            }
         }
         let is_stored = match &written.service {
             Some(service) => {
@@ -64,7 +91,11 @@ impl DroppedFields {
 pub(super) fn registration_with_new_fields(command: &Command) -> Option<Box<Registration>> {
     let Command::Register(registration) = command else { return None };
     let has_history = registration.checks.iter().any(|check| check.has_passed.is_some());
-    (has_history || registration.has_selection_fields()).then(|| registration.clone())
+    let has_new_fields = has_history
+        || registration.has_selection_fields()
+        || registration.has_socket_path()
+        || registration.has_check_settings();
+    has_new_fields.then(|| registration.clone())
 }
 
 /// Returns a command that registers the service without its selection fields, or `None` if the
@@ -89,8 +120,11 @@ pub(super) fn with_only_checks(registration: &Registration) -> Option<Command> {
 }
 
 /// Returns whether `stored` is the form in which an old server stores `desired`.
-pub(super) fn lacks_only_selection_fields(stored: &Service, desired: &Service) -> bool {
-    let mut desired = desired.clone();
+pub(super) fn lacks_only_dropped_fields(stored: &Service, desired: &Service) -> bool {
+    let mut desired = Service { socket_path: String::new(), ..desired.clone() };
+    if stored.eq_case_sensitive(&desired) {
+        return true;
+    }
     desired.clear_selection_fields();
     stored.eq_case_sensitive(&desired)
 }
@@ -101,3 +135,5 @@ pub(super) fn lacks_check_history(stored: &Check, desired: &CheckRegistration) -
 }
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(900);

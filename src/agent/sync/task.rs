@@ -270,6 +270,8 @@ impl CatalogSyncer {
             lock(&self.dropped_fields).cancel_retry();
         }
         scope.skips_dropped_fields = lock(&self.dropped_fields).retry_at().is_some();
+        scope.skips_dropped_settings =
+            lock(&self.dropped_fields).should_skip_check_settings(self.clock.now());
         let desired = DesiredState {
             node: &self.options.node,
             node_info: &self.options.node_info,

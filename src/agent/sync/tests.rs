@@ -194,6 +194,7 @@ fn encoded_size_estimate_is_upper_bound() {
         kind: "maintenance".to_owned(),
         definition: None,
         has_passed: None,
+        settings: None,
     };
     let bytes = rmp_serde::to_vec_named(&state).unwrap().len();
     assert!(bytes <= encoded_size_max(&state), "{bytes}");
@@ -225,6 +226,7 @@ fn leader_owned_entries_are_not_removed() {
         kind: String::new(),
         definition: None,
         has_passed: None,
+        settings: None,
     };
     let meta = [("raft_version".to_owned(), "3".to_owned())].into();
     let leaders = ServiceDefinition { meta, ..service("consul", Vec::new()) };

@@ -1,5 +1,6 @@
 //! Serializes health checks, both from the catalog and from the local agent.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use serde::Serialize;
 
-use crate::json::non_empty_map;
 use crate::json::service::TagsJson;
+use crate::json::{non_empty_list, non_empty_map};
 use lictor_agent::{LocalCheck, LocalView};
 
 #[derive(Serialize)]
@@ -33,6 +34,12 @@ pub(crate) struct CheckJson<'a> {
     service_tags: TagsJson<'a>,
     /// The kind of probe, such as `http` or `ttl`.
     r#type: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    interval: Cow<'a, str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    timeout: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exposed_port: Option<u16>,
     /// How to run the check (URL, interval, etc.), if that was given in a catalog registration.
     /// Empty for checks that an agent runs.
     definition: CheckDefinitionJson<'a>,
@@ -42,7 +49,7 @@ pub(crate) struct CheckJson<'a> {
 
 impl<'a> CheckJson<'a> {
     pub(crate) fn new(check: &'a Check) -> Self {
-        let service = check.service.as_ref();
+        let (service, settings) = (check.service.as_ref(), check.settings.as_deref());
         Self {
             node: check.node.as_str(),
             check_id: check.id.as_str(),
@@ -54,6 +61,9 @@ impl<'a> CheckJson<'a> {
             service_name: service.map_or("", |service| service.name.as_str()),
             service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
             r#type: &check.kind,
+            interval: Cow::Borrowed(settings.map_or("", |settings| &*settings.interval)),
+            timeout: Cow::Borrowed(settings.map_or("", |settings| &*settings.timeout)),
+            exposed_port: settings.map(|settings| settings.exposed_port).filter(|port| *port != 0),
             definition: CheckDefinitionJson::new(check.definition.as_deref()),
             create_index: check.create_revision,
             modify_index: check.modify_revision,
@@ -68,6 +78,7 @@ impl<'a> CheckJson<'a> {
         let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
         let service = definition.service_id.as_ref().and_then(|id| local.services.get(id));
         let service = service.map(|service| &*service.definition);
+        let settings = definition.probe.check_settings().unwrap_or_default();
         Self {
             node,
             check_id: id,
@@ -79,6 +90,9 @@ impl<'a> CheckJson<'a> {
             service_name: service.map_or("", |service| service.name.as_str()),
             service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
             r#type: if is_maintenance { "maintenance" } else { definition.probe.kind() },
+            interval: Cow::Owned(String::from(&*settings.interval)),
+            timeout: Cow::Owned(String::from(&*settings.timeout)),
+            exposed_port: None,
             definition: CheckDefinitionJson::default(),
             create_index: Revision(0),
             modify_index: Revision(0),
@@ -113,6 +127,41 @@ struct CheckDefinitionJson<'a> {
     /// The address that a TCP check connects to.
     #[serde(rename = "TCP", skip_serializing_if = "str::is_empty")]
     tcp: &'a str,
+    #[serde(rename = "TLSServerName", skip_serializing_if = "str::is_empty")]
+    tls_server_name: &'a str,
+    #[serde(rename = "DisableRedirects", skip_serializing_if = "std::ops::Not::not")]
+    disable_redirects: bool,
+    #[serde(rename = "TCPUseTLS", skip_serializing_if = "std::ops::Not::not")]
+    tcp_use_tls: bool,
+    #[serde(rename = "UDP", skip_serializing_if = "str::is_empty")]
+    udp: &'a str,
+    #[serde(rename = "H2PING", skip_serializing_if = "str::is_empty")]
+    h2ping: &'a str,
+    #[serde(rename = "H2PingUseTLS", skip_serializing_if = "std::ops::Not::not")]
+    h2ping_use_tls: bool,
+    #[serde(rename = "GRPC", skip_serializing_if = "str::is_empty")]
+    grpc: &'a str,
+    #[serde(rename = "GRPCUseTLS", skip_serializing_if = "std::ops::Not::not")]
+    grpc_use_tls: bool,
+    #[serde(rename = "OSService", skip_serializing_if = "str::is_empty")]
+    os_service: &'a str,
+    #[serde(rename = "ScriptArgs", skip_serializing_if = "Option::is_none")]
+    script_args: Option<&'a [String]>,
+    #[serde(rename = "DockerContainerID", skip_serializing_if = "str::is_empty")]
+    docker_container_id: &'a str,
+    #[serde(rename = "Shell", skip_serializing_if = "str::is_empty")]
+    shell: &'a str,
+    #[serde(rename = "AliasNode", skip_serializing_if = "str::is_empty")]
+    alias_node: &'a str,
+    #[serde(rename = "AliasService", skip_serializing_if = "str::is_empty")]
+    alias_service: &'a str,
+    #[serde(rename = "SessionName", skip_serializing_if = "str::is_empty")]
+    session_name: &'a str,
+    /// In nanoseconds, unlike the other durations, as in Consul.
+    #[serde(rename = "TTL", skip_serializing_if = "Option::is_none")]
+    ttl: Option<u64>,
+    #[serde(rename = "OutputMaxSize", skip_serializing_if = "Option::is_none")]
+    output_bytes_max: Option<u64>,
 }
 
 impl<'a> CheckDefinitionJson<'a> {
@@ -130,6 +179,23 @@ impl<'a> CheckDefinitionJson<'a> {
             method: &definition.method,
             body: &definition.body,
             tcp: &definition.tcp,
+            tls_server_name: &definition.tls_server_name,
+            disable_redirects: definition.disable_redirects,
+            tcp_use_tls: definition.tcp_use_tls,
+            udp: &definition.udp,
+            h2ping: &definition.h2ping,
+            h2ping_use_tls: definition.h2ping_use_tls,
+            grpc: &definition.grpc,
+            grpc_use_tls: definition.grpc_use_tls,
+            os_service: &definition.os_service,
+            script_args: non_empty_list(&definition.script_args),
+            docker_container_id: &definition.docker_container_id,
+            shell: &definition.shell,
+            alias_node: &definition.alias_node,
+            alias_service: &definition.alias_service,
+            session_name: &definition.session_name,
+            ttl: u64::try_from(definition.ttl.as_nanos()).ok().filter(|nanos| *nanos != 0),
+            output_bytes_max: Some(definition.output_bytes_max).filter(|bytes| *bytes != 0),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lictor_base::model::address::{Address, AddressError};
-use lictor_base::model::check::ExternalCheckDefinition;
+use lictor_base::model::check::{CheckSettings, ExternalCheckDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECKS_MAX, META_ENTRIES_MAX, NAME_BYTES_MAX};
 use lictor_base::model::locality::Locality;
@@ -200,6 +200,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         priority: map_err_to_invalid_input(priority, "Priority")?.unwrap_or_default(),
         locality: parse_locality(object)?,
         ports,
+        socket_path: get_str_lenient(object, "SocketPath").to_owned(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
@@ -314,6 +315,11 @@ pub(crate) fn parse_check(
         kind: parse_check_type(object, definition.as_ref())?,
         definition: (external != ExternalCheckDefinition::default()).then(|| Box::new(external)),
         has_passed: None,
+        settings: CheckSettings::new(
+            get_str_lenient(object, "Interval"),
+            get_str_lenient(object, "Timeout"),
+            object.get_u64("ExposedPort").ok().and_then(|it| it.try_into().ok()).unwrap_or(0),
+        ),
     })
 }
 
@@ -327,16 +333,21 @@ fn parse_check_type(
         return Ok(input.to_owned());
     }
     let Some(definition) = definition else { return Ok(String::new()) };
-    for (key, kind) in [("HTTP", "http"), ("TCP", "tcp"), ("TTL", "ttl")] {
+    for (key, kind) in [("HTTP", "http"), ("TCP", "tcp")] {
         if !definition.get_str(key)?.is_empty() {
             return Ok(kind.to_owned());
         }
     }
-    Ok(String::new())
+    // Responses have the TTL in nanoseconds, and clients write them back.
+    let has_ttl = match definition.get_u64("TTL") {
+        Ok(nanos) => nanos != 0,
+        Err(_) => !definition.get_str("TTL")?.is_empty(),
+    };
+    Ok(if has_ttl { "ttl".to_owned() } else { String::new() })
 }
 
-/// Parses the supported fields of a check definition. Unknown fields are ignored, because newer
-/// Consul versions have more.
+/// Parses a check definition. Unknown fields are ignored, because clients send fields of agent
+/// checks too.
 fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefinition, ApiError> {
     let mut header = BTreeMap::new();
     for (header_name, values) in
@@ -352,6 +363,9 @@ fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefini
             .insert(header_name.clone(), values.iter().map(text).collect::<Result<_, ApiError>>()?);
     }
     validate_entry_count("Header", header.len())?;
+    let string = |key: &str| get_str_lenient(object, key).to_owned();
+    let flag = |key: &str| object.get_bool(key).unwrap_or_default();
+    let script_args = object.get_str_list("ScriptArgs").unwrap_or_default();
     Ok(ExternalCheckDefinition {
         http: object.get_str("HTTP")?.to_owned(),
         tls_skip_verify: object.get_bool("TLSSkipVerify")?,
@@ -363,7 +377,30 @@ fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefini
         timeout: object.get_duration("Timeout")?,
         deregister_after: object.get_duration("DeregisterCriticalServiceAfter")?,
         status: String::new(),
+        tls_server_name: string("TLSServerName"),
+        disable_redirects: flag("DisableRedirects"),
+        tcp_use_tls: flag("TCPUseTLS"),
+        udp: string("UDP"),
+        h2ping: string("H2PING"),
+        h2ping_use_tls: flag("H2PingUseTLS"),
+        grpc: string("GRPC"),
+        grpc_use_tls: flag("GRPCUseTLS"),
+        os_service: string("OSService"),
+        script_args: script_args.into_iter().map(str::to_owned).collect(),
+        docker_container_id: string("DockerContainerID"),
+        shell: string("Shell"),
+        alias_node: string("AliasNode"),
+        alias_service: string("AliasService"),
+        session_name: string("SessionName"),
+        ttl: object.get_duration("TTL").unwrap_or_default(),
+        output_bytes_max: object.get_u64("OutputMaxSize").unwrap_or_default(),
     })
+}
+
+/// Returns a string field, or `""` if it has another type. Used for the fields in which versions
+/// before 0.6.0 accept any value.
+fn get_str_lenient<'a>(object: &JsonObject<'a>, key: &str) -> &'a str {
+    object.get_str(key).unwrap_or_default()
 }
 
 fn validate_entry_count(key: &str, count: usize) -> Result<(), ApiError> {

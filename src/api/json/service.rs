@@ -174,6 +174,8 @@ pub(crate) struct ServiceJson<'a> {
     port: u16,
     #[serde(skip_serializing_if = "PortsJson::is_empty")]
     ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
     #[serde(skip_serializing_if = "Priority::is_default")]
     priority: Priority,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,6 +202,7 @@ impl<'a> ServiceJson<'a> {
             meta: &service.meta,
             port: service.port,
             ports: PortsJson(&service.ports),
+            socket_path: &service.socket_path,
             priority: service.priority,
             locality: service.locality.as_deref().map(LocalityJson::new),
             weights: WeightsJson::new(service.weights),
@@ -240,6 +243,8 @@ pub(crate) struct CatalogServiceJson<'a> {
     service_port: u16,
     #[serde(skip_serializing_if = "PortsJson::is_empty")]
     service_ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    service_socket_path: &'a str,
     #[serde(skip_serializing_if = "Priority::is_default")]
     service_priority: Priority,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -273,6 +278,7 @@ impl<'a> CatalogServiceJson<'a> {
             service_meta: &service.meta,
             service_port: service.port,
             service_ports: PortsJson(&service.ports),
+            service_socket_path: &service.socket_path,
             service_priority: service.priority,
             service_locality: service.locality.as_deref().map(LocalityJson::new),
             service_enable_tag_override: service.enable_tag_override,
@@ -329,6 +335,8 @@ pub(crate) struct AgentServiceJson<'a> {
     port: u16,
     #[serde(skip_serializing_if = "PortsJson::is_empty")]
     ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
     #[serde(skip_serializing_if = "Priority::is_default")]
     priority: Priority,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -366,6 +374,7 @@ impl<'a> AgentServiceJson<'a> {
             meta: &service.meta,
             port: service.port,
             ports: PortsJson(&service.ports),
+            socket_path: &service.socket_path,
             priority: service.priority,
             locality: service.locality.as_deref().or(agent_locality).map(LocalityJson::new),
             address: ServiceAddressJson(service.address.as_ref()),

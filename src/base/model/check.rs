@@ -1,6 +1,7 @@
 //! Defines a health check and its latest result, as stored in the catalog.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,8 @@ pub struct Check {
     /// instead of an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Arc<CheckSettings>>,
     /// Whether this critical check was passing or warning earlier. Always `false` for other checks;
     /// use [`Check::has_passed`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -110,6 +113,29 @@ impl Check {
     }
 }
 
+/// The `Interval`, `Timeout` and `ExposedPort` of a check. They are informational: the catalog
+/// returns them as registered, and they affect neither DNS nor the result of any command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CheckSettings {
+    /// A Go duration such as `10s`; empty if unset. As in Consul, it is not validated.
+    pub interval: Box<str>,
+    /// Has the same format as `interval`.
+    pub timeout: Box<str>,
+    /// The port on which a service mesh proxy exposes the check; 0 if unset.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exposed_port: u16,
+}
+
+impl CheckSettings {
+    /// Returns `None` if no field is set.
+    #[must_use]
+    pub fn new(interval: &str, timeout: &str, exposed_port: u16) -> Option<Arc<Self>> {
+        let settings = Self { interval: interval.into(), timeout: timeout.into(), exposed_port };
+        (!is_default(&settings)).then(|| Arc::new(settings))
+    }
+}
+
 /// A check definition registered for an external monitor such as consul-esm. The catalog only
 /// stores it. Checks that an agent runs itself do not use this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +159,72 @@ pub struct ExternalCheckDefinition {
     /// The registered status if it is not `passing`, `warning` or `critical`; otherwise empty. As
     /// in Consul, such a status is treated as `warning`.
     pub status: String,
+    /// The name to send as SNI and to verify, instead of the target host.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tls_server_name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub disable_redirects: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub tcp_use_tls: bool,
+    /// Target of a UDP check, as `host:port`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub udp: String,
+    /// Target of an HTTP/2 PING check, as `host:port`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub h2ping: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub h2ping_use_tls: bool,
+    /// Target of a gRPC check, as `host:port` or `host:port/service`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grpc: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub grpc_use_tls: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub os_service: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub script_args: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub docker_container_id: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub shell: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub alias_node: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub alias_service: String,
+    /// The name of the sessions whose existence a check of type `session` reports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub session_name: String,
+    /// Zero if unset.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ttl: Duration,
+    /// 0 if unset.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output_bytes_max: u64,
+}
+
+impl ExternalCheckDefinition {
+    /// Returns whether the definition sets a field that servers before version 0.6.0 cannot store.
+    #[must_use]
+    pub fn has_extended_fields(&self) -> bool {
+        let base_fields = Self {
+            http: self.http.clone(),
+            tls_skip_verify: self.tls_skip_verify,
+            header: self.header.clone(),
+            method: self.method.clone(),
+            body: self.body.clone(),
+            tcp: self.tcp.clone(),
+            interval: self.interval,
+            timeout: self.timeout,
+            deregister_after: self.deregister_after,
+            status: self.status.clone(),
+            ..Self::default()
+        };
+        *self != base_fields
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The service instance that a check belongs to. The catalog updates the name and tags here

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
+use crate::model::check::CheckSettings;
 use crate::model::health::HealthStatus;
 use crate::model::locality::Locality;
 use crate::model::mesh::MeshConfig;
@@ -16,7 +17,7 @@ use crate::model::named_port::NamedPorts;
 use crate::model::node::Meta;
 use crate::model::number::{Priority, Weights};
 use crate::model::service::TaggedAddress;
-use crate::model::time::Now;
+use crate::model::time::{GoDuration, Now};
 
 /// A service as defined in a configuration file or through the agent API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +54,9 @@ pub struct ServiceDefinition {
     /// If there are named ports, `port` holds the default one.
     #[serde(default, skip_serializing_if = "NamedPorts::is_empty")]
     pub ports: NamedPorts,
+    /// The Unix socket on which the instance listens; empty if it has none. DNS ignores it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub socket_path: String,
     /// The service's checks, each with [`CheckDefinition::service_id`] set to this service. A
     /// check's ID defaults to `service:<id>` if it is the only one, and otherwise to
     /// `service:<id>:<n>`, counting from 1.
@@ -280,6 +284,13 @@ impl Probe {
     pub fn alias_target(&self) -> Option<(Option<&NodeName>, Option<&ServiceId>)> {
         let Self::Alias { node, service } = self else { return None };
         Some((node.as_ref(), service.as_ref()))
+    }
+
+    /// Returns the interval and timeout in the form that the catalog and the API report.
+    #[must_use]
+    pub fn check_settings(&self) -> Option<Arc<CheckSettings>> {
+        let ProbeTiming { interval, timeout } = self.timing()?;
+        CheckSettings::new(&GoDuration(interval).to_string(), &GoDuration(timeout).to_string(), 0)
     }
 
     /// Returns the interval and timeout, or `None` if the probe does not run periodically.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::model::limits::{META_ENTRIES_MAX, META_KEY_BYTES_MAX, META_VALUE_BYTES_MAX};
-use crate::model::node::Meta;
+use crate::model::node::{Meta, SEGMENT_META_KEY, VERSION_META_KEY};
 use crate::model::redact::{HIDDEN, redact};
 use crate::model::secret_name::is_secret_name;
 
@@ -78,7 +78,10 @@ fn validate_keys_and_sizes(
     meta: Meta,
     key_error: impl Fn(&str) -> Option<MetaPairError>,
 ) -> Result<Meta, MetaError> {
-    if META_ENTRIES_MAX < meta.len() {
+    // Agents add these keys themselves, so a client must be able to write back a node that has the
+    // maximum number of other keys.
+    let is_automatic = |key: &str| [SEGMENT_META_KEY, VERSION_META_KEY].contains(&key);
+    if META_ENTRIES_MAX < meta.keys().filter(|key| !is_automatic(key)).count() {
         return Err(MetaError::TooMany);
     }
     for (key, value) in &meta {

@@ -14,6 +14,12 @@ use crate::model::number::Revision;
 /// deterministic.
 pub type Meta = BTreeMap<String, String>;
 
+/// The node metadata key for the agent's network segment, which is always empty.
+pub const SEGMENT_META_KEY: &str = "consul-network-segment";
+
+/// The node metadata key for the Consul version that the agent reports. DNS omits it.
+pub const VERSION_META_KEY: &str = "consul-version";
+
 /// A host in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {

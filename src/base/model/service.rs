@@ -123,6 +123,9 @@ pub struct Service {
     /// If there are named ports, `port` holds the default one.
     #[serde(default, skip_serializing_if = "NamedPorts::is_empty")]
     pub ports: NamedPorts,
+    /// The Unix socket on which the instance listens; empty if it has none. DNS ignores it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub socket_path: String,
     #[serde(default)]
     pub create_revision: Revision,
     #[serde(default)]

@@ -78,6 +78,13 @@ impl DumpedNode {
     }
 }
 
+/// Returns whether `copy` is an up-to-date copy of the check `original`.
+pub(super) fn is_same_check(original: &Value, copy: &Value) -> bool {
+    let compared = |check| select_non_empty_fields(check, COMPARED_CHECK_FIELDS);
+    let has_type = original.get("Type").is_none_or(|kind| copy.get("Type") == Some(kind));
+    has_type && compared(original) == compared(copy)
+}
+
 /// Returns a service in the form in which lictor reports it after a registration.
 fn normalize_service(service: &Value) -> Value {
     let mut service = service.clone();
@@ -126,6 +133,12 @@ fn is_empty(value: &Value) -> bool {
 }
 
 const SERVICE_FIELDS: &str = "ID Service Tags Address TaggedAddresses Meta Port Weights \
-                              EnableTagOverride Kind Proxy Connect Ports Locality";
+                              EnableTagOverride Kind Proxy Connect Ports Locality SocketPath";
 
-const CHECK_FIELDS: &str = "CheckID Name Status Notes Output ServiceID Definition";
+const CHECK_FIELDS: &str =
+    "CheckID Name Status Notes Output ServiceID Type Interval Timeout ExposedPort Definition";
+
+/// The fields in which a copy must equal the original check. The new cluster infers a missing
+/// `Type`, and drops `Interval`, `Timeout` and `ExposedPort` while a server is older than version
+/// 0.6.0, so comparing those would rewrite the check forever.
+const COMPARED_CHECK_FIELDS: &str = "CheckID Name Status Notes Output ServiceID Definition";

@@ -48,6 +48,9 @@ pub(super) struct RegisterFlags {
     /// Port of the service
     #[arg(long)]
     port: Option<u16>,
+    /// Unix socket on which the service listens
+    #[arg(long, value_name = "PATH")]
+    socket: Option<String>,
     /// Priority in DNS; the lowest number is preferred, and the default is 1
     #[arg(long)]
     priority: Option<u16>,
@@ -178,6 +181,7 @@ fn registration_body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Val
         ("ID", flags.id.as_ref().map(|id| json!(id))),
         ("Address", flags.address.as_ref().map(|address| json!(address))),
         ("Port", flags.port.map(|port| json!(port))),
+        ("SocketPath", flags.socket.as_ref().map(|path| json!(path))),
         ("Priority", flags.priority.map(|priority| json!(priority))),
         ("Tags", (!flags.tag.is_empty()).then(|| json!(flags.tag))),
         ("Meta", (!flags.meta.is_empty()).then(|| json!(split_key_value_pairs(&flags.meta)))),

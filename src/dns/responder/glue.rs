@@ -15,7 +15,7 @@ use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::{Answer, AnswerOrder};
 use crate::responder::record::{
-    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, format_meta_entry,
+    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, format_meta_entry, published_meta,
 };
 use crate::responder::wire_name::WireName;
 
@@ -102,7 +102,7 @@ pub(super) fn node_meta_fits_srv_answer(meta: &Meta) -> bool {
         2 * (key.len() + value.len()) < TXT_BYTES_MAX
             || format_meta_entry(key, value).len() <= TXT_BYTES_MAX
     };
-    !meta.is_empty() && meta.iter().all(is_short)
+    published_meta(meta).next().is_some() && published_meta(meta).all(is_short)
 }
 
 fn srv_target(record: &AnswerRecord) -> Option<WireName> {

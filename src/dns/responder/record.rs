@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, SRV, TXT};
 use hickory_proto::rr::{Name, RData};
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::node::Meta;
+use lictor_base::model::node::{Meta, VERSION_META_KEY};
 use lictor_base::model::number::{Priority, Ttl};
 use smallvec::{SmallVec, smallvec};
 
@@ -161,7 +161,7 @@ pub(super) fn prepend_label(label: &str, suffix: &WireName) -> Option<WireName> 
 /// Converts each metadata entry to a TXT record of the form `KEY=VALUE` (RFC 1464). If the key
 /// starts with `rfc1035-`, the record has only the value.
 pub(super) fn meta_to_txt(meta: &Meta) -> impl Iterator<Item = RData> {
-    meta.iter().filter_map(|(key, value)| {
+    published_meta(meta).filter_map(|(key, value)| {
         let text = format_meta_entry(key, value);
         // RFC 1035 §3.3.14: split long text, since one TXT string holds at most 255 bytes.
         let strings = match text.as_bytes() {
@@ -170,6 +170,12 @@ pub(super) fn meta_to_txt(meta: &Meta) -> impl Iterator<Item = RData> {
         };
         TXT::try_new(strings.into_iter()).ok().map(RData::TXT)
     })
+}
+
+/// Returns the entries of a node's metadata that DNS publishes. The version is omitted, because it
+/// would enlarge every response and reveal the version to clients without a token.
+pub(super) fn published_meta(meta: &Meta) -> impl Iterator<Item = (&String, &String)> {
+    meta.iter().filter(|(key, _)| *key != VERSION_META_KEY)
 }
 
 /// Formats one entry for [`meta_to_txt`].

@@ -40,6 +40,7 @@ pub(super) fn test_service(name: &str) -> Service {
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        socket_path: String::new(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     }

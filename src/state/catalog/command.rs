@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::address::Address;
-use lictor_base::model::check::ExternalCheckDefinition;
+use lictor_base::model::check::{CheckSettings, ExternalCheckDefinition};
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::enrolment::Digest;
 use lictor_base::model::health::HealthStatus;
@@ -49,6 +49,18 @@ impl Registration {
     pub fn has_selection_fields(&self) -> bool {
         self.node_info.as_ref().is_some_and(|node| node.locality.is_some())
             || self.service.as_ref().is_some_and(Service::has_selection_fields)
+    }
+
+    /// Returns whether the registration has a service with a socket path.
+    #[must_use]
+    pub fn has_socket_path(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| !service.socket_path.is_empty())
+    }
+
+    /// Returns whether any check has an interval, a timeout or an exposed port.
+    #[must_use]
+    pub fn has_check_settings(&self) -> bool {
+        self.checks.iter().any(|check| check.settings.is_some())
     }
 
     pub(in crate::catalog) fn describe(&self) -> String {
@@ -100,6 +112,9 @@ pub struct CheckRegistration {
     /// records nothing, like a server before version 0.4.0. See [`Command::track_check_history`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_passed: Option<bool>,
+    /// Dropped while a server is older than version 0.6.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Arc<CheckSettings>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -232,6 +247,9 @@ pub struct CommitRestore {
     /// Whether the restored checks keep `has_passed_before`. See [`Command::track_check_history`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_check_history: bool,
+    /// Whether the restored checks keep their [`CheckSettings`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_check_settings: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -19,8 +19,8 @@ use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExcerptKey {
-    /// All instances of a service, with their nodes and checks. Check output, notes and definitions
-    /// are omitted.
+    /// All instances of a service, with their nodes and checks. Check output, notes, definitions
+    /// and settings are omitted.
     Service(ServiceName),
     /// A node with all its services and checks.
     Node(NodeName),
@@ -161,13 +161,18 @@ fn node_with_services_and_checks(entry: &Arc<NodeEntry>) -> NodeExcerpt {
     }
 }
 
-/// Strips a check's output, notes and definition. They make up most of its size, and only users and
-/// the node's own agent read them.
+/// Strips a check's output, notes, definition and settings. They make up most of its size, and only
+/// users and the node's own agent read them.
 fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
-    if check.output.is_empty() && check.notes.is_empty() && check.definition.is_none() {
+    if check.output.is_empty()
+        && check.notes.is_empty()
+        && check.definition.is_none()
+        && check.settings.is_none()
+    {
         return Arc::clone(check);
     }
     let mut check = (**check).clone();
     (check.output, check.notes, check.definition) = (String::new(), String::new(), None);
+    check.settings = None;
     Arc::new(check)
 }

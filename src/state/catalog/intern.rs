@@ -28,8 +28,25 @@ impl Catalog {
         }
     }
 
-    /// Makes `check` share its strings with its node and its service.
+    /// Makes `check` share its settings with a check of its node or of another instance of its
+    /// service. Only a few checks are searched, since most have the same interval and timeout.
+    pub(in crate::catalog) fn intern_check_settings(&self, check: &mut Check) {
+        if check.settings.is_none() {
+            return;
+        }
+        let service = check.service.as_ref().and_then(|it| self.services.get(&it.name));
+        let instance = service.and_then(|service| service.instances.values().next());
+        let of_service = instance.into_iter().flat_map(|instance| &instance.service_checks);
+        let of_node = self.nodes.get(&check.node).into_iter().flat_map(|it| it.checks.values());
+        let mut others = of_service.chain(of_node).take(SETTINGS_CANDIDATES_MAX);
+        if let Some(other) = others.find(|other| other.settings == check.settings) {
+            check.settings.clone_from(&other.settings);
+        }
+    }
+
+    /// Makes `check` share its strings with its node and its service, and interns its settings.
     pub(in crate::catalog) fn intern_check_strings(&self, check: &mut Check) {
+        self.intern_check_settings(check);
         let Some(entry) = self.nodes.get(&check.node) else { return };
         if entry.node.name.as_str() == check.node.as_str() {
             check.node = entry.node.name.clone();
@@ -49,6 +66,9 @@ impl Catalog {
         }
     }
 }
+
+/// The number of checks that are searched for equal settings.
+const SETTINGS_CANDIDATES_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -5,6 +5,7 @@
 //! `CommandLevel`. The leader proposes a command only if every server supports the level that the
 //! command requires.
 
+use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,12 @@ impl Command {
         let mut checks = self.registrations().flat_map(|registration| &registration.checks);
         let has_check_history = checks.any(|check| check.has_passed.is_some())
             || matches!(self, Self::Restore(restore) if restore.keeps_check_history);
+        let has_check_settings = self.registrations().any(Registration::has_check_settings)
+            || matches!(self, Self::Restore(restore) if restore.keeps_check_settings);
         let level = self.log_entry_level();
+        if has_check_settings {
+            return level.max(CommandLevel::EXTENDED_FIELDS);
+        }
         if has_check_history { level.max(CommandLevel::SELECTION) } else { level }
     }
 
@@ -66,9 +72,9 @@ impl Command {
 
     /// Returns the level below which a server must stop at this command in its Raft log.
     ///
-    /// It disregards the check history, which every cluster writes. A single failing check would
-    /// otherwise prevent the rollback of a server. On a server that ignores the history, the SOA
-    /// serial and the indexes of blocking queries can be lower until the next change, but no
+    /// It disregards the check history and the check settings, which every cluster writes. A single
+    /// check would otherwise prevent the rollback of a server. On a server that ignores them, the
+    /// SOA serial and the indexes of blocking queries can be lower until the next change, but no
     /// command has a different result.
     #[must_use]
     pub fn log_entry_level(&self) -> CommandLevel {
@@ -132,9 +138,11 @@ impl Command {
         }
     }
 
-    // HOOK for CHECKS
     fn has_extended_registration_fields(&self) -> bool {
-        false
+        let checks = self.registrations().flat_map(|registration| &registration.checks);
+        let mut definitions = checks.filter_map(|check| check.definition.as_deref());
+        definitions.any(ExternalCheckDefinition::has_extended_fields)
+            || self.registrations().any(Registration::has_socket_path)
     }
 
     /// Session commands never qualify: only the registration of a session check needs the level.
@@ -153,7 +161,9 @@ impl Command {
     /// working during a rolling upgrade.
     ///
     /// A priority and named ports are never dropped, because a standby would silently become a
-    /// primary. A locality is dropped, since older versions accept and ignore it.
+    /// primary. Neither is a field of a check definition, because an external monitor would run a
+    /// different check. A locality, a socket path and check settings are dropped, since older
+    /// versions accept and ignore them.
     #[must_use]
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
@@ -168,6 +178,9 @@ impl Command {
         }
         if level < CommandLevel::SELECTION {
             command.drop_locality_and_check_history();
+        }
+        if level < CommandLevel::EXTENDED_FIELDS {
+            command.drop_socket_path_and_check_settings();
         }
         (command.required_command_set_version() <= level).then_some(command)
     }
@@ -197,6 +210,20 @@ impl Command {
             }
             for check in &mut registration.checks {
                 check.has_passed = None;
+            }
+        }
+    }
+
+    fn drop_socket_path_and_check_settings(&mut self) {
+        if let Self::Restore(restore) = self {
+            restore.keeps_check_settings = false;
+        }
+        for registration in self.registrations_mut() {
+            if let Some(service) = &mut registration.service {
+                service.socket_path.clear();
+            }
+            for check in &mut registration.checks {
+                check.settings = None;
             }
         }
     }
@@ -331,6 +358,63 @@ mod tests {
         assert!(before.0 == after.0 && before.1 < after.1, "{before:?} {after:?}");
         assert!(propose(&mut catalog, failing(true), CommandLevel::CURRENT));
         assert_eq!(revisions(&catalog), after);
+    }
+
+    fn register_check_with_interval(interval: &str) -> Command {
+        register(json!({ "checks": [
+            { "id": "serfHealth", "status": "passing" },
+            { "id": "c", "status": "passing", "settings": { "interval": interval } },
+        ] }))
+    }
+
+    #[test]
+    fn old_server_drops_socket_path_and_refuses_extended_definitions() {
+        let service = |path: &str| {
+            register(json!({ "service": { "id": "db", "name": "db", "socket_path": path } }))
+        };
+        let check = |key: &str| {
+            let check = json!({ "id": "c", "status": "passing", "definition": { key: "a:1" } });
+            register(json!({ "checks": [check] }))
+        };
+        assert_eq!(check("tcp").required_command_set_version(), CommandLevel::BASE);
+        for (command, expected) in [(service("/a"), Some(service(""))), (check("grpc"), None)] {
+            assert_eq!(in_transaction(&command).log_entry_level(), CommandLevel::EXTENDED_FIELDS);
+            assert_eq!(command.downgrade_to_command_set_version(CommandLevel::SELECTION), expected);
+        }
+    }
+
+    #[test]
+    fn check_settings_keep_the_modify_index_and_permit_rollback() {
+        assert_eq!(register_check_with_interval("1s").log_entry_level(), CommandLevel::BASE);
+        let mut catalog = Catalog::default();
+        let mut write = |interval: &str, level: CommandLevel| {
+            propose(&mut catalog, register_check_with_interval(interval), level);
+            let check = catalog.nodes.get("n1").unwrap().checks.get("c").unwrap();
+            (check.settings.as_ref().map(|it| it.interval.to_string()), check.modify_revision)
+        };
+        let (dropped, revision) = write("1s", CommandLevel::SELECTION);
+        assert_eq!(dropped, None);
+        for interval in ["1s", "2s"] {
+            assert_eq!(write(interval, CommandLevel::CURRENT), (Some(interval.into()), revision));
+        }
+    }
+
+    #[test]
+    fn restore_keeps_check_settings_only_if_all_servers_support_them() {
+        let mut saved = Catalog::default();
+        propose(&mut saved, register_check_with_interval("1s"), CommandLevel::CURRENT);
+        assert_eq!(saved.backup_level(), None);
+        let restore =
+            json!({ "op": "restore", "restore": "r", "parts": 1, "keeps_check_settings": true });
+        let restore: Command = serde_json::from_value(restore).unwrap();
+        let upload = upload_backup_chunk_command("r", 0, &backup::encode(&saved));
+        for (level, expected) in [(CommandLevel::CURRENT, true), (CommandLevel::SELECTION, false)] {
+            let mut catalog = Catalog::default();
+            apply_and_audit(&mut catalog, &upload);
+            propose(&mut catalog, restore.clone(), level);
+            let check = catalog.nodes.get("n1").unwrap().checks.get("c").unwrap();
+            assert_eq!(check.settings.is_some(), expected);
+        }
     }
 
     #[test]

@@ -83,6 +83,7 @@ impl AgentFleet {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            socket_path: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };

@@ -177,6 +177,7 @@ impl Builder {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            socket_path: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
@@ -194,6 +195,7 @@ impl Builder {
             kind: String::new(),
             definition: None,
             has_passed: None,
+            settings: None,
         };
         self.register(node, |registration| registration.checks.push(check));
     }

@@ -83,7 +83,10 @@ impl InProcessServer {
             id: String::new(),
             address: Address::new("127.0.0.1").map_err(|error| error.to_string())?,
             tagged_addresses: BTreeMap::new(),
-            meta: BTreeMap::from([("consul-network-segment".to_owned(), String::new())]),
+            meta: BTreeMap::from([
+                ("consul-network-segment".to_owned(), String::new()),
+                ("consul-version".to_owned(), "1.8.7".to_owned()),
+            ]),
             locality: None,
         };
         let line = ServiceLine {
@@ -136,6 +139,7 @@ impl InProcessServer {
                     kind: String::new(),
                     definition: None,
                     has_passed: None,
+                    settings: None,
                 };
                 self.register(node, None, None, vec![check])?;
             }
@@ -476,6 +480,7 @@ fn build_service(line: &ServiceLine) -> Result<Service, String> {
         priority: line.priority,
         locality: line.locality.clone(),
         ports: line.ports.clone(),
+        socket_path: String::new(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })

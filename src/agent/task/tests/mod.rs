@@ -510,6 +510,7 @@ fn foreign_check() -> CheckRegistration {
         kind: String::new(),
         definition: None,
         has_passed: None,
+        settings: None,
     }
 }
 

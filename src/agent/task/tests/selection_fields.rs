@@ -1,4 +1,4 @@
-//! Tests that priority, locality and check history reach the catalog, also with old servers.
+//! Tests that the fields that old servers cannot store reach the catalog after an upgrade.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,8 @@ use lictor_state::catalog::CommandLevel;
 
 use super::seconds;
 use crate::fixture::{
-    AgentHarness, HarnessOptions, advance_time, check_id, service, service_id, ttl_check,
+    AgentHarness, HarnessOptions, advance_time, check_id, interval_check, service, service_id,
+    ttl_check,
 };
 
 fn stored_service(harness: &AgentHarness) -> Arc<Service> {
@@ -106,6 +107,39 @@ async fn check_history_reaches_the_catalog_after_the_last_server_is_upgraded() {
     *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
     let waited = harness.wait_until("the history is stored", |it| stored_check(it).has_passed());
     assert!(waited.await < seconds(70));
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_settings_are_resent_rarely_until_the_last_server_is_upgraded() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    *harness.cluster.level.lock().unwrap() = CommandLevel::SELECTION;
+    let definition = service("db", vec![interval_check("c", 10)]);
+    harness.agent.register_service(definition, false).await.unwrap();
+    advance_time(seconds(30)).await;
+    let before = harness.cluster.applied_count();
+    advance_time(seconds(600)).await;
+    let writes = harness.cluster.applied_count() - before;
+    assert!(writes <= 1, "{writes} writes");
+    assert_eq!(stored_check(&harness).settings, None);
+    *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
+    advance_time(seconds(600)).await;
+    assert_eq!(&*stored_check(&harness).settings.as_ref().unwrap().interval, "10s");
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn service_with_a_socket_path_is_registered_with_an_old_server() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    *harness.cluster.level.lock().unwrap() = CommandLevel::SELECTION;
+    let (socket_path, priority) = ("/run/db".to_owned(), Priority(2));
+    let definition = ServiceDefinition { priority, socket_path, ..service("db", Vec::new()) };
+    harness.agent.register_service(definition, false).await.unwrap();
+    let stored = stored_service(&harness);
+    assert_eq!((stored.priority, stored.socket_path.as_str()), (priority, ""));
+    *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
+    let is_stored = |it: &AgentHarness| stored_service(it).socket_path == "/run/db";
+    harness.wait_until("the socket path is stored", is_stored).await;
     harness.shutdown().await;
 }
 

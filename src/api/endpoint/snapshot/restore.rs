@@ -68,6 +68,7 @@ pub(crate) async fn restore_snapshot(
         has_selection_fields,
         level,
         keeps_check_history: true,
+        keeps_check_settings: true,
     };
     let restored = replicate_and_commit_snapshot(&api, &call, parts, commit).await;
     if restored.is_err() {

@@ -1,6 +1,7 @@
 //! Declares the fields that selectors may use on each filterable endpoint, and their types.
 //!
 //! The fields match Consul's, including the service mesh fields, which are always empty here.
+//! `PeerName` is always empty too, because there is no cluster peering.
 
 use lictor_base::model::number::Priority;
 
@@ -112,6 +113,7 @@ const NODE: &[FilterField] = &[
     string_map("TaggedAddresses"),
     string_map("Meta"),
     object("Locality", LOCALITY),
+    string("PeerName"),
 ];
 
 const CHECK: &[FilterField] = &[
@@ -125,6 +127,40 @@ const CHECK: &[FilterField] = &[
     string("ServiceName"),
     string_list("ServiceTags"),
     string("Type"),
+    string("Interval"),
+    string("Timeout"),
+    number("ExposedPort"),
+    string("PeerName"),
+    object("Definition", CHECK_DEFINITION),
+];
+
+const CHECK_DEFINITION: &[FilterField] = &[
+    string("Interval"),
+    string("Timeout"),
+    string("DeregisterCriticalServiceAfter"),
+    string("HTTP"),
+    boolean("TLSSkipVerify"),
+    FilterField { name: "Header", kind: FieldKind::StrListMap },
+    string("Method"),
+    string("Body"),
+    string("TCP"),
+    string("TLSServerName"),
+    boolean("DisableRedirects"),
+    boolean("TCPUseTLS"),
+    string("UDP"),
+    string("H2PING"),
+    boolean("H2PingUseTLS"),
+    string("GRPC"),
+    boolean("GRPCUseTLS"),
+    string("OSService"),
+    string_list("ScriptArgs"),
+    string("DockerContainerID"),
+    string("Shell"),
+    string("AliasNode"),
+    string("AliasService"),
+    string("SessionName"),
+    number("TTL"),
+    number("OutputMaxSize"),
 ];
 
 const SERVICE: &[FilterField] = &[
@@ -137,12 +173,14 @@ const SERVICE: &[FilterField] = &[
     string_map("Meta"),
     number("Port"),
     object_list("Ports", NAMED_PORT),
+    string("SocketPath"),
     priority("Priority"),
     object("Locality", LOCALITY),
     object("Weights", WEIGHTS),
     boolean("EnableTagOverride"),
     object("Proxy", PROXY),
     object("Connect", CONNECT),
+    string("PeerName"),
 ];
 
 const CATALOG_SERVICE: &[FilterField] = &[
@@ -162,11 +200,13 @@ const CATALOG_SERVICE: &[FilterField] = &[
     string_map("ServiceMeta"),
     number("ServicePort"),
     object_list("ServicePorts", NAMED_PORT),
+    string("ServiceSocketPath"),
     priority("ServicePriority"),
     object("ServiceLocality", LOCALITY),
     boolean("ServiceEnableTagOverride"),
     object("ServiceProxy", PROXY),
     object("ServiceConnect", CONNECT),
+    string("PeerName"),
 ];
 
 const INSTANCE: &[FilterField] =
@@ -179,6 +219,7 @@ const NODE_DUMP: &[FilterField] = &[
     string_map("TaggedAddresses"),
     string_map("Meta"),
     object("Locality", LOCALITY),
+    string("PeerName"),
     object_list("Services", SERVICE),
     object_list("Checks", CHECK),
 ];

@@ -44,6 +44,7 @@ pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
     let locality = service.locality.as_ref();
     let optional_fields = [
         ("Ports", (!service.ports.is_empty()).then(|| ports.collect())),
+        ("SocketPath", (!service.socket_path.is_empty()).then(|| json!(service.socket_path))),
         ("Priority", (!service.priority.is_default()).then(|| json!(service.priority))),
         ("Locality", locality.map(|it| json!({ "Region": it.region, "Zone": it.zone }))),
     ];

@@ -32,6 +32,7 @@ fn definition_serializes_with_consul_field_names() {
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        socket_path: String::new(),
         checks: vec![
             check_definition(Probe::Ttl { ttl: Duration::from_secs(5) }),
             check_definition(Probe::Tcp { address: "a:1".to_owned(), tls: None, timing }),

@@ -183,6 +183,7 @@ fn build_consul_service(member: &Member) -> Option<Service> {
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        socket_path: String::new(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
@@ -202,6 +203,7 @@ fn build_serf_health_check(
         kind: String::new(),
         definition: None,
         has_passed: None,
+        settings: None,
     })
 }
 

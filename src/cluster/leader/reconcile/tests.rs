@@ -58,6 +58,7 @@ fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
         kind: String::new(),
         definition: None,
         has_passed: None,
+        settings: None,
     });
     let registration = Registration {
         node: node_name(name),
@@ -303,6 +304,7 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
             has_selection_fields: false,
             level: None,
             keeps_check_history: false,
+            keeps_check_settings: false,
         }),
     ] {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);

@@ -46,6 +46,7 @@ async fn restore(node: &RaftNode, part_count: u32) -> Revision {
         has_selection_fields: false,
         level: None,
         keeps_check_history: false,
+        keeps_check_settings: false,
     };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,

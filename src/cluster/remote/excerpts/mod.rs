@@ -265,8 +265,8 @@ impl ExcerptStore {
     }
 }
 
-/// Fills in a check's notes, output and definition from the cached data of its node. The cached
-/// data of a service omits these fields.
+/// Fills in a check's notes, output, definition and settings from the cached data of its node. The
+/// cached data of a service omits these fields.
 fn restore_check_notes_and_output(
     check: &Arc<Check>,
     node_excerpt: Option<&NodeExcerpt>,
@@ -277,8 +277,8 @@ fn restore_check_notes_and_output(
     if full.modify_revision == check.modify_revision {
         return Arc::clone(full);
     }
-    let Check { notes, output, definition, .. } = (**full).clone();
-    Arc::new(Check { notes, output, definition, ..(**check).clone() })
+    let Check { notes, output, definition, settings, .. } = (**full).clone();
+    Arc::new(Check { notes, output, definition, settings, ..(**check).clone() })
 }
 
 /// The revision given to cached data that did not come from the current servers, so that any server

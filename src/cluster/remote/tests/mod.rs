@@ -305,6 +305,7 @@ async fn snapshot_restore_requests_one_full_sync() {
         has_selection_fields: false,
         level: None,
         keeps_check_history: true,
+        keeps_check_settings: true,
     }));
     assert!(is_sync_requested().await);
     agent.assert_services(expect![[r#"

@@ -255,6 +255,7 @@ fn register_check(
         }),
         kind: state.kind.clone(),
         definition: state.definition.clone(),
+        settings: before.as_ref().and_then(|before| before.settings.clone()),
         has_passed_before: before.as_ref().is_some_and(|before| before.has_passed_before),
         status_since: catalog.tables.clock,
         create_revision: revision,
@@ -273,17 +274,20 @@ fn register_check(
         // consul-esm, which wait for the index to rise after each update.
         if after != *before || find_serf_health_check(entry).is_none() {
             after.modify_revision = revision;
-        } else if has_passed_before == before.has_passed_before {
+        } else if has_passed_before == before.has_passed_before && state.settings == before.settings
+        {
             return;
         }
         record_services_affected_by_check(catalog, node, &before, changes);
     } else if after.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
-    // Set this field only after the comparison, so that it never changes `modify_revision`. A CAS
-    // then has the same result on a server that was rolled back and ignores the field. The write
+    // Set these fields only after the comparison, so that they never change `modify_revision`. A
+    // CAS then has the same result on a server that was rolled back and ignores them. The write
     // still advances the revisions of the node and its services, which caches depend on.
     after.has_passed_before = has_passed_before;
+    after.settings.clone_from(&state.settings);
+    catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);
 }
 

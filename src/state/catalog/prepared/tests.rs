@@ -337,6 +337,7 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            socket_path: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
@@ -351,6 +352,7 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             kind,
             definition: None,
             has_passed: None,
+            settings: None,
         };
         let registration = Registration {
             node: NodeName::new(node).unwrap(),

@@ -6,7 +6,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use lictor_base::model::address::Address;
-use lictor_base::model::check::{Check, CheckedService};
+use lictor_base::model::check::{Check, CheckSettings, CheckedService};
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
@@ -102,6 +102,7 @@ fn sample_service(is_full: bool) -> Service {
         priority: Priority(is_full.into()),
         locality: sample_node(is_full).locality,
         ports: NamedPorts::new(is_full.then_some(port).into_iter().collect(), 0).unwrap(),
+        socket_path: if is_full { "a".to_owned() } else { String::new() },
         create_revision: Revision(1),
         modify_revision: Revision(2),
     }
@@ -118,6 +119,7 @@ fn sample_check(service: Option<CheckedService>) -> Check {
         service,
         kind: String::new(),
         definition: None,
+        settings: CheckSettings::new("1s", "", 1),
         has_passed_before: false,
         status_since: Now(1),
         create_revision: Revision(1),
@@ -149,6 +151,7 @@ fn schemas_match_the_json_types() {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            socket_path: String::new(),
             checks: Vec::new(),
             token: String::new(),
         };

@@ -10,7 +10,7 @@ use lictor_base::model::imported_node::{
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde_json::{Value, json};
 
-use crate::cli::migration::dump::{CatalogDump, DumpedNode};
+use crate::cli::migration::dump::{CatalogDump, DumpedNode, is_same_check};
 use crate::cli::migration::str_field;
 
 /// Request bodies for `/v1/catalog/register` and `/v1/catalog/deregister`, to be sent in this
@@ -90,9 +90,10 @@ impl CopyPlan {
     fn plan_node_update(&mut self, desired: &DumpedNode, existing: &DumpedNode) {
         let node = desired.name();
         let mut changed: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
-        for (_, check) in
-            desired.checks.iter().filter(|(id, check)| existing.checks.get(*id) != Some(check))
-        {
+        for (id, check) in &desired.checks {
+            if existing.checks.get(id).is_some_and(|copy| is_same_check(check, copy)) {
+                continue;
+            }
             changed.entry(str_field(check, "ServiceID").to_lowercase()).or_default().push(check);
         }
         let checks = changed.get("");

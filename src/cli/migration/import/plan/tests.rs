@@ -34,6 +34,14 @@ fn copies_and_migrated_nodes_are_skipped() {
 }
 
 #[test]
+fn dropped_interval_and_inferred_type_cause_no_write() {
+    let source = r#"[{"Node": "n", "Checks": [{"CheckID": "c", "Interval": "10s"}]}]"#;
+    let target = r#"[{"Node": "n", "Meta": {"lictor-copy": "true"}, "Checks": [{"CheckID": "c", "Type": "tcp"},
+        {"CheckID": "lictor-copy", "Name": "Agent in the old cluster", "Status": "passing", "Output": "its node is a copy by `lictor import -follow`"}]}]"#;
+    check(source, target, &expect![""]);
+}
+
+#[test]
 fn only_copies_are_removed() {
     let target = r#"[{"Node": "own"}, {"Node": "gone", "Meta": {"lictor-copy": "true"}},
         {"Node": "moved", "Meta": {"lictor-copy": "true"}}]"#;

@@ -74,6 +74,7 @@ fn register(catalog: &mut Catalog, line: &str) {
             kind,
             definition: None,
             has_passed: None,
+            settings: None,
         })
     };
     let awaited = value("awaited=").map(|until| CheckRegistration {

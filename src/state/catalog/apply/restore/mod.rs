@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdMap;
-use lictor_base::model::check::Check;
+use lictor_base::model::check::{Check, ExternalCheckDefinition};
 use lictor_base::model::number::Revision;
 
 use crate::catalog::CommandLevel;
@@ -78,8 +78,8 @@ pub(super) fn restore(
     let live = std::mem::replace(catalog, restored);
     pki::retain_live_pki(catalog, &live);
     catalog.staged = None;
-    if !restore.keeps_check_history {
-        clear_check_history(catalog);
+    if !restore.keeps_check_history || !restore.keeps_check_settings {
+        clear_unsupported_check_fields(catalog, restore);
     }
     catalog.tables = TableRevisions {
         applied: revision,
@@ -111,13 +111,17 @@ pub(super) fn restore(
     Reply::Done(revision)
 }
 
-/// Clears `has_passed_before` on all checks, as a server before version 0.4.0 does when it decodes
-/// the backup.
-fn clear_check_history(catalog: &mut Catalog) {
+/// Clears the check history or the check settings if `restore` does not keep them, as an older
+/// server does when it decodes the backup.
+fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore) {
     let nodes = catalog.nodes.clone();
-    let checks = nodes.values().flat_map(|entry| entry.checks.values());
-    for check in checks.filter(|check| check.has_passed_before) {
-        let check = Check { has_passed_before: false, ..Check::clone(check) };
+    for check in nodes.values().flat_map(|entry| entry.checks.values()) {
+        let has_passed_before = check.has_passed_before && restore.keeps_check_history;
+        let settings = check.settings.clone().filter(|_| restore.keeps_check_settings);
+        if has_passed_before == check.has_passed_before && settings == check.settings {
+            continue;
+        }
+        let check = Check { settings, has_passed_before, ..Check::clone(check) };
         // Revision 0 leaves the revisions of the node and its services unchanged.
         catalog.put_check(&Arc::new(check), Revision(0));
     }
@@ -164,9 +168,12 @@ impl Catalog {
         (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT)
     }
 
-    // HOOK for CHECKS
     fn has_extended_registration_fields(&self) -> bool {
-        false
+        self.nodes.values().any(|entry| {
+            let mut definitions = entry.checks.values().filter_map(|it| it.definition.as_deref());
+            definitions.any(ExternalCheckDefinition::has_extended_fields)
+                || entry.services.values().any(|service| !service.socket_path.is_empty())
+        })
     }
 
     fn has_extended_query_fields(&self) -> bool {

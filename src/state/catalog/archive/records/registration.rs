@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, CheckedService, ExternalCheckDefinition};
+use lictor_base::model::check::{Check, CheckSettings, CheckedService, ExternalCheckDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
 use lictor_base::model::mesh::MeshConfig;
@@ -43,6 +43,7 @@ record!(Service {
     priority: "" as PriorityField,
     locality: "" as LocalityField,
     ports: "" as PortsField,
+    socket_path: "" as SocketPathField,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
 });
@@ -64,6 +65,23 @@ record!(ExternalCheckDefinition {
     timeout: "Timeout",
     deregister_after: "DeregisterCriticalServiceAfter",
     status: "LictorStatus",
+    tls_server_name: "TLSServerName",
+    disable_redirects: "DisableRedirects",
+    tcp_use_tls: "TCPUseTLS",
+    udp: "UDP",
+    h2ping: "H2PING",
+    h2ping_use_tls: "H2PingUseTLS",
+    grpc: "GRPC",
+    grpc_use_tls: "GRPCUseTLS",
+    os_service: "OSService",
+    script_args: "ScriptArgs",
+    docker_container_id: "DockerContainerID",
+    shell: "Shell",
+    alias_node: "AliasNode",
+    alias_service: "AliasService",
+    session_name: "SessionName",
+    ttl: "TTL",
+    output_bytes_max: "OutputMaxSize",
 });
 
 struct NodeUuid(String);
@@ -90,6 +108,7 @@ impl ConsulCodec for Check {
             ("Output", self.output.pack()),
             ("", self.service.pack()),
             ("Type", self.kind.pack()),
+            ("", self.settings.as_deref().map_or(Value::Nil, pack_check_settings)),
             ("Definition", self.definition.pack()),
             ("LictorSince", self.status_since.pack()),
             ("", optional_entry("LictorHasPassed", self.has_passed_before.then_some(true.into()))),
@@ -116,12 +135,25 @@ impl ConsulCodec for Check {
             service: has_service.then(|| CheckedService::unpack(check)).transpose()?,
             kind: field(check, "Type")?,
             definition,
+            settings: CheckSettings::new(
+                &field::<String>(check, "Interval")?,
+                &field::<String>(check, "Timeout")?,
+                field(check, "ExposedPort")?,
+            ),
             has_passed_before: field(check, "LictorHasPassed")?,
             status_since: field(check, "LictorSince")?,
             create_revision: field(check, "CreateIndex")?,
             modify_revision: field(check, "ModifyIndex")?,
         })
     }
+}
+
+fn pack_check_settings(settings: &CheckSettings) -> Value {
+    map([
+        ("Interval", Value::from(&*settings.interval)),
+        ("Timeout", Value::from(&*settings.timeout)),
+        ("ExposedPort", settings.exposed_port.pack()),
+    ])
 }
 
 /// Returns a map with one entry, or nil if there is no value. Flattening nil adds no entry.
@@ -156,6 +188,19 @@ impl ConsulCodec for PortsField {
 
     fn unpack(service: &Value) -> Result<Self, String> {
         Ok(Self(NamedPorts::new(field(service, "Ports")?, 0).unwrap_or_default()))
+    }
+}
+
+/// The `SocketPath` of a service, which is omitted if it is empty.
+struct SocketPathField(String);
+
+impl ConsulCodec for SocketPathField {
+    fn pack(&self) -> Value {
+        optional_entry("SocketPath", (!self.0.is_empty()).then(|| self.0.pack()))
+    }
+
+    fn unpack(service: &Value) -> Result<Self, String> {
+        field(service, "SocketPath").map(Self)
     }
 }
 

@@ -205,6 +205,30 @@ fn queries_for_peers_are_saved_with_a_guard() {
 }
 
 #[test]
+fn socket_path_and_check_fields_survive_a_snapshot() {
+    let lines = r#"0 {"Node": "n", "Address": "a", "Service": {"ID": "s", "Service": "s", "SocketPath": "/run/s"}}
+        0 {"Node": "n", "Address": "a", "Check": {"Node": "n", "CheckID": "c", "Status": "passing", "Interval": "10s", "Timeout": "0s", "ExposedPort": 21500, "Definition": {"GRPC": "a:1", "GRPCUseTLS": true, "ScriptArgs": ["x"], "TTL": 2000000000}}}"#;
+    let mut bytes = build_state_file(lines);
+    // Load Consul's records first, and then those that lictor saves.
+    for _ in 0..2 {
+        let (catalog, _) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();
+        let entry = catalog.nodes.get("n").unwrap();
+        assert_eq!(entry.services.get("s").unwrap().socket_path, "/run/s");
+        let check = entry.checks.get("c").unwrap();
+        let settings = check.settings.as_ref().unwrap();
+        assert_eq!((&*settings.interval, &*settings.timeout), ("10s", "0s"));
+        assert_eq!(settings.exposed_port, 21_500);
+        let definition = check.definition.as_ref().unwrap();
+        assert_eq!((definition.grpc.as_str(), definition.grpc_use_tls), ("a:1", true));
+        assert_eq!((definition.script_args.len(), definition.ttl.as_secs()), (1, 2));
+        bytes.clear();
+        let datacenter = Datacenter::new("dc1").unwrap();
+        let mut saved = state_file_reader(&catalog, &datacenter);
+        std::io::copy(&mut saved, &mut bytes).unwrap();
+    }
+}
+
+#[test]
 fn selection_fields_survive_a_snapshot() {
     let lines = r#"0 {"Node": "n", "Address": "a", "Locality": {"region": "eu"}, "Service": {"ID": "s", "Service": "s", "Port": 0, "LictorPriority": 0, "Locality": {"Region": "eu", "Zone": "a"}, "Ports": [{"Name": "admin", "Port": 81}, {"Name": "http", "Port": 80, "Default": true}]}}
         0 {"Node": "n", "Address": "a", "Check": {"Node": "n", "CheckID": "c", "Status": "critical", "LictorHasPassed": true}}"#;
