@@ -1,8 +1,8 @@
 //! Checks ACLs for registrations, deregistrations and transactions.
 //!
 //! The rules are Consul's. `node:write` allows deregistering anything on that node. Renaming a
-//! service requires write access to both names. A registration that leaves the node unchanged needs
-//! no node permission.
+//! service or node requires write access to both names, and replacing a check requires the right to
+//! deregister it. A registration that leaves the node unchanged needs no node permission.
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -98,6 +98,10 @@ pub(crate) fn authorize_registration(
     let entry = view.node(node.folded());
     if registration_modifies_node(entry.map(|entry| &**entry), registration, skip_node_update) {
         acl.can_write_node(node).or_deny("node:write", node.as_str())?;
+        // The ID of another node makes the registration a rename, which deletes that node.
+        let id = registration.node_info.as_ref().map(|attributes| attributes.id.as_str());
+        let renamed = id.and_then(|id| view.node_by_id(id));
+        deny_unless(renamed.is_none_or(|renamed| acl.can_write_node(&renamed.node.name)))?;
     }
     if let Some(service) = &registration.service {
         acl.can_write_service(&service.name).or_deny("service:write", service.name.as_str())?;
@@ -106,6 +110,13 @@ pub(crate) fn authorize_registration(
         }
     }
     for check in &registration.checks {
+        if let Some(before) = entry.and_then(|entry| entry.checks.get(&check.id)) {
+            let owner = before.service.as_ref();
+            let can_write_owner = owner.is_some_and(|owner| acl.can_write_service(&owner.name));
+            // Moving the check to another service or to the node removes it from its owner.
+            let is_moved = owner.map(|owner| &owner.id) != check.service_id.as_ref();
+            deny_unless(!is_moved || can_write_owner || acl.can_write_node(node))?;
+        }
         let Some(id) = &check.service_id else {
             acl.can_write_node(node).or_deny("node:write", node.as_str())?;
             continue;
@@ -257,18 +268,21 @@ fn find_service_registered_in_txn<'a>(
     services.into_iter().find(|service| service.id == *id)
 }
 
-/// Checks that the caller may register this service on the local agent.
+/// Checks that the caller may register this service on the local agent, whose node is `node`.
 ///
 /// # Errors
 /// Returns an error if a permission is missing.
 pub(crate) fn authorize_service_registration(
     acl: &Authorizer,
     local: &LocalView,
+    node: &NodeName,
     definition: &ServiceDefinition,
 ) -> Result<(), ApiError> {
     acl.can_write_service(&definition.name).or_deny("service:write", definition.name.as_str())?;
     let before = local.services.get(&definition.id);
-    deny_unless(before.is_none_or(|before| acl.can_write_service(&before.definition.name)))
+    deny_unless(before.is_none_or(|before| acl.can_write_service(&before.definition.name)))?;
+    let mut replaced = definition.checks.iter().filter_map(|check| local.checks.get(&check.id));
+    deny_unless(replaced.all(|before| can_write_check(acl, local, node, &before.definition)))
 }
 
 /// Checks that the caller may modify a service of the local agent.

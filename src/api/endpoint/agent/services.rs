@@ -97,7 +97,12 @@ pub(crate) async fn register_service(
     let decoded = lictor_config::service_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let replace_checks = call.bool_param("replace-existing-checks")?;
-    authorize_service_registration(&call.acl, &api.services.agent.local(), &definition)?;
+    authorize_service_registration(
+        &call.acl,
+        &api.services.agent.local(),
+        &api.options.node,
+        &definition,
+    )?;
     if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
         // The definition has no token, so the agent will use the caller's token to sync this
         // service to the catalog. The same permission is needed for both registrations.
