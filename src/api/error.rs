@@ -5,7 +5,9 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::TokenError;
+use lictor_state::acl::stored::ANONYMOUS_ACCESSOR;
 use lictor_state::catalog::Rejection;
 use lictor_state::cluster::ProposeError;
 
@@ -94,6 +96,24 @@ impl ApiError {
         Self::Refused(format!("strconv.ParseUint: parsing {text:?}: {reason}"))
     }
 
+    /// Builds the response. If the token lacks a permission, the message ends with the token's
+    /// accessor ID, provided that `find_accessor` returns one.
+    pub(crate) fn into_response_naming_token(
+        self,
+        find_accessor: impl FnOnce() -> Option<UuidText>,
+    ) -> Response {
+        let is_denial = matches!(self, Self::Denied | Self::MissingPermission { .. });
+        let Some(accessor) = is_denial.then(find_accessor).flatten() else {
+            return self.into_response();
+        };
+        let message = if accessor.as_str() == ANONYMOUS_ACCESSOR {
+            format!("{self} (anonymous token)")
+        } else {
+            format!("{self} (token with AccessorID '{accessor}')")
+        };
+        error_response(self.status(), message)
+    }
+
     fn status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) | Self::Decode(_) => StatusCode::BAD_REQUEST,
@@ -152,11 +172,14 @@ impl From<SchemaMismatchError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let status = self.status();
         if let Self::Internal(text) = &self {
             tracing::error!(error = text.as_str(), "internal error while handling a request");
         }
-        let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-        (status, [(header::CONTENT_TYPE, plain)], self.to_string()).into_response()
+        error_response(self.status(), self.to_string())
     }
+}
+
+fn error_response(status: StatusCode, message: String) -> Response {
+    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+    (status, [(header::CONTENT_TYPE, plain)], message).into_response()
 }

@@ -24,8 +24,8 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigChange, ConfigOutline, LogLevel};
-use lictor_state::acl::{AclsDisabled, Authorizer, MissingRule, TokenResolver};
+use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel};
+use lictor_state::acl::{AclsDisabled, Authorizer, DefaultPolicy, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::selection::DnsProfile;
@@ -299,6 +299,9 @@ fn build_test_api(
         discovery_stale_max: None,
         coordinates_enabled: true,
         logs_missing_rules: false,
+        acl_default_policy: DefaultPolicy::Allow,
+        acl_down_policy: DownPolicy::ExtendCache,
+        initial_management: None,
         prometheus_enabled: true,
     };
     configure(&mut options);
@@ -398,8 +401,9 @@ pub async fn render_response(response: Response<Body>) -> String {
     let mut text = format!("{}\n", parts.status.as_u16());
     let mut headers: Vec<_> = parts.headers.iter().collect();
     headers.sort_by_key(|(name, _)| name.as_str());
+    let omitted = ["content-length", "x-consul-default-acl-policy", "x-consul-query-backend"];
     for (name, value) in headers {
-        if name != "content-length" {
+        if !omitted.contains(&name.as_str()) {
             writeln!(text, "{name}: {}", value.to_str().unwrap()).unwrap();
         }
     }

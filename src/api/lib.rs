@@ -81,8 +81,9 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigChange, ConfigOutline, LogLevel, UiSettings};
-use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
+use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel, UiSettings};
+use lictor_state::acl::stored::SecretHash;
+use lictor_state::acl::{Authorizer, DefaultPolicy, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
@@ -296,6 +297,11 @@ pub struct ApiOptions {
     /// Whether this agent records the ACL rules that requests needed but their tokens did not have
     /// (`acl.log_missing_rules`).
     pub logs_missing_rules: bool,
+    /// The decision if no ACL rule matches. `Allow` if ACLs are disabled.
+    pub acl_default_policy: DefaultPolicy,
+    pub acl_down_policy: DownPolicy,
+    /// The hash of `acl.tokens.initial_management`, if this is a server that has the setting.
+    pub initial_management: Option<SecretHash>,
     /// The domain for which the DNS server answers service and node lookups, e.g. `consul`.
     pub domain: String,
     pub ui: UiSettings,

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -15,6 +16,7 @@ use ipnet::IpNet;
 use lictor_base::model::http::HINT_HEADER;
 use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
 use lictor_state::acl::TokenError;
+use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::ReadConsistency;
 
@@ -29,6 +31,7 @@ use crate::request::cross_site;
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{path_ignores_invalid_token, principal_from_head};
 use crate::request::unread_body;
+use crate::response::DEFAULT_ACL_POLICY;
 use crate::response::budget;
 use crate::response::gzip;
 use crate::response::translate;
@@ -125,6 +128,8 @@ pub(crate) fn serve_request(
         }
         translate::add_translate_addresses_header(&api, &mut response);
         add_unavailability_hint(&api, &mut response);
+        let default_policy = HeaderValue::from_static(api.options.acl_default_policy.as_str());
+        response.headers_mut().insert(DEFAULT_ACL_POLICY, default_policy);
         for (name, value) in &rules.response_headers {
             response.headers_mut().insert(name.clone(), value.clone());
         }
@@ -230,8 +235,25 @@ async fn await_replication_and_parse_call(
 ) -> Result<ApiCall, ApiError> {
     // If catching up fails, e.g. because there is no leader, resolve the token against the possibly
     // stale local state.
-    let _ = api.services.proposer.read_barrier(ReadConsistency::Lease).await;
+    if api.services.proposer.read_barrier(ReadConsistency::Lease).await.is_ok() {
+        wait_for_initial_management_token(api, head).await;
+    }
     ApiCall::new(api, route, head, caller)
+}
+
+/// If the request has the configured `initial_management` secret, waits briefly for its token. The
+/// leader creates it only after the election, when `/v1/status/leader` already reports a leader.
+async fn wait_for_initial_management_token(api: &Api, head: &Parts) {
+    let sent = principal_from_head(head).secret().map(SecretHash::from_secret);
+    let Some(secret) = sent.filter(|_| sent == api.options.initial_management) else { return };
+    let reader = &api.services.reader;
+    let mut waiter = reader.register_waiter(vec![Topic::Acl]);
+    let created = async {
+        while reader.load().acl_token_by_secret(secret).is_none() {
+            waiter.changed().await;
+        }
+    };
+    let _ = tokio::time::timeout(INITIAL_MANAGEMENT_TIMEOUT, created).await;
 }
 
 /// Fetches the request's token from a server if necessary, then parses the request into an
@@ -417,6 +439,8 @@ async fn recover_from_panic(
         ApiError::Panic(path).into_response()
     })
 }
+
+const INITIAL_MANAGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const CROSS_SITE_MESSAGE: &str = "Cross-site writes are not allowed. To allow them, set Access-Control-Allow-Origin in \
      `http_config.response_headers` to that website";

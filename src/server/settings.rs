@@ -18,6 +18,8 @@ use lictor_base::tls::{AgentTls, ServerCertNames};
 use lictor_cluster::leader::RAFT_ID_TAG;
 use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_config::Config;
+use lictor_state::acl::DefaultPolicy;
+use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::command::NodeAttributes;
 
 use crate::server::clock;
@@ -228,6 +230,8 @@ pub(in crate::server) fn build_api_options(
     config: &Config,
     identity: &AgentIdentity,
 ) -> ApiOptions {
+    let acl = &config.acl;
+    let initial_management = acl.tokens.initial_management.as_ref().filter(|_| config.server);
     ApiOptions {
         node: identity.node.clone(),
         node_id: identity.id.clone(),
@@ -251,6 +255,9 @@ pub(in crate::server) fn build_api_options(
         domain: config.domain.clone(),
         ui: config.ui.clone(),
         logs_missing_rules: config.settings.log_missing_rules,
+        acl_default_policy: if acl.enabled { acl.default_policy } else { DefaultPolicy::Allow },
+        acl_down_policy: acl.down_policy,
+        initial_management: initial_management.map(|it| SecretHash::from_secret(it.as_str())),
         prometheus_enabled: config.prometheus_retention_time != Some(Duration::ZERO),
     }
 }

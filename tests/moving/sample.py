@@ -70,7 +70,8 @@ def answers(agent):
     paths = ["kv/?recurse", "session/list", "query", "operator/autopilot/configuration", "acl/roles", "acl/binding-rules"]
     paths += [f"health/service/{name}" for name in ["web", "db", "mail", "proxy"]]
     paths += [f"acl/token/{token['AccessorID']}" for token in agent.get("acl/tokens")]
-    paths += [f"acl/policy/{policy['ID']}" for policy in agent.get("acl/policies") if policy["Name"] != "global-management"]
+    builtin = ["global-management", "builtin/global-read-only"]
+    paths += [f"acl/policy/{policy['ID']}" for policy in agent.get("acl/policies") if policy["Name"] not in builtin]
     paths += [f"acl/auth-method/{method['Name']}" for method in agent.get("acl/auth-methods")]
     return {path: plain(agent.get(path), RENUMBERED if path.startswith("health") else []) for path in paths}
 

@@ -260,7 +260,7 @@ pub(crate) async fn forward_to_primary(
     let relay =
         (relay.ok_or(ApiError::NoPathToDatacenter)?, RelayingAgent { is_cross_dc: true, ..agent });
     let mut target = format!("{}?{FOR_PRIMARY}", call.path());
-    for name in ["index", "wait", "stale", "consistent", "pretty"] {
+    for name in ["index", "wait", "stale", "consistent", "pretty", "expanded"] {
         if let Some(value) = call.params.first_value(name) {
             target.extend(["&", name, "="]);
             target.extend(utf8_percent_encode(value, NON_ALPHANUMERIC));

@@ -52,6 +52,7 @@ impl QueryMeta {
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(has_leader));
         let last_contact_ms = u64::try_from(self.last_contact_ms).unwrap_or(u64::MAX);
         headers.insert(LAST_CONTACT, HeaderValue::from(last_contact_ms));
+        headers.insert(QUERY_BACKEND, HeaderValue::from_static("blocking-query"));
         headers
     }
 
@@ -190,6 +191,13 @@ pub(crate) const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-co
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 
 const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+
+/// The `default_policy` setting, on every response of the API.
+pub(crate) const DEFAULT_ACL_POLICY: HeaderName =
+    HeaderName::from_static("x-consul-default-acl-policy");
+
+/// How a read was served. Consul's other value is `streaming`, which lictor does not have.
+const QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 

@@ -80,7 +80,8 @@ where
     R: Future<Output = Result<Response, ApiError>> + Send + 'static,
 {
     fn handle(&self, api: Api, call: ApiCall, _body: Body) -> ResponseFuture {
-        Box::pin(self(api, call).map(IntoResponse::into_response))
+        let respond = result_to_response(&api, &call);
+        Box::pin(self(api, call).map(respond))
     }
 }
 
@@ -90,7 +91,24 @@ where
     R: Future<Output = Result<Response, ApiError>> + Send + 'static,
 {
     fn handle(&self, api: Api, call: ApiCall, body: Body) -> ResponseFuture {
-        Box::pin(self(api, call, body).map(IntoResponse::into_response))
+        let respond = result_to_response(&api, &call);
+        Box::pin(self(api, call, body).map(respond))
+    }
+}
+
+/// Returns a function that converts a handler's result, and names the caller's token in a denial.
+fn result_to_response(
+    api: &Api,
+    call: &ApiCall,
+) -> impl FnOnce(Result<Response, ApiError>) -> Response + Send + use<> {
+    // A caller that may do everything is never denied, so skip the clones for it.
+    let caller = (!call.acl.allows_all()).then(|| (api.clone(), call.principal.clone()));
+    move |result: Result<Response, ApiError>| {
+        result.unwrap_or_else(|error| {
+            error.into_response_naming_token(|| {
+                caller.and_then(|(api, principal)| api.services.tokens.token_accessor(&principal))
+            })
+        })
     }
 }
 

@@ -21,6 +21,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
 use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
 use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
@@ -223,6 +224,12 @@ impl TokenResolver for CatalogTokenResolver {
             Principal::Dns => agent_tokens.dns.as_ref().or(agent_tokens.default.as_ref()),
         };
         Some(secret.cloned().unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)))
+    }
+
+    fn token_accessor(&self, principal: &Principal) -> Option<UuidText> {
+        let secret = self.token_secret_for_principal(principal)?;
+        let grants = self.reader.load().grants_for_secret(SecretHash::from_secret(secret.as_str()));
+        grants.map(|grants| grants.accessor.clone())
     }
 
     fn set_agent_token(

@@ -2,6 +2,7 @@
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{
     AgentTokenKind, Authorizer, RemoteTokenChangeFuture, TokenError, TokenLookupFuture,
@@ -104,6 +105,10 @@ impl TokenResolver for SecondaryTokenResolver {
 
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
         self.local.token_secret_for_principal(principal)
+    }
+
+    fn token_accessor(&self, principal: &Principal) -> Option<UuidText> {
+        self.select_local_or_primary_resolver(principal).token_accessor(principal)
     }
 
     fn set_agent_token(

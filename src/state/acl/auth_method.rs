@@ -26,6 +26,9 @@ pub struct AuthMethod {
     /// Empty if unset.
     #[serde(default)]
     pub locality: String,
+    /// Template for the names of issued tokens. If empty, they have no name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub token_name_format: String,
     /// The provider's configuration, as the JSON that the client sent.
     #[serde(default)]
     pub config: String,
@@ -35,8 +38,8 @@ pub struct AuthMethod {
     pub modify_revision: Revision,
 }
 
-/// A rule that attaches a role, service identity or node identity to the token issued by a login,
-/// if the caller's identity attributes match `selector`.
+/// A rule that attaches a role, a policy or an identity to the token issued by a login, if the
+/// caller's identity attributes match `selector`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindingRule {
     pub id: UuidText,
@@ -49,8 +52,12 @@ pub struct BindingRule {
     #[serde(default)]
     pub selector: String,
     pub kind: BindingKind,
-    /// Name of the role or identity to grant. May interpolate identity attributes with `${…}`.
+    /// Name of the role, policy, identity or template to grant. May interpolate identity attributes
+    /// with `${…}`.
     pub name: String,
+    /// The argument of a templated policy (`BindVars.Name`). May interpolate attributes too.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub template_argument: String,
     #[serde(default)]
     pub create_revision: Revision,
     #[serde(default)]
@@ -67,6 +74,10 @@ pub enum BindingKind {
     Node,
     /// Grants a role, if one with that name exists.
     Role,
+    /// Grants a policy, if one with that name exists.
+    Policy,
+    /// Grants a templated policy.
+    TemplatedPolicy,
     /// A `BindType` that a newer lictor version added and this version does not know. It grants
     /// nothing.
     #[serde(other)]
@@ -93,7 +104,9 @@ impl BindingKind {
     /// Parses the `BindType` field of a binding rule in the HTTP API.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        [Self::Service, Self::Node, Self::Role].into_iter().find(|kind| kind.as_str() == name)
+        [Self::Service, Self::Node, Self::Role, Self::Policy, Self::TemplatedPolicy]
+            .into_iter()
+            .find(|kind| kind.as_str() == name)
     }
 
     /// Returns the value of a binding rule's `BindType` field in the HTTP API.
@@ -103,7 +116,15 @@ impl BindingKind {
             Self::Service => "service",
             Self::Node => "node",
             Self::Role => "role",
+            Self::Policy => "policy",
+            Self::TemplatedPolicy => "templated-policy",
             Self::Unknown => "unknown",
         }
+    }
+
+    /// Returns whether servers before version 0.6.0 would store this kind as `Unknown`.
+    #[must_use]
+    pub const fn is_extended(self) -> bool {
+        matches!(self, Self::Policy | Self::TemplatedPolicy)
     }
 }

@@ -40,9 +40,15 @@ impl BindNameTemplate {
     /// those values are converted to lowercase.
     #[must_use]
     pub fn render<'a>(&self, lookup: impl Fn(&str) -> &'a str) -> String {
+        self.substitute(|name| lookup(name).to_lowercase())
+    }
+
+    /// Replaces each `${…}` variable with exactly the value that `lookup` returns for it.
+    #[must_use]
+    pub fn substitute(&self, lookup: impl Fn(&str) -> String) -> String {
         let text = |part: &BindNamePart| match part {
             BindNamePart::Text(text) => text.clone(),
-            BindNamePart::Variable(name) => lookup(name).to_lowercase(),
+            BindNamePart::Variable(name) => lookup(name),
         };
         self.0.iter().map(text).collect()
     }

@@ -30,6 +30,17 @@ pub enum DefaultPolicy {
     Deny,
 }
 
+impl DefaultPolicy {
+    /// Returns the value of the `default_policy` setting.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::Deny => "deny",
+        }
+    }
+}
+
 /// A kind of resource that rules match by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -21,6 +21,9 @@ pub struct AclToken {
     /// The public ID used in listings and logs. It grants no access.
     pub accessor: UuidText,
     pub secret: TokenSecret,
+    /// An optional label, which need not be unique.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
     #[serde(default)]
     pub description: String,
     #[serde(default)]
@@ -184,6 +187,7 @@ impl AclToken {
         Self {
             accessor,
             secret,
+            name: String::new(),
             description: String::new(),
             policies: Vec::new(),
             roles: Vec::new(),
@@ -240,6 +244,35 @@ impl AclPolicy {
             })
         });
         Arc::clone(&POLICY)
+    }
+
+    /// Returns the built-in policy that allows reading everything. The API always lists it, but
+    /// stores it only when a token or role first links to it. It is then an ordinary row, which
+    /// older servers, secondary datacenters and Consul's snapshot restore all understand.
+    #[must_use]
+    pub fn global_read_only() -> Arc<Self> {
+        static POLICY: LazyLock<Arc<AclPolicy>> = LazyLock::new(|| {
+            let mut policy = AclPolicy::clone(&AclPolicy::global_management());
+            for rule in &mut policy.rules {
+                rule.access = AccessLevel::Read;
+            }
+            let text = GLOBAL_MANAGEMENT_RULES.replace("write", "read");
+            Arc::new(AclPolicy {
+                id: parse_builtin_id(GLOBAL_READ_ONLY_ID),
+                name: GLOBAL_READ_ONLY_NAME.to_owned(),
+                description: GLOBAL_READ_ONLY_DESCRIPTION.to_owned(),
+                text: format!("{text}\nmesh = \"read\"\npeering = \"read\""),
+                ..policy
+            })
+        });
+        Arc::clone(&POLICY)
+    }
+
+    /// Returns whether this is `builtin/global-read-only`. A restored policy that has only its ID
+    /// or only its name is an ordinary policy.
+    #[must_use]
+    pub fn is_global_read_only(&self) -> bool {
+        self.id.as_str() == GLOBAL_READ_ONLY_ID && self.name == GLOBAL_READ_ONLY_NAME
     }
 
     #[must_use]
@@ -319,6 +352,14 @@ const NAMED_RESOURCES: [NamedResource; 7] = [
 
 /// ID of the `global-management` policy, as in Consul.
 pub const GLOBAL_MANAGEMENT_ID: &str = "00000000-0000-0000-0000-000000000001";
+
+/// ID of the `builtin/global-read-only` policy, as in Consul.
+const GLOBAL_READ_ONLY_ID: &str = "00000000-0000-0000-0000-000000000002";
+
+const GLOBAL_READ_ONLY_NAME: &str = "builtin/global-read-only";
+
+const GLOBAL_READ_ONLY_DESCRIPTION: &str =
+    "Builtin Policy that grants unlimited read-only access to all components";
 
 /// Accessor ID of the anonymous token, as in Consul.
 pub const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";

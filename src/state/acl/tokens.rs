@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::Authorizer;
 
@@ -47,6 +48,11 @@ pub trait TokenResolver: Send + Sync + 'static {
 
     /// Returns the secret of the token that applies to `principal`, or `None` if it needs no token.
     fn token_secret_for_principal(&self, _principal: &Principal) -> Option<TokenSecret> {
+        None
+    }
+
+    /// Returns the accessor ID of the token that applies to `principal`, if this agent knows it.
+    fn token_accessor(&self, _principal: &Principal) -> Option<UuidText> {
         None
     }
 

@@ -42,7 +42,8 @@ impl AclTables {
         let rows = self.tokens.len() + self.policies.len() + self.roles.len();
         let rows = rows + self.methods.len() + self.bindings.len();
         let rules = |policy: &Arc<AclPolicy>| policy.text.len() + RULE_BYTES * policy.rules.len();
-        let descriptions = self.tokens.values().map(|token| token.description.len());
+        let descriptions =
+            self.tokens.values().map(|token| token.name.len() + token.description.len());
         let configs = self.methods.values().map(|method| method.config.len());
         ROW_BYTES * rows
             + self.policies.values().map(rules).chain(configs).chain(descriptions).sum::<usize>()
@@ -107,6 +108,16 @@ impl Catalog {
         let stored = self.acl.policy_names.get(&folded).and_then(|id| self.acl.policies.get(id));
         let built_in = || Some(AclPolicy::global_management()).filter(|p| p.name == folded);
         stored.cloned().or_else(built_in)
+    }
+
+    /// Returns `builtin/global-read-only`, unless a stored policy has its ID or its name. The other
+    /// lookups omit it until it is stored, because applying a command must not depend on it.
+    #[must_use]
+    pub fn unstored_read_only_policy(&self) -> Option<Arc<AclPolicy>> {
+        let policy = AclPolicy::global_read_only();
+        let is_taken = self.acl.policies.contains_key(&policy.id)
+            || self.acl.policy_names.contains_key(&policy.name);
+        (!is_taken).then_some(policy)
     }
 
     /// Returns all roles, ordered by ID.

@@ -151,9 +151,14 @@ impl Command {
             if query.service.has_extended_fields())
     }
 
-    // HOOK for ACLAPI
     fn has_extended_acl_fields(&self) -> bool {
-        false
+        match self {
+            Self::AclTokenSet(token) => !token.name.is_empty(),
+            Self::AclLogin(login) => !login.token.name.is_empty(),
+            Self::AuthMethodSet(method) => !method.token_name_format.is_empty(),
+            Self::BindingRuleSet(rule) => rule.kind.is_extended(),
+            _ => false,
+        }
     }
 
     /// Rewrites the command for servers that only support command set version `level`, by dropping

@@ -42,7 +42,7 @@ fn secondary_forwards_global_writes_and_links_to_replicas() {
         !is_allowed(&client, string_field(&local, "SecretID"))
     });
     acl_delete(&primary, &policy);
-    wait_until("the replica is deleted", || acl_get(&secondary, "policies")[1].is_null());
+    wait_until("the replica is deleted", || acl_get(&secondary, "policies")[2].is_null());
 }
 
 #[test]

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use lictor_base::model::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
+use lictor_base::model::limits::TOKEN_TTL_MIN;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
+use lictor_state::acl::BindNameTemplate;
 use lictor_state::acl::auth_method::AuthMethod;
 use lictor_state::catalog::command::AuthMethodDelete;
 use lictor_state::catalog::{Command, Rejection};
@@ -19,7 +20,7 @@ use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;
 use crate::json::acl::SecretVisibility;
 use crate::json::acl::login::{AuthMethodInput, AuthMethodJson, read_auth_method};
-use crate::login::{LoginError, LoginVerifier};
+use crate::login::{LoginError, LoginVerifier, VerifiedIdentity};
 use crate::request::call::ApiCall;
 use crate::response::{json, not_found_response};
 
@@ -105,10 +106,8 @@ async fn store_auth_method(
         let min = GoDuration(TOKEN_TTL_MIN);
         return Err(ApiError::Refused(format!("MaxTokenTTL {ttl} cannot be less than {min}")));
     }
-    if TOKEN_TTL_MAX < token_ttl {
-        let max = GoDuration(TOKEN_TTL_MAX);
-        return Err(ApiError::Refused(format!("MaxTokenTTL {ttl} cannot be more than {max}")));
-    }
+    validate_token_name_format(&verifier, &input.token_name_format)
+        .map_err(|reason| invalid(&format!("invalid TokenNameFormat: {reason}")))?;
     verifier.check_keys_fetchable(api.services.backend.now()).await.map_err(invalid_config)?;
     let method = AuthMethod {
         name: name.clone(),
@@ -117,6 +116,7 @@ async fn store_auth_method(
         description,
         token_life: u64::try_from(token_ttl.as_millis()).unwrap_or(u64::MAX),
         locality,
+        token_name_format: input.token_name_format,
         config,
         create_revision: Revision(0),
         modify_revision: Revision(0),
@@ -127,5 +127,29 @@ async fn store_auth_method(
     let stored = stored.ok_or(ApiError::Rejected(Rejection::AuthMethodUnknown(name)))?;
     json(call.pretty, &AuthMethodJson::new(stored, SecretVisibility::Visible))
 }
+
+fn validate_token_name_format(verifier: &LoginVerifier, format: &str) -> Result<(), String> {
+    let template = BindNameTemplate::parse(format).ok_or("a `${` has no `}`")?;
+    let unknown = template.variables().find(|variable| {
+        ![NAME_VARIABLE, TYPE_VARIABLE].contains(variable)
+            && !verifier.provides_identity_field(variable)
+    });
+    unknown.map_or(Ok(()), |variable| Err(format!("unknown variable accessed: {variable}")))
+}
+
+/// Returns the name of the token for a login. It is empty if the method has no `TokenNameFormat`.
+pub(super) fn format_token_name(method: &AuthMethod, identity: &VerifiedIdentity) -> String {
+    let lookup = |variable: &str| match variable {
+        NAME_VARIABLE => method.name.clone(),
+        TYPE_VARIABLE => method.kind.clone(),
+        _ => identity.field_value(variable).to_owned(),
+    };
+    let template = BindNameTemplate::parse(&method.token_name_format);
+    template.map(|template| template.substitute(lookup)).unwrap_or_default()
+}
+
+const NAME_VARIABLE: &str = "auth_method_name";
+
+const TYPE_VARIABLE: &str = "auth_method_type";
 
 const MISSING_NAME: &str = "Bad request: Missing auth method name";

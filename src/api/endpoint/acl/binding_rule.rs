@@ -1,20 +1,20 @@
-//! Handles `/v1/acl/binding-rule…`. Binding rules map a login's verified identity to roles and
-//! service or node identities.
+//! Handles `/v1/acl/binding-rule…`. Binding rules map a login's verified identity to roles,
+//! policies and identities.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::BindNameTemplate;
 use lictor_state::acl::auth_method::{BindingKind, BindingRule};
-use lictor_state::acl::stored::{NodeIdentity, ServiceIdentity};
+use lictor_state::acl::stored::{AclIdentities, NodeIdentity, ServiceIdentity, TemplatedPolicy};
+use lictor_state::acl::{BindNameTemplate, PolicyTemplate};
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_uuid, is_valid_identity_name, parse_acl_id, validate_acl_name,
+    generate_uuid, is_valid_identity_name, parse_acl_id, validate_acl_name, validate_policy_name,
 };
 use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;
@@ -113,17 +113,20 @@ async fn store_binding_rule(
     })?;
     let kind = BindingKind::parse(&input.kind);
     let kind = kind.ok_or_else(|| invalid(&format!("unknown BindType {:?}", input.kind)))?;
-    let name = BindNameTemplate::parse(&input.name);
-    let name = name.ok_or_else(|| invalid("invalid BindName: a `${` has no `}`"))?;
     let verifier = LoginVerifier::new(&method.kind, &method.config);
     let verifier = verifier.map_err(|error| invalid(&error.to_string()))?;
-    if let Some(variable) =
-        name.variables().find(|variable| !verifier.provides_identity_field(variable))
-    {
-        return Err(invalid(&format!("invalid BindName: unknown variable accessed: {variable}")));
-    }
-    if !is_valid_bind_name(kind, &name.render(|_| "x")) {
+    let name = render_with_placeholders(&verifier, &input.name)
+        .map_err(|reason| invalid(&format!("invalid BindName: {reason}")))?;
+    if !is_valid_bind_name(kind, &name) {
         return Err(invalid("invalid BindName"));
+    }
+    let argument = render_with_placeholders(&verifier, &input.template_argument)
+        .map_err(|reason| invalid(&format!("invalid BindVars: {reason}")))?;
+    if kind != BindingKind::TemplatedPolicy && !argument.is_empty() {
+        return Err(invalid("BindVars needs the BindType \"templated-policy\""));
+    }
+    if kind == BindingKind::TemplatedPolicy && !is_valid_template_argument(&name, &argument) {
+        return Err(invalid(&format!("invalid BindVars: {name} needs a valid Name")));
     }
     let rule = BindingRule {
         id: id.clone(),
@@ -132,6 +135,7 @@ async fn store_binding_rule(
         selector: input.selector,
         kind,
         name: input.name,
+        template_argument: input.template_argument,
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
@@ -143,13 +147,14 @@ async fn store_binding_rule(
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Bindings {
-    pub(super) services: Vec<ServiceIdentity>,
-    pub(super) nodes: Vec<NodeIdentity>,
+    pub(super) identities: AclIdentities,
     /// The role names that the binding rules produced. A role with such a name need not exist.
     pub(super) roles: Vec<String>,
+    /// The policy names that the binding rules produced, which need not exist either.
+    pub(super) policies: Vec<String>,
 }
 
-/// Returns the roles and identities that an auth method's binding rules grant to `identity`.
+/// Returns the roles, policies and identities that binding rules grant to `identity`.
 /// # Errors
 /// Returns [`ApiError::Refused`] if a bind name computed from the identity is invalid.
 pub(super) fn apply_binding_rules<'a>(
@@ -164,35 +169,41 @@ pub(super) fn apply_binding_rules<'a>(
         if !parse_selector(method_kind, &rule.selector)?.matches(identity)? {
             continue;
         }
-        let name = BindNameTemplate::parse(&rule.name);
-        // The rule's name template may use a variable such as `${value.team}` that the auth method
-        // no longer provides. The name then renders as empty, which fails validation below.
-        let unknown = |name: &BindNameTemplate| {
-            name.variables().any(|variable| !verifier.provides_identity_field(variable))
-        };
-        let name = name.filter(|name| !unknown(name));
-        let name = name.map(|name| name.render(|variable| identity.field_value(variable)));
-        let name = name.unwrap_or_default();
+        let name = render_for_login(verifier, &rule.name, identity);
         if !is_valid_bind_name(rule.kind, &name) {
             let kind = rule.kind.as_str();
             let text = format!("computed {kind:?} bind name for bind target is invalid: {name:?}");
             return Err(ApiError::Refused(text));
         }
+        let AclIdentities { services, nodes, templated } = &mut bindings.identities;
         match rule.kind {
             BindingKind::Service => {
-                bindings.services.push(ServiceIdentity { service: name, datacenters: Vec::new() });
+                services.push(ServiceIdentity { service: name, datacenters: Vec::new() });
             }
             BindingKind::Node => {
-                bindings.nodes.push(NodeIdentity { node: name, datacenter: datacenter.to_owned() });
+                nodes.push(NodeIdentity { node: name, datacenter: datacenter.to_owned() });
             }
             BindingKind::Role => bindings.roles.push(name),
+            BindingKind::Policy => bindings.policies.push(name),
+            BindingKind::TemplatedPolicy => {
+                let argument = render_for_login(verifier, &rule.template_argument, identity);
+                if !is_valid_template_argument(&name, &argument) {
+                    let text = format!("computed BindVars for {name:?} are invalid: {argument:?}");
+                    return Err(ApiError::Refused(text));
+                }
+                let datacenters = Vec::new();
+                templated.push(TemplatedPolicy { template: name, name: argument, datacenters });
+            }
             BindingKind::Unknown => {}
         }
     }
-    bindings.services.sort_unstable_by(|a, b| a.service.cmp(&b.service));
-    bindings.services.dedup();
-    bindings.nodes.sort_unstable_by(|a, b| a.node.cmp(&b.node));
-    bindings.nodes.dedup();
+    let AclIdentities { services, nodes, templated } = &mut bindings.identities;
+    services.sort_unstable_by(|a, b| a.service.cmp(&b.service));
+    services.dedup();
+    nodes.sort_unstable_by(|a, b| a.node.cmp(&b.node));
+    nodes.dedup();
+    templated.sort_unstable_by(|a, b| (&a.template, &a.name).cmp(&(&b.template, &b.name)));
+    templated.dedup();
     Ok(bindings)
 }
 
@@ -200,8 +211,37 @@ fn is_valid_bind_name(kind: BindingKind, name: &str) -> bool {
     match kind {
         BindingKind::Service | BindingKind::Node => is_valid_identity_name(name),
         BindingKind::Role => validate_acl_name("Role", name).is_ok(),
+        BindingKind::Policy => validate_policy_name(name).is_ok(),
+        BindingKind::TemplatedPolicy => PolicyTemplate::ALL.iter().any(|it| it.name() == name),
         BindingKind::Unknown => true,
     }
+}
+
+/// Returns whether `argument` suits the template of this name. A template without parameters
+/// ignores it.
+fn is_valid_template_argument(template: &str, argument: &str) -> bool {
+    let template = PolicyTemplate::from_name_or_id(template);
+    !template.is_some_and(PolicyTemplate::needs_name_argument) || is_valid_identity_name(argument)
+}
+
+/// Checks the syntax and the variables of a `BindName` or of `BindVars`, and renders it with a
+/// placeholder for each variable. The error is the reason.
+fn render_with_placeholders(verifier: &LoginVerifier, text: &str) -> Result<String, String> {
+    let template = BindNameTemplate::parse(text).ok_or("a `${` has no `}`")?;
+    let unknown = template.variables().find(|it| !verifier.provides_identity_field(it));
+    match unknown {
+        Some(variable) => Err(format!("unknown variable accessed: {variable}")),
+        None => Ok(template.render(|_| "x")),
+    }
+}
+
+/// Renders a `BindName` or `BindVars` for a login. If the text uses a variable that the auth method
+/// no longer provides, the result is empty, which is not a valid name.
+fn render_for_login(verifier: &LoginVerifier, text: &str, identity: &VerifiedIdentity) -> String {
+    BindNameTemplate::parse(text)
+        .filter(|it| it.variables().all(|variable| verifier.provides_identity_field(variable)))
+        .map(|it| it.render(|variable| identity.field_value(variable)))
+        .unwrap_or_default()
 }
 
 /// Parses a binding rule's selector. An empty selector matches every identity.

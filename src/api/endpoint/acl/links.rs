@@ -1,14 +1,18 @@
 //! Validates ACL names, IDs and identities in requests, and resolves a token's or role's references
 //! to policies and roles.
 
+use std::sync::Arc;
+
 use lictor_base::model::uuid_text::{UuidError, UuidText};
 use lictor_state::acl::PolicyTemplate;
-use lictor_state::acl::stored::AclIdentities;
-use lictor_state::catalog::View;
+use lictor_state::acl::stored::{AclIdentities, AclPolicy};
+use lictor_state::catalog::{Command, View};
 use uuid::Uuid;
 
+use crate::Api;
 use crate::error::ApiError;
 use crate::json::acl::input::AclLinkInput;
+use crate::request::call::ApiCall;
 
 pub(super) fn generate_uuid() -> Result<UuidText, ApiError> {
     UuidText::new(&Uuid::new_v4().to_string())
@@ -45,14 +49,39 @@ pub(super) fn reject_client_supplied_id(kind: &str, body_id: &str) -> Result<(),
     Err(ApiError::Invalid(format!("Bad request: Cannot specify the ID when creating a new {kind}")))
 }
 
+/// Looks up a policy, including `builtin/global-read-only` before it is stored.
+pub(super) fn find_policy(view: &View, id: &UuidText) -> Option<Arc<AclPolicy>> {
+    view.acl_policy(id).or_else(|| view.unstored_read_only_policy().filter(|it| it.id == *id))
+}
+
+/// Like [`find_policy`], but by case-insensitive name.
+pub(super) fn find_policy_by_name(view: &View, name: &str) -> Option<Arc<AclPolicy>> {
+    let unstored = || view.unstored_read_only_policy();
+    view.acl_policy_by_name(name)
+        .or_else(|| unstored().filter(|it| it.name.eq_ignore_ascii_case(name)))
+}
+
+/// Stores `builtin/global-read-only` if `links` contains it and it is not stored yet. Call this
+/// before storing a token or role, because the catalog drops links to policies that it lacks.
+pub(super) async fn store_linked_builtin_policy(
+    api: &Api,
+    call: &ApiCall,
+    links: &[UuidText],
+) -> Result<(), ApiError> {
+    let unstored = api.services.reader.load().unstored_read_only_policy();
+    let Some(policy) = unstored.filter(|it| links.contains(&it.id)) else { return Ok(()) };
+    let command = Command::AclPolicySet(Box::new(AclPolicy::clone(&policy)));
+    api.propose_unconditional(call, command).await
+}
+
 /// Resolves policy links (by ID or name) to policy IDs, without duplicates.
 pub(super) fn resolve_policy_links(
     view: &View,
     links: &[AclLinkInput],
 ) -> Result<Vec<UuidText>, ApiError> {
-    let by_id = |id: &UuidText| view.acl_policy(id).is_some();
+    let by_id = |id: &UuidText| find_policy(view, id).is_some();
     resolve_links("policy", links, by_id, |name| {
-        view.acl_policy_by_name(name).map(|p| p.id.clone())
+        find_policy_by_name(view, name).map(|policy| policy.id.clone())
     })
 }
 
@@ -145,6 +174,16 @@ pub(super) fn validate_acl_name(kind: &str, name: &str) -> Result<(), ApiError> 
         return fail_validation(format!("Invalid {kind}: invalid Name. {ALLOWED_CHARS_HINT}"));
     }
     Ok(())
+}
+
+/// Validates the name of a policy, which may contain one `/` after its first character.
+pub(super) fn validate_policy_name(name: &str) -> Result<(), ApiError> {
+    match name.split_once('/') {
+        Some((prefix, rest)) if !prefix.is_empty() => {
+            validate_acl_name("Policy", &format!("{prefix}-{rest}"))
+        }
+        _ => validate_acl_name("Policy", name),
+    }
 }
 
 /// Checks a service or node identity name against Consul's rules: lowercase, with no `-` or `_` at

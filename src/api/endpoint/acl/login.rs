@@ -1,7 +1,7 @@
 //! Handles `/v1/acl/login`, which exchanges an external bearer token for an ACL token, and
 //! `/v1/acl/logout`, which deletes that token.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use axum::body::Body;
@@ -19,8 +19,11 @@ use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
+use crate::endpoint::acl::auth_method::format_token_name;
 use crate::endpoint::acl::binding_rule::apply_binding_rules;
-use crate::endpoint::acl::links::generate_uuid;
+use crate::endpoint::acl::links::{
+    find_policy_by_name, generate_uuid, store_linked_builtin_policy,
+};
 use crate::endpoint::acl::require_acls_enabled;
 use crate::endpoint::acl::token::stored_token_response;
 use crate::error::ApiError;
@@ -115,20 +118,18 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         datacenter,
     )?;
     let roles = bindings.roles.iter().filter_map(|name| view.acl_role_by_name(name));
-    let mut roles: Vec<_> = roles.map(|role| role.id.clone()).collect();
-    roles.sort_unstable();
-    roles.dedup();
-    if bindings.services.is_empty() && bindings.nodes.is_empty() && roles.is_empty() {
-        return Err(ApiError::Denied);
+    let roles: BTreeSet<_> = roles.map(|role| role.id.clone()).collect();
+    let policies = bindings.policies.iter().filter_map(|name| find_policy_by_name(&view, name));
+    let policies: BTreeSet<_> = policies.map(|policy| policy.id.clone()).collect();
+    if bindings.identities == AclIdentities::default() && roles.is_empty() && policies.is_empty() {
+        return Err(ApiError::Forbidden(DENIED));
     }
     let token = AclToken {
+        name: format_token_name(&method, &identity),
         description: login_token_description(&input.meta)?,
-        roles,
-        identities: AclIdentities {
-            services: bindings.services,
-            nodes: bindings.nodes,
-            templated: Vec::new(),
-        },
+        policies: policies.into_iter().collect(),
+        roles: roles.into_iter().collect(),
+        identities: bindings.identities,
         // Only the primary datacenter can issue global tokens.
         is_local: method.locality != "global" || api.options.primary_datacenter.is_some(),
         created: now,
@@ -136,6 +137,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         method: Some(method.name.clone()),
         ..AclToken::new(generate_uuid()?, TokenSecret::new(generate_uuid()?.as_str()))
     };
+    store_linked_builtin_policy(&api, &call, &token.policies).await?;
     let accessor = token.accessor.clone();
     let login = AclLogin { token, method: method.modify_revision };
     api.propose_unconditional(&call, Command::AclLogin(Box::new(login))).await?;
@@ -170,9 +172,12 @@ pub(super) async fn log_out(api: Api, call: ApiCall) -> Result<Response, ApiErro
     }
     let token = token.ok_or(TokenError::Unknown)?;
     if token.method.is_none() {
-        return Err(ApiError::Denied);
+        return Err(ApiError::Forbidden(DENIED));
     }
     let delete = AclDelete { id: token.accessor.clone() };
     api.propose_unconditional(&call, Command::AclTokenDelete(delete)).await?;
     json(call.pretty, &true)
 }
+
+/// The message of a refused login or logout. It names no token, because no permission is missing.
+const DENIED: &str = "Permission denied";

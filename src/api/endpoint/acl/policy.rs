@@ -11,8 +11,8 @@ use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_uuid, parse_acl_id, reject_client_supplied_id, require_body_id_matches_path,
-    validate_acl_name,
+    find_policy, find_policy_by_name, generate_uuid, parse_acl_id, reject_client_supplied_id,
+    require_body_id_matches_path, validate_policy_name,
 };
 use crate::endpoint::acl::primary::{ReplicatedAclKind, is_secondary_datacenter};
 use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
@@ -24,7 +24,11 @@ use crate::response::json;
 
 pub(super) async fn list_policies(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
-    let policies = view.acl_policies();
+    let mut policies = view.acl_policies();
+    if let Some(read_only) = view.unstored_read_only_policy() {
+        // The list always starts with `global-management`.
+        policies.insert(1, read_only);
+    }
     let items: Vec<_> =
         policies.iter().map(|policy| PolicyJson::for_list_response(policy)).collect();
     index.json_response(&call, &items)
@@ -34,14 +38,14 @@ pub(super) async fn get_policy(api: Api, call: ApiCall) -> Result<Response, ApiE
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let id = call.required_path_suffix("Bad request: Missing policy ID")?;
     let policy =
-        view.acl_policy(&parse_acl_id("policy", &id)?).ok_or_else(policy_not_found_error)?;
+        find_policy(&view, &parse_acl_id("policy", &id)?).ok_or_else(policy_not_found_error)?;
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
 pub(super) async fn get_policy_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let name = call.required_path_suffix("Bad request: Missing policy Name")?;
-    let policy = view.acl_policy_by_name(&name).ok_or_else(policy_not_found_error)?;
+    let policy = find_policy_by_name(&view, &name).ok_or_else(policy_not_found_error)?;
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
@@ -81,28 +85,33 @@ pub(super) async fn update_policy(
     }
     let input = read_policy_input(body).await?;
     require_body_id_matches_path("Policy", &input.id, &id)?;
-    let view = api.services.reader.load_full();
-    let missing = || ApiError::Refused(format!("cannot find policy {id}"));
-    if view.acl_policy(&id).ok_or_else(missing)?.is_global_management() {
-        let text = "Changing the Rules for the builtin global-management policy is not permitted";
-        return Err(ApiError::Refused(text.to_owned()));
+    let existing = find_policy(&api.services.reader.load(), &id);
+    let existing = existing.ok_or_else(|| ApiError::Refused(format!("cannot find policy {id}")))?;
+    if let Some(name) = builtin_policy_name(&existing) {
+        let text = format!("Changing the Rules for the builtin {name} policy is not permitted");
+        return Err(ApiError::Refused(text));
     }
-    drop(view);
     store_policy(&api, &call, id, input).await
 }
 
 pub(super) async fn delete_policy(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
     let id = parse_acl_id("policy", &call.required_path_suffix("Bad request: Missing policy ID")?)?;
-    if AclPolicy::global_management().id == id {
-        let text = "Delete operation not permitted on the builtin global-management policy";
-        return Err(ApiError::Refused(text.to_owned()));
+    let existing = find_policy(&api.services.reader.load(), &id);
+    if let Some(name) = existing.as_deref().and_then(builtin_policy_name) {
+        let text = format!("Delete operation not permitted on the builtin {name} policy");
+        return Err(ApiError::Refused(text));
     }
     if ReplicatedAclKind::Policy.is_owned_by_primary(&api, &id) {
         return ReplicatedAclKind::Policy.forward_delete_to_primary(&api, &call, id).await;
     }
     api.propose_unconditional(&call, Command::AclPolicyDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
+}
+
+/// Returns the name of a built-in policy, or `None` for a policy that clients may change.
+fn builtin_policy_name(policy: &AclPolicy) -> Option<&str> {
+    (policy.is_global_management() || policy.is_global_read_only()).then_some(policy.name.as_str())
 }
 
 /// Validates and stores a policy, and responds with the stored version.
@@ -113,7 +122,11 @@ async fn store_policy(
     input: PolicyInput,
 ) -> Result<Response, ApiError> {
     let PolicyInput { name, description, rules: text, datacenters, .. } = input;
-    validate_acl_name("Policy", &name)?;
+    validate_policy_name(&name)?;
+    if name.to_lowercase().starts_with("builtin/") {
+        let text = "Invalid Policy: invalid Name. Names cannot be prefixed with 'builtin/'";
+        return Err(ApiError::Refused(text.to_owned()));
+    }
     let policy = AclPolicy {
         id: id.clone(),
         name,

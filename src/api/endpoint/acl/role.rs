@@ -13,7 +13,7 @@ use lictor_state::catalog::command::AclDelete;
 use crate::Api;
 use crate::endpoint::acl::links::{
     generate_uuid, parse_acl_id, reject_client_supplied_id, require_body_id_matches_path,
-    resolve_policy_links, validate_acl_name, validate_identities,
+    resolve_policy_links, store_linked_builtin_policy, validate_acl_name, validate_identities,
 };
 use crate::endpoint::acl::primary::{
     ReplicatedAclKind, is_secondary_datacenter, wait_for_acl_replication,
@@ -112,6 +112,7 @@ async fn store_role(
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
+    store_linked_builtin_policy(api, call, &role.policies).await?;
     api.propose_unconditional(call, Command::AclRoleSet(Box::new(role))).await?;
     let view = api.services.reader.load_full();
     let stored = view.acl_role(&id).ok_or(TokenError::Unknown)?;

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::response::Response;
 use lictor_state::acl::PolicyTemplate;
-use lictor_state::acl::stored::{AclIdentities, AclPolicy, TemplatedPolicy};
+use lictor_state::acl::stored::{AclIdentities, TemplatedPolicy};
 
 use crate::Api;
 use crate::endpoint::acl::links::validate_identities;
 use crate::endpoint::acl::require_acl_read;
 use crate::error::ApiError;
 use crate::json::acl::input::read_template_name_variable;
-use crate::json::acl::{PolicyJson, PolicyTemplateJson, format_rules};
+use crate::json::acl::{PolicyJson, PolicyTemplateJson, policy_for_display};
 use crate::request::call::ApiCall;
 use crate::response::json;
 
@@ -42,13 +42,8 @@ pub(super) async fn preview_policy_template(
     let templated = vec![TemplatedPolicy { template, name, datacenters: Vec::new() }];
     let identities = AclIdentities { templated, ..AclIdentities::default() };
     validate_identities(&identities, "preview")?;
-    let policies = identities.generate_policies().map(|policy| AclPolicy {
-        name: format!("synthetic-policy-{}", policy.name.trim_start_matches("builtin/")),
-        text: format_rules(&policy.rules),
-        ..AclPolicy::clone(&policy)
-    });
-    let policies: Vec<AclPolicy> = policies.collect();
-    json(call.pretty, &policies.first().map(PolicyJson::new))
+    let policy = identities.generate_policies().next().map(|policy| policy_for_display(&policy));
+    json(call.pretty, &policy.as_ref().map(PolicyJson::new))
 }
 
 fn template_from_path(call: &ApiCall) -> Result<PolicyTemplate, ApiError> {

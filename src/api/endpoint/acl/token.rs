@@ -1,19 +1,19 @@
 //! Handles `/v1/acl/token…` and `/v1/acl/bootstrap`, which manage ACL tokens.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
-use lictor_base::model::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
+use lictor_base::model::limits::TOKEN_TTL_MIN;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::TokenError;
+use lictor_config::DownPolicy;
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, AclIdentities, AclToken, SecretHash};
+use lictor_state::acl::{PolicyTemplate, TokenError};
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, Rejection, View};
@@ -23,14 +23,16 @@ use time::format_description::well_known::Rfc3339;
 use crate::Api;
 use crate::endpoint::acl::links::{
     generate_uuid, parse_acl_id, require_body_id_matches_path, resolve_policy_links,
-    resolve_role_links, validate_identities,
+    resolve_role_links, store_linked_builtin_policy, validate_identities,
 };
 use crate::endpoint::acl::{
     authorize_and_read_acls, primary, require_acl_read, require_acl_write, require_acls_enabled,
 };
 use crate::error::ApiError;
 use crate::json::acl::input::{TokenInput, read_bootstrap_secret, read_token_input};
-use crate::json::acl::{SecretVisibility, TokenJson};
+use crate::json::acl::{
+    ExpandedTokenJson, PolicyJson, RoleJson, SecretVisibility, TokenJson, policy_for_display,
+};
 use crate::read::blocking::read_view;
 use crate::relay::{forward_to_datacenter, forward_to_primary};
 use crate::request::body::read_json_body_bytes;
@@ -73,20 +75,25 @@ pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, Api
     let (policy, role) =
         (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
     let service = call.params.non_empty_value("servicename");
-    let has_service =
-        |token: &AclToken, service| token.identities.services.iter().any(|i| i.service == service);
     let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
     let mut tokens = view.acl_tokens();
     tokens.retain(|token| {
         policy.is_none_or(|policy| has(&token.policies, policy))
             && role.is_none_or(|role| has(&token.roles, role))
-            && service.is_none_or(|service| has_service(token, service))
+            && service.is_none_or(|service| is_for_service(&token.identities, service))
             && method.is_none_or(|method| was_issued_by_auth_method(token, method))
     });
     let visibility = secret_visibility_for_caller(&call);
     let items: Vec<_> =
         tokens.iter().map(|token| TokenJson::new(&view, token, visibility)).collect();
     index.json_response(&call, &items)
+}
+
+/// Returns whether a service identity or the `builtin/service` template names `service`.
+fn is_for_service(identities: &AclIdentities, service: &str) -> bool {
+    let template = PolicyTemplate::Service.name();
+    identities.services.iter().any(|it| it.service == service)
+        || identities.templated.iter().any(|it| it.template == template && it.name == service)
 }
 
 /// Returns whether the token was created by a login with the auth method `method`
@@ -134,7 +141,27 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
     let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let accessor = call.required_path_suffix(MISSING_ID)?;
     let token = view.acl_token(&parse_acl_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
-    index.json_response(&call, &TokenJson::new(&view, &token, secret_visibility_for_caller(&call)))
+    let token_json = TokenJson::new(&view, &token, secret_visibility_for_caller(&call));
+    // As in Consul, the parameter's value is ignored.
+    if !call.params.has("expanded") {
+        return index.json_response(&call, &token_json);
+    }
+    let grants = view.grants_for_token(&token);
+    let policies: Vec<_> = grants.policies.iter().map(|it| policy_for_display(it)).collect();
+    let roles = token.roles.iter().filter_map(|id| view.acl_role(id));
+    let expanded = ExpandedTokenJson {
+        token: token_json,
+        expanded_policies: policies.iter().map(PolicyJson::new).collect(),
+        expanded_roles: roles.map(|role| RoleJson::new(&view, role)).collect(),
+        default_policy: api.options.acl_default_policy.as_str(),
+        down_policy: match api.options.acl_down_policy {
+            DownPolicy::Allow => "allow",
+            DownPolicy::Deny => "deny",
+            DownPolicy::ExtendCache => "extend-cache",
+        },
+        resolved_by_agent: api.options.node.as_str(),
+    };
+    index.json_response(&call, &expanded)
 }
 
 /// Returns whether a read of the token in the request path must be forwarded to the primary
@@ -261,6 +288,7 @@ async fn clone_token(
     let token = AclToken {
         accessor: generate_uuid()?,
         secret: TokenSecret::new(generate_uuid()?.as_str()),
+        name: if input.name.is_empty() { existing.name.clone() } else { input.name },
         description,
         is_local: existing.is_local || primary::is_secondary_datacenter(api),
         created: api.services.backend.now(),
@@ -336,23 +364,16 @@ fn parse_requested_expiry(now: Now, input: &TokenInput) -> Result<Option<Now>, A
     if ttl.is_zero() && input.expires.is_empty() {
         return Ok(None);
     }
-    let refuse = |comparison: &str, limit: Duration| {
-        let (limit, ttl) = (GoDuration(limit), GoDuration(ttl));
-        let text =
-            format!("ExpirationTime cannot be {comparison} than {limit} in the future (was {ttl})");
-        Err(ApiError::Refused(text))
-    };
     if ttl < TOKEN_TTL_MIN {
-        return refuse("less", TOKEN_TTL_MIN);
-    }
-    if TOKEN_TTL_MAX < ttl {
-        return refuse("more", TOKEN_TTL_MAX);
+        let (min, ttl) = (GoDuration(TOKEN_TTL_MIN), GoDuration(ttl));
+        let text = format!("ExpirationTime cannot be less than {min} in the future (was {ttl})");
+        return Err(ApiError::Refused(text));
     }
     Ok(Some(now.after(ttl)))
 }
 
-/// Applies the description, links and identities from `input` to the token, stores it, and responds
-/// with the stored version.
+/// Applies the name, description, links and identities from `input` to the token, stores it, and
+/// responds with the stored version.
 async fn store_token(
     api: &Api,
     call: &ApiCall,
@@ -370,6 +391,7 @@ async fn store_token(
     primary::wait_for_acl_replication(api, has_links).await;
     let view = api.services.reader.load_full();
     let token = AclToken {
+        name: input.name,
         description: input.description,
         policies: resolve_policy_links(&view, &input.policies)?,
         roles: resolve_role_links(&view, &input.roles)?,
@@ -377,6 +399,7 @@ async fn store_token(
         ..token
     };
     drop(view);
+    store_linked_builtin_policy(api, call, &token.policies).await?;
     let accessor = token.accessor.clone();
     api.propose_unconditional(call, Command::AclTokenSet(Box::new(token))).await?;
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)

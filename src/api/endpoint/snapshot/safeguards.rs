@@ -64,6 +64,7 @@ fn describe_write_lost_by_restore(view: &View, incoming: &Catalog) -> Option<Str
     let policy = view
         .acl_policies()
         .into_iter()
+        .filter(|it| !it.is_global_read_only())
         .find(|it| is_new(it.modify_revision) && is_local(&it.description));
     let role = view.acl_roles().find(|it| is_new(it.modify_revision) && is_local(&it.description));
     let token = view

@@ -20,6 +20,7 @@ pub(crate) struct AclLinkInput {
 pub(crate) struct TokenInput {
     pub(crate) accessor: String,
     pub(crate) secret: String,
+    pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) policies: Vec<AclLinkInput>,
     pub(crate) roles: Vec<AclLinkInput>,
@@ -68,6 +69,7 @@ pub(crate) async fn read_token_input(body: Body) -> Result<TokenInput, ApiError>
         Ok(TokenInput {
             accessor: object.get_str("AccessorID")?.to_owned(),
             secret: object.get_str("SecretID")?.to_owned(),
+            name: object.get_str("Name")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
             policies: parse_policy_or_role_links(&object, "Policies")?,
             roles: parse_policy_or_role_links(&object, "Roles")?,
@@ -219,6 +221,7 @@ const TOKEN_KEYS: &[&str] = &[
     "ID",
     "AccessorID",
     "SecretID",
+    "Name",
     "Description",
     "Policies",
     "Roles",

@@ -29,6 +29,8 @@ pub(crate) struct AuthMethodJson<'a> {
     description: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     token_locality: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    token_name_format: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<Value>,
     create_index: Revision,
@@ -37,7 +39,6 @@ pub(crate) struct AuthMethodJson<'a> {
 
 impl<'a> AuthMethodJson<'a> {
     pub(crate) fn new(method: &'a AuthMethod, visibility: SecretVisibility) -> Self {
-        let ttl = Duration::from_millis(method.token_life);
         let mut config: Value = serde_json::from_str(&method.config).unwrap_or_default();
         if let (SecretVisibility::Hidden, Value::Object(settings)) = (visibility, &mut config) {
             let mut settings = settings.iter_mut();
@@ -46,23 +47,20 @@ impl<'a> AuthMethodJson<'a> {
                 *secret = HIDDEN_SECRET.into();
             }
         }
-        Self {
-            max_token_ttl: (!ttl.is_zero()).then(|| GoDuration(ttl).to_string()),
-            token_locality: &method.locality,
-            config: Some(config),
-            ..Self::for_list_response(method)
-        }
+        Self { config: Some(config), ..Self::for_list_response(method) }
     }
 
     /// Builds the form used in list responses, which omits the identity provider's configuration.
     pub(crate) fn for_list_response(method: &'a AuthMethod) -> Self {
+        let ttl = Duration::from_millis(method.token_life);
         Self {
-            max_token_ttl: None,
+            max_token_ttl: (!ttl.is_zero()).then(|| GoDuration(ttl).to_string()),
             name: &method.name,
             r#type: &method.kind,
             display_name: &method.display_name,
             description: &method.description,
-            token_locality: "",
+            token_locality: &method.locality,
+            token_name_format: &method.token_name_format,
             config: None,
             create_index: method.create_revision,
             modify_index: method.modify_revision,
@@ -80,8 +78,16 @@ pub(crate) struct BindingRuleJson<'a> {
     selector: &'a str,
     bind_type: &'a str,
     bind_name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bind_vars: Option<BindVariablesJson<'a>>,
     create_index: Revision,
     modify_index: Revision,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct BindVariablesJson<'a> {
+    name: &'a str,
 }
 
 impl<'a> BindingRuleJson<'a> {
@@ -93,6 +99,8 @@ impl<'a> BindingRuleJson<'a> {
             selector: &rule.selector,
             bind_type: rule.kind.as_str(),
             bind_name: &rule.name,
+            bind_vars: (!rule.template_argument.is_empty())
+                .then_some(BindVariablesJson { name: &rule.template_argument }),
             create_index: rule.create_revision,
             modify_index: rule.modify_revision,
         }
@@ -106,6 +114,7 @@ pub(crate) struct AuthMethodInput {
     pub(crate) description: String,
     pub(crate) token_ttl: Duration,
     pub(crate) locality: String,
+    pub(crate) token_name_format: String,
     /// The auth method's `Config` object (the identity provider's settings), serialized as JSON
     /// with sorted keys.
     pub(crate) config: String,
@@ -118,6 +127,7 @@ pub(crate) struct BindingRuleInput {
     pub(crate) selector: String,
     pub(crate) kind: String,
     pub(crate) name: String,
+    pub(crate) template_argument: String,
 }
 
 /// The body of a login request.
@@ -143,6 +153,7 @@ pub(crate) async fn read_auth_method(body: Body) -> Result<AuthMethodInput, ApiE
             description: object.get_str("Description")?.to_owned(),
             token_ttl: object.get_duration("MaxTokenTTL")?,
             locality: object.get_str("TokenLocality")?.to_owned(),
+            token_name_format: object.get_str("TokenNameFormat")?.to_owned(),
             config: config.to_string(),
         })
     })
@@ -153,6 +164,8 @@ pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, Ap
     prefix_decode_errors("BindingRule", || {
         let object = JsonObject::from_value(&value, "structs.ACLBindingRule")?
             .reject_unknown_fields(BINDING_RULE_KEYS)?;
+        let variables = object.get_object("BindVars", "structs.ACLTemplatedPolicyVariables")?;
+        let argument = variables.map_or(Ok(""), |variables| variables.get_str("Name"))?;
         Ok(BindingRuleInput {
             id: object.get_str("ID")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
@@ -160,6 +173,7 @@ pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, Ap
             selector: object.get_str("Selector")?.to_owned(),
             kind: object.get_str("BindType")?.to_owned(),
             name: object.get_str("BindName")?.to_owned(),
+            template_argument: argument.to_owned(),
         })
     })
 }
@@ -183,6 +197,7 @@ const AUTH_METHOD_KEYS: &[&str] = &[
     "Description",
     "MaxTokenTTL",
     "TokenLocality",
+    "TokenNameFormat",
     "Config",
     "CreateIndex",
     "ModifyIndex",
@@ -198,6 +213,7 @@ const BINDING_RULE_KEYS: &[&str] = &[
     "Selector",
     "BindType",
     "BindName",
+    "BindVars",
     "CreateIndex",
     "ModifyIndex",
     "Namespace",

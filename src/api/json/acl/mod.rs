@@ -120,6 +120,8 @@ pub(crate) struct TokenJson<'a> {
     accessor_id: &'a str,
     #[serde(rename = "SecretID")]
     secret_id: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    name: &'a str,
     description: &'a str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     policies: Vec<AclLinkJson>,
@@ -151,6 +153,7 @@ impl<'a> TokenJson<'a> {
                 SecretVisibility::Bootstrap | SecretVisibility::Visible => secret,
                 SecretVisibility::Hidden => HIDDEN_SECRET,
             },
+            name: &token.name,
             description: &token.description,
             policies: policy_ids_to_links(view, &token.policies),
             roles: token
@@ -164,12 +167,31 @@ impl<'a> TokenJson<'a> {
             auth_method: token.method.as_deref(),
             expiration_time: token.expires.map(format_timestamp),
             create_time: format_timestamp(token.created),
-            hash: content_hash(&parts),
+            hash: if token.name.is_empty() {
+                content_hash(&parts)
+            } else {
+                content_hash(&(parts, &token.name))
+            },
             create_index: token.create_revision,
             modify_index: token.modify_revision,
             legacy: token.legacy.is_some(),
         }
     }
+}
+
+/// A token with all the policies and roles that apply to it, for `?expanded`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ExpandedTokenJson<'a> {
+    #[serde(flatten)]
+    pub(crate) token: TokenJson<'a>,
+    pub(crate) expanded_policies: Vec<PolicyJson<'a>>,
+    pub(crate) expanded_roles: Vec<RoleJson<'a>>,
+    #[serde(rename = "AgentACLDefaultPolicy")]
+    pub(crate) default_policy: &'static str,
+    #[serde(rename = "AgentACLDownPolicy")]
+    pub(crate) down_policy: &'static str,
+    pub(crate) resolved_by_agent: &'a str,
 }
 
 #[derive(Serialize)]
@@ -279,8 +301,21 @@ impl PolicyTemplateJson {
     }
 }
 
+/// Returns a copy of the policy for display. A policy that was generated from an identity or a
+/// template gets a name in Consul's style and the text of its rules.
+pub(crate) fn policy_for_display(policy: &AclPolicy) -> AclPolicy {
+    if !policy.is_generated_from_identity() {
+        return policy.clone();
+    }
+    AclPolicy {
+        name: format!("synthetic-policy-{}", policy.name.trim_start_matches("builtin/")),
+        text: format_rules(&policy.rules),
+        ..policy.clone()
+    }
+}
+
 /// Formats rules in the policy syntax, one per line.
-pub(crate) fn format_rules(rules: &[AclRule]) -> String {
+fn format_rules(rules: &[AclRule]) -> String {
     rules.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 

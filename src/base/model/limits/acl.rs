@@ -15,9 +15,6 @@ pub const LOGIN_META_BYTES_MAX: usize = 4 * 1024;
 /// Minimum TTL of a token, as in Consul.
 pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 
-/// Maximum TTL of an expiring token, as in Consul.
-pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
-
 /// Maximum number of missing ACL rules that an agent records, to show operators which rules they
 /// must add to their tokens before switching to `default_policy = "deny"`.
 pub const MISSING_RULES_MAX: usize = 2_000;

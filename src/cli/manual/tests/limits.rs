@@ -100,7 +100,6 @@ fn store_limits() -> Vec<(&'static str, String)> {
 
 fn token_limits() -> Vec<(&'static str, String)> {
     vec![
-        ("TTL of an expiring token", format_time(max::TOKEN_TTL_MAX)),
         ("recorded missing rules", format_count(max::MISSING_RULES_MAX)),
         ("minimum token TTL", format_time(max::TOKEN_TTL_MIN)),
         ("login bearer token (JWT)", format_bytes(max::BEARER_BYTES_MAX)),

@@ -64,7 +64,8 @@ pub fn plan_acl_replication(view: &View, primary: &PrimaryAcls) -> Vec<Command> 
             commands.push(Command::AclRoleDelete(AclDelete { id: role.id.clone() }));
         }
     }
-    for policy in view.acl_policies() {
+    // The primary stores `builtin/global-read-only` only on demand, so its absence is no deletion.
+    for policy in view.acl_policies().iter().filter(|policy| !policy.is_global_read_only()) {
         if !policies.contains(&policy.id) && may_delete(&policy.description) {
             commands.push(Command::AclPolicyDelete(AclDelete { id: policy.id.clone() }));
         }

@@ -3,11 +3,12 @@
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 
-use crate::acl::auth_method::BindingKind;
+use crate::acl::auth_method::{AuthMethod, BindingKind, BindingRule};
+use crate::acl::stored::{AclPolicy, AclToken};
 use crate::catalog::apply::apply;
 use crate::catalog::command::{AclLogin, AuthMethodDelete, Command};
 use crate::catalog::fixture::acl::{auth_method, binding_rule, numbered_uuid, token};
-use crate::catalog::{Catalog, Rejection, Reply};
+use crate::catalog::{Catalog, CommandLevel, Rejection, Reply};
 
 #[test]
 fn deleting_auth_method_deletes_its_tokens_and_rules() {
@@ -49,9 +50,46 @@ fn deleting_auth_method_deletes_its_tokens_and_rules() {
 /// A binding kind added by a newer version is accepted as `Unknown`, which grants nothing.
 #[test]
 fn unknown_binding_kind_deserializes() {
-    let bytes = rmp_serde::to_vec_named("policy").unwrap();
+    let bytes = rmp_serde::to_vec_named("newer").unwrap();
     assert_eq!(rmp_serde::from_slice::<BindingKind>(&bytes).unwrap(), BindingKind::Unknown);
     let reply = Reply::Rejected(Rejection::AuthMethodUnknown("m".to_owned()));
     let bytes = rmp_serde::to_vec_named(&reply).unwrap();
     assert_eq!(rmp_serde::from_slice::<Reply>(&bytes).unwrap(), reply);
+}
+
+#[test]
+fn newer_fields_need_upgraded_servers() {
+    let named = AclToken { name: "ci".to_owned(), ..token(1, 1, None) };
+    let method = AuthMethod { token_name_format: "ci".to_owned(), ..auth_method("sso") };
+    let rule = BindingRule { kind: BindingKind::Policy, ..binding_rule(numbered_uuid(1), "sso") };
+    for command in [
+        Command::AclTokenSet(Box::new(named)),
+        Command::AuthMethodSet(Box::new(method)),
+        Command::BindingRuleSet(Box::new(rule)),
+    ] {
+        assert_eq!(command.downgrade_to_command_set_version(CommandLevel::ENROLMENT), None);
+        let mut catalog = Catalog::default();
+        let setup = Command::AuthMethodSet(Box::new(auth_method("sso")));
+        apply(&mut catalog, Revision(1), Now(0), &setup);
+        assert_eq!(catalog.backup_level(), None);
+        apply(&mut catalog, Revision(2), Now(0), &command);
+        assert_eq!(catalog.backup_level(), Some(CommandLevel::EXTENDED_FIELDS));
+    }
+}
+
+#[test]
+fn stored_policy_takes_precedence_over_the_read_only_policy() {
+    let builtin = AclPolicy::clone(&AclPolicy::global_read_only());
+    for (policy, is_builtin) in [
+        (AclPolicy { name: "mine".to_owned(), ..builtin.clone() }, false),
+        (AclPolicy { id: numbered_uuid(1), ..builtin.clone() }, false),
+        (builtin, true),
+    ] {
+        assert_eq!(policy.is_global_read_only(), is_builtin);
+        let (mut catalog, command) = (Catalog::default(), Command::AclPolicySet(Box::new(policy)));
+        assert_eq!(command.log_entry_level(), CommandLevel::BASE);
+        assert!(catalog.unstored_read_only_policy().is_some());
+        apply(&mut catalog, Revision(1), Now(0), &command);
+        assert_eq!(catalog.unstored_read_only_policy(), None);
+    }
 }

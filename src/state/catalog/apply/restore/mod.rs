@@ -180,9 +180,10 @@ impl Catalog {
         self.prepared_queries().any(|query| query.service.has_extended_fields())
     }
 
-    // HOOK for ACLAPI
     fn has_extended_acl_fields(&self) -> bool {
-        false
+        self.acl.tokens.values().any(|token| !token.name.is_empty())
+            || self.auth_methods().any(|method| !method.token_name_format.is_empty())
+            || self.binding_rules().any(|rule| rule.kind.is_extended())
     }
 
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of

@@ -19,6 +19,7 @@ use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, m
 record!(AclToken {
     accessor: "AccessorID",
     secret: "SecretID",
+    name: "Name",
     description: "Description",
     policies: "Policies" as LinkedIds,
     roles: "Roles" as LinkedIds,
@@ -82,6 +83,7 @@ record!(AuthMethod {
     description: "Description",
     token_life: "MaxTokenTTL" as Milliseconds,
     locality: "TokenLocality",
+    token_name_format: "TokenNameFormat",
     config: "Config" as JsonText,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
@@ -94,6 +96,7 @@ record!(BindingRule {
     selector: "Selector",
     kind: "BindType",
     name: "BindName",
+    template_argument: "BindVars" as BindVariables,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
 });
@@ -117,6 +120,9 @@ struct UnparsedRules(Vec<AclRule>);
 
 struct TemplateVariables(String);
 
+/// A binding rule's `BindVars`, which are nil unless the rule has a template argument.
+struct BindVariables(String);
+
 struct Milliseconds(u64);
 
 struct JsonText(String);
@@ -134,6 +140,8 @@ packed! {
     LegacyTokenType: |it| if it.0 { "management" } else { "client" }, |value| Ok(Self(value.as_str() == Some("management")));
     UnparsedRules: |_it| Value::Nil, |_value| Ok(Self(Vec::new()));
     TemplateVariables: |it| map([("Name", it.0.pack())]), |value| field(value, "Name").map(Self);
+    BindVariables: |it| if it.0.is_empty() { Value::Nil } else { map([("Name", it.0.pack())]) },
+        |value| field(value, "Name").map(Self);
     Milliseconds: |it| Duration::from_millis(it.0).pack(), |value| Ok(Self(u64::unpack(value)? / 1_000_000));
     JsonText: |it| serde_json::from_str(&it.0).ok().filter(Json::is_object).pack(),
         |value| Ok(Self(Json::unpack(value)?.to_string()));

@@ -37,7 +37,7 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
 }
 
 /// Removes links to deleted policies, roles and auth methods. Consul stores dangling policy and
-/// role links and filters them on read.
+/// role links and filters them on read. Also reports the auth methods that cannot log anyone in.
 pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut ArchiveProvenance) {
     let before = catalog.clone();
     for role in before.acl.roles.values() {
@@ -57,5 +57,11 @@ pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut Ar
             provenance.count_skipped_record("auth methods of tokens", reason, None);
         }
         catalog.put_acl_token(&Arc::new(token));
+    }
+    // An auth method of an unsupported type stays, because its tokens and rules link to it.
+    for method in before.auth_methods().filter(|it| !["jwt", "kubernetes"].contains(&&*it.kind)) {
+        let reason = "lictor supports only `jwt` and `kubernetes`; existing tokens stay valid";
+        let name = format!("`{}` ({})", method.name, method.kind);
+        provenance.count_skipped_record("logins of auth methods", reason, Some(name));
     }
 }

@@ -159,6 +159,7 @@ impl RecordLoader {
                 self.load_token(map([
                     ("SecretID", secret),
                     ("Description", name),
+                    ("Name", Value::Nil),
                     ("", record.clone()),
                 ]))?;
             }
@@ -174,7 +175,7 @@ impl RecordLoader {
             record_type::BINDING_RULE => {
                 let rule: Arc<BindingRule> = decode_into_arc(record)?;
                 if self.provenance.is_from_consul && rule.kind == BindingKind::Unknown {
-                    return Err("its bind type is not service, node or role".to_owned());
+                    return Err("its bind type is unknown".to_owned());
                 }
                 catalog.put_binding_rule(&rule);
             }
