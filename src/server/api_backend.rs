@@ -16,7 +16,7 @@ use lictor_base::model::explanation::ExplainRequest;
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::history::HistoryLog;
 use lictor_base::model::member::Member;
-use lictor_base::model::name::NodeName;
+use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
@@ -38,10 +38,9 @@ use crate::server::cluster::unavailability::Unavailability;
 use crate::server::diagnostics::ClusterDiagnostics;
 use crate::server::dns::responder::DnsResponder;
 use crate::server::settings::ServerIdentity;
+use crate::server::telemetry::gauges::collect_metrics;
 use crate::server::telemetry::metrics::MetricsRecorder;
 use crate::server::telemetry::monitor::LogMonitors;
-use crate::server::telemetry::process;
-use crate::server::telemetry::service_health::service_gauges;
 use crate::server::telemetry::statistics::{AgentStats, StatsCollector};
 
 /// A request to the agent's main loop, such as a reload or a shutdown.
@@ -60,6 +59,7 @@ pub(in crate::server) enum MainLoopRequest {
 pub(in crate::server) struct RunningAgentHandle {
     pub(in crate::server) requests: mpsc::Sender<MainLoopRequest>,
     pub(in crate::server) identity: ServerIdentity,
+    pub(in crate::server) datacenter: Datacenter,
     pub(in crate::server) members: PoolHandle,
     pub(in crate::server) role: ClusterRole,
     /// The WAN pool, which contains the servers of all datacenters. `None` on a client agent.
@@ -254,42 +254,8 @@ impl AgentBackend for RunningAgentHandle {
         collector.collect()
     }
 
-    fn metrics(&self, span: MetricsWindow) -> MetricsSnapshot {
-        let cluster = self.proposer.cluster_status();
-        #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
-        let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
-        set("consul.raft.applied_index", cluster.applied_index);
-        set("consul.raft.last_index", cluster.last_log);
-        // Only servers, which have a WAN pool, set the autopilot gauges. Client agents do not know
-        // the health of the servers.
-        if self.wan_members.is_some() {
-            let settings = self.reader.load().autopilot_settings();
-            let health = cluster.compute_server_health(
-                &self.identity.node,
-                &self.members.members(),
-                &settings,
-            );
-            set("consul.autopilot.healthy", u64::from(health.is_healthy));
-            set("consul.autopilot.failure_tolerance", to_u64(health.failure_tolerance));
-        }
-        set("consul.rpc.queries_blocking", to_u64(self.reader.blocking_query_count()));
-        let dropped = self.log_lines_dropped.iter().map(ErrorCounter::dropped_lines).sum();
-        set("lictor.log.lines_dropped", to_u64(dropped));
-        process::set_runtime_gauges(self.reader.load().object_count());
-        let mut snapshot = match span {
-            MetricsWindow::Interval => self.metrics.interval_snapshot(),
-            MetricsWindow::Cumulative => {
-                let mut snapshot = self.metrics.cumulative_snapshot(clock::now());
-                process::add_process_metrics(&mut snapshot, self.metrics.started_at);
-                snapshot
-            }
-        };
-        // Only the leader reports services, so that a sum over all agents counts each once.
-        if cluster.is_leader {
-            let gauges = service_gauges(&self.reader.load(), &self.dns_settings());
-            snapshot.gauges.extend(self.metrics.rename_and_filter(gauges));
-        }
-        snapshot
+    fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot {
+        collect_metrics(self, &self.metrics, window)
     }
 
     fn explain_dns<'a>(
@@ -324,10 +290,6 @@ impl AgentBackend for RunningAgentHandle {
     fn now(&self) -> Now {
         clock::now()
     }
-}
-
-fn to_u64(length: usize) -> u64 {
-    u64::try_from(length).unwrap_or(u64::MAX)
 }
 
 /// How long a leave request waits for the other members to be notified.

@@ -42,7 +42,7 @@ use crate::server::takeover::ConsulTakeover;
 use crate::server::telemetry::catalog_log::CatalogChangeLogger;
 use crate::server::telemetry::log::{self, LogHandle};
 use crate::server::telemetry::metrics::MetricsRecorder;
-use crate::server::telemetry::statsd;
+use crate::server::telemetry::{gauges, statsd};
 use crate::server::watches::WatchSet;
 use crate::server::{ServerError, certificates, debug_config, identity, memory};
 
@@ -115,6 +115,7 @@ async fn start_components(
     let debug_json = Arc::clone(&handle.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(&config)));
     let mut tasks = spawn_maintenance_tasks(&handle, &tls, &shutdown.http);
+    gauges::spawn_log_age_sampler(&catalog.backend, &shutdown.http, &mut tasks);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
         tasks.spawn(renewer.run_until_stopped(shutdown.http.clone()));
@@ -173,6 +174,7 @@ fn build_agent_handle(
     Arc::new(RunningAgentHandle {
         requests,
         identity: settings::server_identity(config, identity),
+        datacenter: config.datacenter.clone(),
         members: cluster.lan_pool.clone(),
         role: cluster.role.clone(),
         wan_members: cluster.wan_pool.clone(),

@@ -10,6 +10,8 @@ pub(in crate::server) mod panics;
 
 pub(in crate::server) mod metrics;
 
+pub(in crate::server) mod gauges;
+
 pub(in crate::server) mod statsd;
 
 pub(in crate::server) mod statistics;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_api::{AgentBackend as _, MetricSample, MetricsSnapshot, MetricsWindow};
+use lictor_api::{MetricSample, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::address::wildcard_bind_address;
 use lictor_base::model::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::api_backend::RunningAgentHandle;
 use crate::server::start::spawn_with_restart_on_panic;
+use crate::server::telemetry::gauges::collect_metrics;
 
 /// Spawns a task for each configured statsd or DogStatsD server.
 pub(in crate::server) fn spawn_statsd_senders(
@@ -50,10 +51,14 @@ impl StatsdSink {
     async fn run(self, handle: Arc<RunningAgentHandle>, stop: CancellationToken) {
         let (mut interval_ended, mut is_failing) =
             (handle.metrics.interval_ended.subscribe(), false);
+        // DogStatsD tags each metric with the host itself, so the names omit it.
+        let recorder = match self.tags {
+            Some(_) => handle.metrics.without_hostname(),
+            None => handle.metrics.clone(),
+        };
         while stop.run_until_cancelled(interval_ended.changed()).await.is_some() {
-            let datagrams = pack_lines_into_datagrams(
-                &self.format_lines(&handle.metrics(MetricsWindow::Interval)),
-            );
+            let snapshot = collect_metrics(&handle, &recorder, MetricsWindow::Interval);
+            let datagrams = pack_lines_into_datagrams(&self.format_lines(&snapshot));
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
             let (sent, address) =
                 (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);

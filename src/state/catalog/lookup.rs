@@ -41,6 +41,17 @@ impl Catalog {
         self.nodes.len()
     }
 
+    /// Returns the number of distinct service names.
+    #[must_use]
+    pub fn service_count(&self) -> usize {
+        self.services.len()
+    }
+
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        self.kv.len()
+    }
+
     #[must_use]
     pub fn node_by_id(&self, id: &str) -> Option<&Arc<NodeEntry>> {
         self.node_ids.get(id).and_then(|name| self.nodes.get(name))

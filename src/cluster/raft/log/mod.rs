@@ -33,9 +33,10 @@ use std::time::Duration;
 use futures_util::{Stream, stream};
 use lictor_base::model::limits::{PROPOSED_BYTES_MAX, RAFT_APPEND_BYTES_MAX};
 use lictor_base::model::lock::lock;
+use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::raft::health::DiskHealth;
@@ -179,6 +180,20 @@ impl LogStore {
 
     pub(in crate::raft) fn vote(&self) -> Option<Vote> {
         self.shared.lock().vote
+    }
+
+    /// Returns the time at which the oldest command in the log was proposed. Blank and membership
+    /// entries have no timestamp, so a limited number of them are skipped.
+    pub(in crate::raft) async fn oldest_command_time(&self) -> io::Result<Option<Now>> {
+        const SKIPPED_ENTRIES_MAX: u64 = 256;
+        let first = self.shared.lock().first_retained_index();
+        for index in first..=first + SKIPPED_ENTRIES_MAX {
+            let entry = self.read_entries(index..index + 1, usize::MAX).await?.pop();
+            if let Some(EntryPayload::Normal(encoded)) = entry.map(|entry| entry.payload) {
+                return Ok(Some(encoded.timestamp()));
+            }
+        }
+        Ok(None)
     }
 
     /// Queues a job for the log thread and waits until it is durable.

@@ -182,14 +182,18 @@ impl SharedLogState {
         self.last = self.last.max(self.purged);
     }
 
+    /// Returns the index of the oldest entry that has not been purged, if the log is not empty.
+    pub(in crate::raft) fn first_retained_index(&self) -> u64 {
+        self.first_index.max(self.purged.map_or(0, |purged| purged.index + 1))
+    }
+
     /// Splits `range` into the indexes that must be read from disk and the subsequent entries that
     /// are in memory.
     pub(in crate::raft) fn read_cached_entries(
         &self,
         range: Range<u64>,
     ) -> (Range<u64>, Vec<Entry>) {
-        let purged_end = self.purged.map_or(0, |purged| purged.index + 1);
-        let start = range.start.max(self.first_index).max(purged_end);
+        let start = range.start.max(self.first_retained_index());
         let end = range.end.min(self.last.map_or(0, |last| last.index + 1));
         if end <= start {
             return (start..start, Vec::new());

@@ -44,6 +44,16 @@ impl RaftNode {
         }
     }
 
+    /// Returns the age of the oldest command in the log, or zero if the log has none.
+    ///
+    /// # Errors
+    /// Returns an error if the log cannot be read.
+    pub async fn oldest_log_age(&self) -> std::io::Result<Duration> {
+        let log = self.consensus().log.clone();
+        let oldest = log.oldest_command_time().await?;
+        Ok(oldest.map_or(Duration::ZERO, |oldest| (self.inner.clock)().since(oldest)))
+    }
+
     /// Spawns the tasks that outlive restarts of openraft.
     pub(super) fn spawn_background_tasks(&self) {
         let mut tasks = lock(&self.inner.tasks);

@@ -105,6 +105,11 @@ impl MetricsRecorder {
         metrics
     }
 
+    /// Returns a handle to the same metrics whose snapshots have no hostname in their names.
+    pub(in crate::server) fn without_hostname(&self) -> Self {
+        Self { naming: Arc::new(self.naming.without_hostname()), ..self.clone() }
+    }
+
     /// Returns the metrics accumulated since startup.
     pub(in crate::server) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
         let mut snapshot =

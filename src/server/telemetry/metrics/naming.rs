@@ -15,6 +15,12 @@ impl MetricNaming {
         Self { config, host: host.unwrap_or_default() }
     }
 
+    /// Returns the same naming with `disable_hostname` set.
+    pub(in crate::server) fn without_hostname(&self) -> Self {
+        let config = TelemetryConfig { disable_hostname: true, ..self.config.clone() };
+        Self { config, host: self.host.clone() }
+    }
+
     /// Applies the configured prefix and hostname to the metric names, and removes the metrics that
     /// are filtered out.
     pub(in crate::server) fn apply(&self, mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
@@ -80,6 +86,20 @@ mod tests {
                 "consul.autopilot.healthy",
                 "lictor.http.connections",
                 "consul.h1.autopilot.healthy",
+            ],
+        );
+    }
+
+    #[test]
+    fn hostname_can_be_omitted_for_one_sink() {
+        let naming = MetricNaming { config: TelemetryConfig::default(), host: "h1".to_owned() };
+        check(
+            naming.without_hostname().config,
+            &[
+                "consul.raft.apply",
+                "lictor.dns.cache",
+                "consul.autopilot.healthy",
+                "lictor.http.connections",
             ],
         );
     }
