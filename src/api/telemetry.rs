@@ -18,32 +18,44 @@ use tokio::time::{Duration, Instant};
 
 use crate::request::call::ApiCall;
 
-/// Per-method latency histograms of one route, in milliseconds, e.g. `consul.http.GET.v1.kv._`.
-/// Uncommon methods are not recorded, because a method can be any string.
+/// Per-method latency histograms of one route, in milliseconds: `consul.api.http` with labels, and
+/// the older form such as `consul.http.GET.v1.kv._`. Uncommon methods are not recorded, because a
+/// method can be any string.
 #[derive(Default)]
-pub(crate) struct RouteTimers([OnceLock<Histogram>; TIMED_METHODS.len()]);
+pub(crate) struct RouteTimers([OnceLock<Arc<[Histogram; 2]>>; TIMED_METHODS.len()]);
 
 /// Records a request's duration when dropped, including for cancelled requests.
 pub(crate) struct RequestTimer {
-    histogram: Histogram,
+    histograms: Arc<[Histogram; 2]>,
     started: Instant,
 }
 
 impl RouteTimers {
     /// Starts timing a request. Returns `None` if its method is not recorded.
     pub(crate) fn start_request_timer(&self, method: &Method, path: &str) -> Option<RequestTimer> {
-        let (histogram, _) = self.0.iter().zip(&TIMED_METHODS).find(|(_, seen)| *seen == method)?;
-        // Cache the handle, because the `metrics` facade would build and hash the name on every
+        let (histograms, _) =
+            self.0.iter().zip(&TIMED_METHODS).find(|(_, seen)| *seen == method)?;
+        // Cache the handles, because the `metrics` facade would build and hash the names on every
         // request.
-        let histogram =
-            histogram.get_or_init(|| metrics::histogram!(request_metric_name(method, path)));
-        Some(RequestTimer { histogram: histogram.clone(), started: Instant::now() })
+        let histograms = histograms.get_or_init(|| {
+            // As in Consul, the route `/v1/kv/` has the label `v1_kv_`.
+            let route = path.trim_start_matches('/').replace('/', "_");
+            let labels = vec![Label::new("method", method.to_string()), Label::new("path", route)];
+            Arc::new([
+                metrics::histogram!("consul.api.http", labels),
+                metrics::histogram!(request_metric_name(method, path)),
+            ])
+        });
+        Some(RequestTimer { histograms: Arc::clone(histograms), started: Instant::now() })
     }
 }
 
 impl Drop for RequestTimer {
     fn drop(&mut self) {
-        self.histogram.record(to_millis(self.started.elapsed()));
+        let elapsed_ms = to_millis(self.started.elapsed());
+        for histogram in self.histograms.as_slice() {
+            histogram.record(elapsed_ms);
+        }
     }
 }
 

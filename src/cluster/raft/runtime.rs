@@ -1,16 +1,25 @@
 //! Wraps Tokio as openraft's runtime, so that a [`SimProcess`] has its own randomness and can be
-//! suspended.
+//! suspended, and so that the load of openraft's core task can be measured.
 
+use std::any::TypeId;
 use std::time::Duration;
 
 use lictor_base::supervise::process::SimProcess;
+use openraft::errors::{Fatal, Infallible};
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use crate::raft::telemetry::measure_core_saturation;
+use crate::raft::types::TypeConfig;
+
 #[derive(Debug)]
 pub(in crate::raft) struct RaftRuntime(TokioRuntime);
+
+/// The result of openraft's core task. openraft does not name its tasks, but no other one has this
+/// result type.
+type CoreOutput = Result<Infallible, Fatal<TypeConfig>>;
 
 impl AsyncRuntime for RaftRuntime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
@@ -33,6 +42,9 @@ impl AsyncRuntime for RaftRuntime {
     {
         match SimProcess::current() {
             Some(process) => TokioRuntime::spawn(process.run(future)),
+            None if TypeId::of::<T::Output>() == TypeId::of::<CoreOutput>() => {
+                TokioRuntime::spawn(measure_core_saturation(future))
+            }
             None => TokioRuntime::spawn(future),
         }
     }

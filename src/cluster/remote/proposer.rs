@@ -244,6 +244,7 @@ pub async fn handle_client_request(
         }
     };
     if !is_allowed {
+        metrics::counter!("consul.rpc.request_error").increment(1);
         return encode_message(&Err::<ClientResponse, _>(ProposeError::Denied));
     }
     let result = match kind {
@@ -260,6 +261,9 @@ pub async fn handle_client_request(
             proposer.change_raft_peers(&principal, change).await.map(|()| None)
         }
     };
+    if result.is_err() {
+        metrics::counter!("consul.rpc.request_error").increment(1);
+    }
     // The write has already been applied to this server's catalog, so the current revision includes
     // it.
     let revision = reader.load().revision();

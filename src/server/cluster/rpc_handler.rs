@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use lictor_base::model::principal::Principal;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::{
-    Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcMethod,
+    Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
 };
 use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
@@ -39,6 +40,10 @@ impl ServerRpcHandler {
         dns: &DnsServer,
         stop: &CancellationToken,
     ) -> Self {
+        // Export the counters before their first event, so that `rate` sees that event.
+        metrics::counter!("consul.rpc.accept_conn").increment(0);
+        metrics::counter!("consul.rpc.request").increment(0);
+        metrics::counter!("consul.rpc.request_error").increment(0);
         Self {
             raft: raft.clone(),
             shedding: raft.subscribe_should_redirect_clients(),
@@ -103,6 +108,20 @@ impl ServerRpcHandler {
 
 impl RpcHandler for ServerRpcHandler {
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
+        let response = self.dispatch(method, body);
+        // As in Consul, Raft's elections and replication are not counted as requests.
+        if method.traffic_class() != RpcLane::Requests {
+            return response;
+        }
+        metrics::counter!("consul.rpc.request").increment(1);
+        Box::pin(response.inspect_err(|_| {
+            metrics::counter!("consul.rpc.request_error").increment(1);
+        }))
+    }
+}
+
+impl ServerRpcHandler {
+    fn dispatch(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         match method {
             RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
                 Box::pin(std::future::ready(Err(disk_unavailable_error())))

@@ -37,6 +37,8 @@ impl<D: Dialer> ServerRelay<D> {
         hold_timeout: Duration,
         stop: CancellationToken,
     ) -> Self {
+        // Export the counter before the first failure, so that `rate` sees that failure.
+        metrics::counter!("consul.client.rpc.failed").increment(0);
         let hold_timeout = hold_timeout.max(HOLD_TIMEOUT_MIN);
         Self(Arc::new(ServerRelayInner {
             connections: RelayConnectionPool::new(dialer),

@@ -122,7 +122,15 @@ async fn serve(
     shedding: impl Future<Output = ()>,
 ) {
     let (stream, tasks) = (SharedStream::new(stream), ConnectionTasks::default());
-    let handle = |request| dispatch_request(&*open.api, peer, request).map(Ok::<_, Infallible>);
+    let handle = |request| {
+        metrics::counter!("consul.rpc.request").increment(1);
+        dispatch_request(&*open.api, peer, request).map(|response| {
+            if response.status().is_server_error() {
+                metrics::counter!("consul.rpc.request_error").increment(1);
+            }
+            Ok::<_, Infallible>(response)
+        })
+    };
     // Allow twice the HTTP API's header size limit: HTTP/2 counts 32 extra bytes per header, and
     // the forwarding agent adds its own headers.
     let head_bytes_max = u32::try_from(open.head_bytes_max * 2).unwrap_or(u32::MAX);

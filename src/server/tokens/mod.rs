@@ -31,6 +31,8 @@ use lictor_state::acl::{
 };
 use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::publish::ViewReader;
+use metrics::{Counter, Histogram};
+use tokio::time::Instant;
 
 use crate::server::catalog_access::CatalogAccess;
 use crate::server::clock;
@@ -50,6 +52,14 @@ pub(in crate::server) struct CatalogTokenResolver {
     recovery: Authorizer,
     /// Cached authorizers, keyed by token secret.
     authorizers: Mutex<HashMap<Box<str>, CachedAuthorizer>>,
+    metrics: ResolverMetrics,
+}
+
+/// Metric handles, cached because every HTTP request resolves a token.
+struct ResolverMetrics {
+    resolve_time: Histogram,
+    cache_hits: Counter,
+    cache_misses: Counter,
 }
 
 #[derive(Clone)]
@@ -90,6 +100,11 @@ impl CatalogTokenResolver {
             data_dir: config.data_dir.clone(),
             recovery: Authorizer::from_rules(recovery),
             authorizers: Mutex::default(),
+            metrics: ResolverMetrics {
+                resolve_time: metrics::histogram!("consul.acl.ResolveToken"),
+                cache_hits: metrics::counter!("consul.acl.token.cache_hit"),
+                cache_misses: metrics::counter!("consul.acl.token.cache_miss"),
+            },
         }
     }
 
@@ -141,7 +156,22 @@ impl CatalogTokenResolver {
         }
     }
 
-    fn resolve_secret(&self, secret: &TokenSecret) -> Result<Authorizer, TokenError> {
+    fn resolve_secret_and_record_metrics(
+        &self,
+        secret: &TokenSecret,
+    ) -> Result<Authorizer, TokenError> {
+        let started = Instant::now();
+        let result = self.resolve_secret(secret, Some(&self.metrics));
+        self.metrics.resolve_time.record(started.elapsed().as_secs_f64() * 1_000.0);
+        result
+    }
+
+    /// Resolves a secret, and counts the cache hit or miss in `counters`, if given.
+    fn resolve_secret(
+        &self,
+        secret: &TokenSecret,
+        counters: Option<&ResolverMetrics>,
+    ) -> Result<Authorizer, TokenError> {
         if self.is_recovery_token(secret) {
             return Ok(self.recovery.clone());
         }
@@ -158,7 +188,13 @@ impl CatalogTokenResolver {
             && cached.revision == revision
             && cached.expires.is_none_or(|expires| now < expires)
         {
+            if let Some(counters) = counters {
+                counters.cache_hits.increment(1);
+            }
             return cached.authorizer.clone().ok_or(TokenError::Unknown);
+        }
+        if let Some(counters) = counters {
+            counters.cache_misses.increment(1);
         }
         let grants = view.grants_for_secret(SecretHash::from_secret(secret.as_str()));
         let grants = grants.filter(|grants| !grants.is_expired(now));
@@ -183,7 +219,9 @@ impl CatalogTokenResolver {
 impl TokenResolver for CatalogTokenResolver {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         match self.token_secret_for_principal(principal) {
-            Some(secret) => self.resolve_secret(&secret),
+            // The DNS token is not measured, because that would slow down every query.
+            Some(secret) if *principal == Principal::Dns => self.resolve_secret(&secret, None),
+            Some(secret) => self.resolve_secret_and_record_metrics(&secret),
             None if *principal == Principal::Dns => Ok(READS_ALL.clone()),
             None => Ok(Authorizer::allow_all()),
         }

@@ -16,6 +16,7 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
+use tokio::time::Instant;
 
 use crate::Api;
 use crate::endpoint::acl::links::{generate_uuid, parse_acl_id};
@@ -31,6 +32,7 @@ use crate::relay::forward_to_primary;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::response::{json, plain_text_response};
+use crate::telemetry::record_elapsed_ms;
 
 #[derive(Serialize)]
 struct LegacyTokenIdJson<'a> {
@@ -123,7 +125,7 @@ pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Resp
         }
         reject_machine_token(&api, &token.accessor)?;
         let id = token.accessor.clone();
-        api.propose_unconditional(&call, Command::AclTokenDelete(AclDelete { id })).await?;
+        propose_legacy_write(&api, &call, Command::AclTokenDelete(AclDelete { id })).await?;
     }
     json(call.pretty, &true)
 }
@@ -193,8 +195,16 @@ async fn store_token_and_respond(
     token: AclToken,
 ) -> Result<Response, ApiError> {
     let secret = token.secret.clone();
-    api.propose_unconditional(call, Command::AclTokenSet(Box::new(token))).await?;
+    propose_legacy_write(api, call, Command::AclTokenSet(Box::new(token))).await?;
     json(call.pretty, &LegacyTokenIdJson { id: secret.as_str() })
+}
+
+/// Proposes a write of the legacy API, and records its duration whether or not it succeeds.
+async fn propose_legacy_write(api: &Api, call: &ApiCall, command: Command) -> Result<(), ApiError> {
+    let started = Instant::now();
+    let result = api.propose_unconditional(call, command).await;
+    record_elapsed_ms("consul.acl.apply", started);
+    result
 }
 
 const MISSING_ID: &str = "Missing ACL";

@@ -21,6 +21,7 @@ use crate::raft::node::monitor::ReportRequest;
 use crate::raft::node::peers::PeerChangeRequest;
 use crate::raft::node::propose::CommandRequest;
 use crate::raft::stall::disk_hung_message;
+use crate::raft::telemetry::record_append_entries_time;
 use crate::raft::types::{Raft, TypeConfig};
 
 type OpenraftError = openraft::errors::RaftError<TypeConfig>;
@@ -148,7 +149,9 @@ impl RaftNode {
         let received = Instant::now();
         let request = message.into_request().map_err(refused_error)?;
         let (vote, committed) = (request.vote, request.leader_commit);
-        let response = append(request).await?;
+        let response = append(request).await;
+        record_append_entries_time(received.elapsed());
+        let response = response?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.inner.contact.record_leader_contact(received, &vote, committed);
             self.inner.network.is_removed.send_if_modified(std::mem::take);

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 pub use crate::raft::state_machine::state::CatalogSnapshot;
 use crate::raft::state_machine::state::Replica;
-use crate::raft::telemetry::record_apply_time;
+use crate::raft::telemetry::{SaturationMeter, record_apply_time};
 use crate::raft::types::{Entry, LogId, StoredMembership, TypeConfig};
 
 /// The state machine that openraft drives. It is owned by a single task and needs no lock.
@@ -42,6 +42,7 @@ pub(in crate::raft) struct StateMachine {
     /// The index of the last log entry in the catalog `View` that readers currently see.
     published_index: watch::Sender<u64>,
     mirror_writer: Arc<MirrorWriter>,
+    saturation: SaturationMeter,
 }
 
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>;
@@ -69,6 +70,7 @@ impl StateMachine {
             is_publishing: false,
             published_index: watch::Sender::new(0),
             mirror_writer,
+            saturation: SaturationMeter::new("consul.raft.thread.fsm.saturation"),
         }
     }
 
@@ -147,7 +149,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut batch = ApplyBatch::default();
+        let (started, mut batch) = (Instant::now(), ApplyBatch::default());
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             if matches!(&entry.payload, EntryPayload::Normal(encoded) if !encoded.is_supported()) {
@@ -172,6 +174,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if 0 < batch.entries {
             self.publish_batch_and_reply(batch);
         }
+        self.saturation.record_busy_since(started);
         Ok(())
     }
 

@@ -97,6 +97,7 @@ impl ServerRoute {
     ) -> Result<Bytes, RpcError> {
         let call = RpcCall { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };
         let started = Instant::now();
+        metrics::counter!("consul.client.rpc").increment(1);
         let result = transport.call(server, call).await;
         match &result {
             Ok(_) | Err(RpcError::Refused(_)) => self.mark_reachable(server),
@@ -112,6 +113,7 @@ impl ServerRoute {
             }
         }
         if let Err(error) = &result {
+            metrics::counter!("consul.client.rpc.failed").increment(1);
             self.update_state(|state| state.last_error = Some(error.to_string()));
         }
         result.inspect_err(|_| self.fail_over(server))

@@ -112,6 +112,7 @@ pub async fn serve_streams<L>(
         let shared = Arc::clone(&shared);
         let limiter = &shared.options.limiter;
         if let Some(connection_permit) = limiter.try_acquire(PeerAddress::Ip(peer.ip())) {
+            metrics::counter!("consul.rpc.accept_conn").increment(1);
             connections.spawn(in_current_sim_process(async move {
                 shared.handle_connection(stream, peer).await;
                 drop(connection_permit);
