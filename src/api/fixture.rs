@@ -179,6 +179,12 @@ impl AgentBackend for StubBackend {
     fn metrics(&self, _: MetricsWindow) -> MetricsSnapshot {
         sample_metrics()
     }
+    /// Ends one interval. The sender is then dropped, which ends the stream.
+    fn watch_metrics_intervals(&self) -> tokio::sync::watch::Receiver<()> {
+        let (sender, intervals) = tokio::sync::watch::channel(());
+        sender.send_replace(());
+        intervals
+    }
     fn explain_dns<'a>(
         &'a self,
         request: &'a ExplainRequest,

@@ -88,7 +88,7 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::endpoint::acl::VerifierCache;
@@ -159,6 +159,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
     /// Returns the metrics collected in `window`.
     fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot;
+    /// Returns a receiver that is notified at the end of each metrics interval.
+    fn watch_metrics_intervals(&self) -> watch::Receiver<()>;
     /// Explains a DNS answer, limited to what `viewer` may see. `profile` replaces this agent's
     /// own when a server explains on behalf of a client agent.
     ///

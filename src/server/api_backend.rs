@@ -26,7 +26,7 @@ use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
@@ -256,6 +256,10 @@ impl AgentBackend for RunningAgentHandle {
 
     fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot {
         collect_metrics(self, &self.metrics, window)
+    }
+
+    fn watch_metrics_intervals(&self) -> watch::Receiver<()> {
+        self.metrics.interval_ended.subscribe()
     }
 
     fn explain_dns<'a>(

@@ -1,33 +1,36 @@
 //! Renders a `MetricsSnapshot` as Consul's JSON or in the Prometheus text exposition format 0.0.4.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt::Write as _;
 
+use axum::Extension;
+use axum::body::Body;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt as _, stream};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::terminal::escape_for_terminal;
+use lictor_state::acl::Authorizer;
 use serde::Serialize;
 
 use crate::error::ApiError;
 use crate::json::GoNumber;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::json;
+use crate::response::{json, to_json_bytes};
 use crate::router::{Routes, get};
-use crate::{Api, Metric, MetricSample, MetricsSnapshot, MetricsWindow};
+use crate::{Api, EndlessStream, Metric, MetricSample, MetricsSnapshot, MetricsWindow};
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/agent/metrics", get(get_metrics))
+    Routes::default()
+        .route("/v1/agent/metrics", get(get_metrics))
+        .route("/v1/agent/metrics/stream", get(stream_metrics))
 }
 
 async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
-    let snapshot = |window| {
-        let mut snapshot = api.services.backend.metrics(window);
-        snapshot.gauges.retain(|gauge| is_gauge_readable(&call, gauge));
-        snapshot
-    };
+    let snapshot = |window| readable_metrics(&api, &call.acl, window);
     if call.params.first_value("format") == Some("prometheus") {
         if !api.options.prometheus_enabled {
             return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
@@ -42,11 +45,34 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &MetricsSnapshotJson::new(&snapshot(MetricsWindow::Interval)))
 }
 
+/// Sends an indented JSON object at the end of each interval, until the client disconnects or the
+/// agent shuts down.
+async fn stream_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    let (intervals, stop) =
+        (api.services.backend.watch_metrics_intervals(), api.services.stop.clone());
+    let objects =
+        stream::unfold((api, call.acl, intervals), |(api, acl, mut intervals)| async move {
+            intervals.changed().await.ok()?;
+            let snapshot = readable_metrics(&api, &acl, MetricsWindow::Interval);
+            let object = to_json_bytes(true, &MetricsSnapshotJson::new(&snapshot)).ok()?;
+            Some((Ok::<_, Infallible>(object), (api, acl, intervals)))
+        });
+    let objects = objects.take_until(stop.cancelled_owned());
+    Ok((Extension(EndlessStream), Body::from_stream(objects)).into_response())
+}
+
+fn readable_metrics(api: &Api, acl: &Authorizer, window: MetricsWindow) -> MetricsSnapshot {
+    let mut snapshot = api.services.backend.metrics(window);
+    snapshot.gauges.retain(|gauge| is_gauge_readable(acl, gauge));
+    snapshot
+}
+
 /// The gauges of a service require `service:read` for that service.
-fn is_gauge_readable(call: &ApiCall, gauge: &Metric) -> bool {
+fn is_gauge_readable(acl: &Authorizer, gauge: &Metric) -> bool {
     !gauge.name.starts_with("lictor.service.")
         || gauge.labels.iter().all(|(_, service)| {
-            ServiceName::new(service).is_ok_and(|name| call.acl.can_read_service(&name))
+            ServiceName::new(service).is_ok_and(|name| acl.can_read_service(&name))
         })
 }
 

@@ -6,7 +6,7 @@ use lictor_state::cluster::ClusterStatus;
 
 use super::{check, check_on};
 use crate::endpoint::metrics;
-use crate::fixture::{sample_metrics, test_api_with_cluster_status};
+use crate::fixture::{render_response, sample_metrics, test_api, test_api_with_cluster_status};
 
 #[tokio::test]
 async fn agent_service_lifecycle() {
@@ -96,6 +96,15 @@ async fn prometheus_format_can_be_disabled() {
     .await;
     let response = server.request("GET /v1/agent/metrics").await;
     assert_eq!(response.status(), 200);
+}
+
+#[tokio::test]
+async fn metrics_stream_sends_an_indented_object_per_interval() {
+    let server = test_api(false, Some(1));
+    let single = render_response(server.request("GET /v1/agent/metrics?pretty").await).await;
+    let streamed = render_response(server.request("GET /v1/agent/metrics/stream").await).await;
+    assert!(streamed.starts_with("200\n"), "{streamed}");
+    assert_eq!(streamed.split_once('{').unwrap().1, single.split_once('{').unwrap().1);
 }
 
 #[tokio::test]

@@ -112,7 +112,8 @@ const KUBERNETES_JWT_SIGNATURE: &str = "c2VjcmV0LW9mLWt1YmVybmV0ZXM";
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "PATCH"];
 
 /// Endpoints that stream forever or shut down the agent.
-const SKIPPED_PATHS: [&str; 2] = ["/v1/agent/monitor", "/v1/agent/leave"];
+const SKIPPED_PATHS: [&str; 3] =
+    ["/v1/agent/monitor", "/v1/agent/metrics/stream", "/v1/agent/leave"];
 
 /// Path fragments of the endpoints that legitimately return secrets to a management token.
 const MANAGEMENT_SECRET_PATHS: [&str; 3] = ["/acl/", "/snapshot", "/operator/keyring"];
