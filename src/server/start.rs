@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::server::banner::{self, Banner};
-use crate::server::catalog_access::CatalogAccess;
+use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::server::coordinates::CoordinateReporter;
@@ -114,8 +114,7 @@ async fn start_components(
         build_agent_handle(context, &agent, &cluster, metrics, tokens, &log_level, request_sender);
     let debug_json = Arc::clone(&handle.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(&config)));
-    let mut tasks = spawn_maintenance_tasks(&handle, &tls, &shutdown.http);
-    gauges::spawn_log_age_sampler(&catalog.backend, &shutdown.http, &mut tasks);
+    let mut tasks = spawn_maintenance_tasks(&handle, &backend, &tls, &shutdown.http);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
         tasks.spawn(renewer.run_until_stopped(shutdown.http.clone()));
@@ -197,6 +196,7 @@ fn build_agent_handle(
 /// certificate expiry.
 fn spawn_maintenance_tasks(
     handle: &RunningAgentHandle,
+    backend: &CatalogBackend,
     tls: &AgentTls,
     stop: &CancellationToken,
 ) -> JoinSet<()> {
@@ -205,6 +205,7 @@ fn spawn_maintenance_tasks(
     spawn_with_restart_on_panic("dump of metrics", stop, &mut tasks, move |stop| {
         dumped.clone().dump_on_signal(stop)
     });
+    gauges::spawn_log_age_sampler(backend, stop, &mut tasks);
     handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
     spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| {
         metrics.clone().rotate_intervals_periodically(stop)

@@ -46,6 +46,8 @@ mod dual_stack;
 
 mod monitor;
 
+mod dashboards;
+
 mod durability;
 
 mod snapshot;

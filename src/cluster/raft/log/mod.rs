@@ -188,7 +188,8 @@ impl LogStore {
         const SKIPPED_ENTRIES_MAX: u64 = 256;
         let first = self.shared.lock().first_retained_index();
         for index in first..=first + SKIPPED_ENTRIES_MAX {
-            let entry = self.read_entries(index..index + 1, usize::MAX).await?.pop();
+            let entry =
+                self.read_entries(to_index_range(&(index..=index)), usize::MAX).await?.pop();
             if let Some(EntryPayload::Normal(encoded)) = entry.map(|entry| entry.payload) {
                 return Ok(Some(encoded.timestamp()));
             }
