@@ -20,6 +20,8 @@ mod write;
 
 mod read;
 
+mod decode;
+
 mod records;
 
 mod trailer;
@@ -30,9 +32,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+pub use self::decode::decode;
 pub use self::read::{Archive, ArchiveError, read};
-pub use self::records::{AclRuleParser, ArchiveProvenance, SkippedRecords};
-pub use self::stats::{TableStats, table_stats};
+pub use self::records::{AclRuleParser, ArchiveProvenance, SkippedRecords, read_last_index};
+pub use self::stats::{KeyPrefixStats, TableStats, key_prefix_stats, table_stats};
 pub use self::write::{write, write_with_state_file};
 
 /// The contents of `meta.json`, with Consul's field names.

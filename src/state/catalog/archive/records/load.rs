@@ -1,10 +1,11 @@
-//! Builds a catalog from snapshot records and reports the records that were skipped.
+//! Builds a catalog from snapshot records and reports the skipped records and fields.
 
 use std::io::{self, BufRead, Read as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::check::Check;
+use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, SNAPSHOT_RECORD_BYTES_MAX};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::Node;
@@ -13,7 +14,7 @@ use lictor_base::model::service::{CONSUL_SERVICE, Service};
 use rmpv::Value;
 
 use crate::acl::AclRule;
-use crate::acl::auth_method::{BindingKind, BindingRule};
+use crate::acl::auth_method::{AuthMethod, BindingKind, BindingRule};
 use crate::acl::stored::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclPolicy, AclToken};
 use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 use crate::catalog::archive::records::provenance::{
@@ -42,10 +43,7 @@ pub(in crate::catalog::archive) fn load(
     source: &mut dyn BufRead,
     rules: AclRuleParser,
 ) -> Result<(Catalog, ArchiveProvenance), String> {
-    let header = read_msgpack_value(source).unwrap_or(Value::Nil);
-    let last_index = map_entry(&header, "LastIndex").as_u64().map(Revision);
-    let last_index =
-        last_index.ok_or("neither Consul nor lictor wrote it; save the snapshot again")?;
+    let (header, last_index) = read_header(source)?;
     let provenance = ArchiveProvenance {
         is_from_consul: is_go_zero(map_entry(&header, "Lictor")),
         ..ArchiveProvenance::default()
@@ -53,19 +51,44 @@ pub(in crate::catalog::archive) fn load(
     let mut loader = RecordLoader { catalog: Catalog::default(), provenance, rule_parser: rules };
     loader.catalog.tables.applied = last_index;
     for number in 1_u64.. {
-        let Some(kind) = (&mut *source).bytes().next() else { break };
-        let kind = kind.map_err(|error| error.to_string())?;
-        let record = read_msgpack_value(source).map_err(|error| {
-            format!(
-                "record {number} cannot be read as MessagePack ({error}); save the snapshot again"
-            )
-        })?;
+        let Some((kind, record)) = read_record(source, number)? else { break };
         loader.load_record(kind, &record).map_err(|error| format!("record {number}: {error}"))?;
     }
     dangling::drop_dangling_sessions(&mut loader.catalog, &mut loader.provenance);
     super::query_guard::remove_guards(&mut loader.catalog);
     dangling::drop_dangling_acl_links(&mut loader.catalog, &mut loader.provenance);
     Ok((loader.catalog, loader.provenance))
+}
+
+/// Returns the last index in the header of a `state.bin`.
+///
+/// # Errors
+/// Returns a user-facing message if the file has no valid header.
+pub fn read_last_index(source: &mut dyn BufRead) -> Result<u64, String> {
+    read_header(source).map(|(_, last_index)| last_index.0)
+}
+
+/// Returns the header of `state.bin`, and the last index in it.
+pub(super) fn read_header(source: &mut dyn BufRead) -> Result<(Value, Revision), String> {
+    let header = read_msgpack_value(source).unwrap_or(Value::Nil);
+    let last_index = map_entry(&header, "LastIndex").as_u64().map(Revision);
+    let last_index =
+        last_index.ok_or("neither Consul nor lictor wrote it; save the snapshot again")?;
+    Ok((header, last_index))
+}
+
+/// Returns the type and value of the next record, or `None` at the end of the file. `number`
+/// identifies the record in errors.
+pub(super) fn read_record(
+    source: &mut dyn BufRead,
+    number: u64,
+) -> Result<Option<(u8, Value)>, String> {
+    let Some(kind) = (&mut *source).bytes().next() else { return Ok(None) };
+    let kind = kind.map_err(|error| error.to_string())?;
+    let record = read_msgpack_value(source).map_err(|error| {
+        format!("record {number} cannot be read as MessagePack ({error}); save the snapshot again")
+    })?;
+    Ok(Some((kind, record)))
 }
 
 fn read_msgpack_value(source: &mut dyn BufRead) -> io::Result<Value> {
@@ -115,7 +138,14 @@ impl RecordLoader {
             );
             return Ok(());
         }
-        let Err(error) = self.decode_and_insert_record(kind, record) else { return Ok(()) };
+        let loaded = match kind {
+            record_type::REGISTRATION => self.load_registration(record),
+            record_type::COORDINATES => self.load_coordinates(record),
+            _ => self.decode_and_insert_record(kind, record).map(|stored| {
+                self.provenance.count_lost_fields((label, name_field), record, &stored);
+            }),
+        };
+        let Err(error) = loaded else { return Ok(()) };
         if !self.provenance.is_from_consul {
             return Err(format!("`{}` of the {label}: {error}", name()));
         }
@@ -136,12 +166,11 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn decode_and_insert_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
+    /// Adds a record with one row to the catalog, and returns the re-encoded row.
+    fn decode_and_insert_record(&mut self, kind: u8, record: &Value) -> Result<Value, String> {
         let catalog = &mut self.catalog;
-        match kind {
-            record_type::REGISTRATION => self.load_registration(record)?,
-            record_type::COORDINATES => self.load_coordinates(record)?,
-            record_type::KEY => catalog.put_kv_pair(&decode_into_arc(record)?),
+        Ok(match kind {
+            record_type::KEY => insert_row(record, |it| catalog.put_kv_pair(it))?,
             record_type::TOMBSTONE => {
                 // Consul keeps a key's tombstone after the key is recreated, so skip it if the key
                 // exists.
@@ -149,43 +178,54 @@ impl RecordLoader {
                 if !catalog.kv.contains_key(&key) {
                     catalog.tombstones.insert(key, field(record, "ModifyIndex")?);
                 }
+                fields_read(&["Key", "ModifyIndex"])
             }
-            record_type::SESSION => catalog.put_session(&decode_into_arc(record)?),
-            record_type::PREPARED_QUERY => catalog.put_prepared_query(&decode_into_arc(record)?),
-            record_type::AUTOPILOT => catalog.autopilot = Some(decode_into_arc(record)?),
+            record_type::SESSION => insert_row(record, |it| catalog.put_session(it))?,
+            record_type::PREPARED_QUERY => insert_row(record, |it| catalog.put_prepared_query(it))?,
+            record_type::AUTOPILOT => {
+                insert_row(record, |it| catalog.autopilot = Some(Arc::clone(it)))?
+            }
             record_type::TOKEN => self.load_token(record.clone())?,
             record_type::LEGACY_TOKEN => {
                 let [secret, name] = ["ID", "Name"].map(|name| map_entry(record, name).clone());
-                self.load_token(map([
+                let token = self.load_token(map([
                     ("SecretID", secret),
                     ("Description", name),
                     ("Name", Value::Nil),
                     ("", record.clone()),
                 ]))?;
+                map([("", token), ("", fields_read(&["ID", "Name"]))])
             }
             record_type::POLICY => {
                 let policy = AclPolicy::unpack(record)?;
+                let stored = policy.pack();
                 if !policy.is_global_management() {
                     let rules = (self.rule_parser.policy)(&policy.text)?;
                     catalog.put_acl_policy(&Arc::new(AclPolicy { rules, ..policy }));
                 }
+                stored
             }
-            record_type::ROLE => catalog.put_acl_role(&decode_into_arc(record)?),
-            record_type::AUTH_METHOD => catalog.put_auth_method(&decode_into_arc(record)?),
+            record_type::ROLE => insert_row(record, |it| catalog.put_acl_role(it))?,
+            record_type::AUTH_METHOD => insert_row(record, |it| self.load_auth_method(it))?,
             record_type::BINDING_RULE => {
-                let rule: Arc<BindingRule> = decode_into_arc(record)?;
+                let rule = Arc::new(BindingRule::unpack(record)?);
                 if self.provenance.is_from_consul && rule.kind == BindingKind::Unknown {
                     return Err("its bind type is unknown".to_owned());
                 }
                 catalog.put_binding_rule(&rule);
+                rule.pack()
             }
-            record_type::LEGACY_BOOTSTRAP if !field::<bool>(record, "AllowBootstrap")? => {
-                catalog.tables.acl_bootstrapped = catalog.tables.applied;
+            record_type::LEGACY_BOOTSTRAP => {
+                if !field::<bool>(record, "AllowBootstrap")? {
+                    catalog.tables.acl_bootstrapped = catalog.tables.applied;
+                }
+                fields_read(&["AllowBootstrap", "CreateIndex", "ModifyIndex"])
             }
             record_type::INDEX
                 if map_entry(record, "Key").as_str() == Some(ACL_BOOTSTRAP_INDEX) =>
             {
                 catalog.tables.acl_bootstrapped = field(record, "Value")?;
+                fields_read(&["Key", "Value"])
             }
             record_type::INDEX => {
                 let (key, row): (Bytes, Bytes) =
@@ -193,10 +233,23 @@ impl RecordLoader {
                 if !key.is_empty() && !is_uploaded_backup_chunk_row(&key) {
                     catalog.load_row(&key, &row).map_err(|error| error.to_string())?;
                 }
+                // The index of a table follows from its rows.
+                fields_read(&["Key", "Value", "LictorKey", "LictorRow"])
             }
-            _ => {}
+            _ => Value::Nil,
+        })
+    }
+
+    fn load_auth_method(&mut self, method: &Arc<AuthMethod>) {
+        self.catalog.put_auth_method(method);
+        let AuthMethod { name, kind, .. } = &**method;
+        if self.provenance.is_from_consul && !matches!(kind.as_str(), "jwt" | "kubernetes") {
+            self.provenance.count_skipped_record(
+                "logins with auth methods",
+                "the methods are restored, but only the types jwt and kubernetes can log in",
+                Some(format!("`{name}` ({kind})")),
+            );
         }
-        Ok(())
     }
 
     fn load_registration(&mut self, record: &Value) -> Result<(), String> {
@@ -209,6 +262,10 @@ impl RecordLoader {
                 // snapshot's last index.
                 (node.create_revision, node.modify_revision) = (last_index, last_index);
             }
+            // The records of a node's services and checks repeat its fields, so compare them once.
+            let others = ["Datacenter", "Service", "Check", "LictorIndex", "LictorNode"];
+            let stored = map([("", node.pack()), ("", fields_read(&others))]);
+            provenance.count_lost_fields(("nodes", "Node"), record, &stored);
             catalog.put_node(
                 &Arc::new(node),
                 field::<Option<_>>(record, "LictorIndex")?.unwrap_or(last_index),
@@ -224,6 +281,8 @@ impl RecordLoader {
                 provenance.count_skipped_record("instances of `consul`", REASON_OLD_SERVERS, None);
                 return Ok(());
             }
+            let original = map_entry(record, "Service");
+            provenance.count_lost_fields(("services", "ID"), original, &service.pack());
             catalog.intern_service_strings(&mut service);
             catalog.put_service(&name, &Arc::new(service), revision);
         }
@@ -231,6 +290,8 @@ impl RecordLoader {
             if check.service.as_ref().is_some_and(|it| catalog.instance(&name, &it.id).is_none()) {
                 return Err("its service is left out".to_owned());
             }
+            let original = map_entry(record, "Check");
+            provenance.count_lost_fields(("checks", "CheckID"), original, &check.pack());
             let original_case =
                 field::<Option<NodeName>>(record, "LictorNode")?.filter(|it| *it == name);
             let mut check = Check { node: original_case.unwrap_or(name), ..check };
@@ -245,7 +306,11 @@ impl RecordLoader {
             let Some(entry) = self.catalog.nodes.get(&field::<NodeName>(item, "Node")?) else {
                 continue;
             };
-            let (segment, coordinate) = (field(item, "Segment")?, field(item, "Coord")?);
+            let (segment, coordinate): (_, Coordinate) =
+                (field(item, "Segment")?, field(item, "Coord")?);
+            let others = fields_read(&["Node", "Segment", "LictorIndex"]);
+            let stored = map([("Coord", coordinate.pack()), ("", others)]);
+            self.provenance.count_lost_fields(("coordinates of nodes", "Node"), item, &stored);
             let coordinates =
                 Arc::make_mut(self.catalog.coordinates.entry(entry.node.name.clone()).or_default());
             if coordinates.segments.len() < COORDINATE_SEGMENTS_MAX {
@@ -256,7 +321,8 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn load_token(&mut self, mut record: Value) -> Result<(), String> {
+    /// Adds a token to the catalog, and returns it re-encoded.
+    fn load_token(&mut self, mut record: Value) -> Result<Value, String> {
         if is_go_zero(map_entry(&record, "AccessorID")) {
             // Tokens had no accessor ID before Consul 1.4, so generate one. It may be predictable,
             // since only the secret grants access.
@@ -279,13 +345,25 @@ impl RecordLoader {
                 tables.acl_bootstrapped = tables.applied;
             }
         }
+        let stored = token.pack();
         self.catalog.put_acl_token(&Arc::new(token));
-        Ok(())
+        Ok(stored)
     }
 }
 
-fn decode_into_arc<T: ConsulCodec>(record: &Value) -> Result<Arc<T>, String> {
-    T::unpack(record).map(Arc::new)
+/// Decodes a row, passes it to `insert`, and returns it re-encoded.
+fn insert_row<T: ConsulCodec>(
+    record: &Value,
+    insert: impl FnOnce(&Arc<T>),
+) -> Result<Value, String> {
+    let row = Arc::new(T::unpack(record)?);
+    insert(&row);
+    Ok(T::pack(&row))
+}
+
+/// Returns a placeholder for the re-encoded form of fields that the loader handles without a codec.
+fn fields_read(names: &[&str]) -> Value {
+    Value::Map(names.iter().map(|&name| (name.into(), true.into())).collect())
 }
 
 /// Returns what messages need to identify a snapshot record: a label such as `services`, the name

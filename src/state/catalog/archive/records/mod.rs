@@ -2,7 +2,7 @@
 //!
 //! The file is a `{LastIndex}` header followed by records, each a type byte and one MessagePack
 //! value. Structs are maps keyed by field name. Missing fields are zero, and unknown fields are
-//! ignored.
+//! reported ([`mod@lost_fields`]).
 //!
 //! Invariants
 //! - lictor-specific data is stored in fields whose names begin with `Lictor`, so a catalog
@@ -30,10 +30,15 @@ mod dangling;
 
 mod query_guard;
 
+mod lost_fields;
+
+mod json;
+
 mod provenance;
 
-pub use self::load::AclRuleParser;
+pub(super) use self::json::decode_records;
 pub(super) use self::load::load;
+pub use self::load::{AclRuleParser, read_last_index};
 pub use self::provenance::{ArchiveProvenance, SkippedRecords};
 pub(super) use self::save::state_file_reader;
 

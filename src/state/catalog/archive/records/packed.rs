@@ -83,6 +83,11 @@ pub(super) fn is_go_zero(value: &Value) -> bool {
     }
 }
 
+/// Returns whether `value` is Go's zero `time.Time`, in any time zone.
+pub(super) fn is_go_zero_time(value: &Value) -> bool {
+    matches!(value.as_slice(), Some([1 | 2, time @ .., _, _]) if time.starts_with(&[0; 12]) && time.len() <= 13)
+}
+
 /// Returns `read`, the result of decoding `value`, if decoding succeeded. Otherwise returns the
 /// type's default if `value` is nil, or else an error that names the `expected` type.
 fn default_if_nil<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {

@@ -1,8 +1,12 @@
-//! Records where a snapshot came from and which of its records were skipped.
+//! Records where a snapshot came from and which of its records and fields were skipped.
 
 use std::fmt;
 
 use lictor_base::model::check::redacted_first_line;
+use rmpv::Value;
+
+use crate::catalog::archive::records::lost_fields::{LOST_FIELDS_MAX, find_lost_fields};
+use crate::catalog::archive::records::packed::field;
 
 /// Information about a snapshot's origin and skipped records, collected while loading it.
 #[derive(Debug, Default)]
@@ -16,7 +20,7 @@ pub struct ArchiveProvenance {
     pub skipped: Vec<SkippedRecords>,
 }
 
-/// A group of snapshot records that were skipped for the same reason.
+/// A group of snapshot records that were skipped for the same reason, or that lost the same field.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SkippedRecords {
     pub kind: String,
@@ -53,6 +57,25 @@ impl ArchiveProvenance {
         }
     }
 
+    /// Counts the fields that `record` has and `stored`, its re-encoded form, lacks. The field
+    /// `name_field` identifies the record in the report.
+    pub(super) fn count_lost_fields(
+        &mut self,
+        (label, name_field): (&str, &str),
+        record: &Value,
+        stored: &Value,
+    ) {
+        for path in find_lost_fields(label, record, stored) {
+            let mut kind = format!("field `{}` of {label}", path.escape_debug());
+            let mut reported = self.skipped.iter().filter(|it| it.reason == REASON_LOST_FIELD);
+            if LOST_FIELDS_MAX <= reported.clone().count() && !reported.any(|it| it.kind == kind) {
+                kind = format!("other fields of {label}");
+            }
+            let name = field::<Option<String>>(record, name_field).unwrap_or_default();
+            self.count_skipped_record(&kind, REASON_LOST_FIELD, name.map(|it| format!("`{it}`")));
+        }
+    }
+
     /// Counts a snapshot record that was skipped because lictor does not support its type. Its
     /// contents are never inspected, since they may include private keys or tokens.
     pub(super) fn count_unsupported_record(&mut self, kind: u8) {
@@ -68,6 +91,8 @@ impl ArchiveProvenance {
             32 | 33 => ("virtual addresses", REASON_NO_MESH),
             35 | 38 | 40 => ("peering records", REASON_NO_PEERING),
             42 => ("resources", REASON_NO_MESH),
+            // Consul may add 128 to a type, which allows its older versions to ignore the record.
+            45 | 173 => ("feature gates", "lictor has none of the features that they enable"),
             65 => ("namespaces", REASON_ENTERPRISE),
             69 => ("partitions", REASON_ENTERPRISE),
             _ => (unknown.as_str(), "this version of lictor does not know the type"),
@@ -91,6 +116,7 @@ impl fmt::Display for SkippedRecords {
     }
 }
 
+const REASON_LOST_FIELD: &str = "lictor restores these records without it";
 const REASON_NO_MESH: &str = "lictor has no service mesh";
 pub(super) const REASON_NO_PEERING: &str = "lictor has no cluster peering";
 pub(super) const REASON_OLD_SERVERS: &str = "they belong to the old servers";

@@ -58,8 +58,62 @@ fn unknown_records_are_skipped_without_leaking_secrets() {
         left out records of type 77 (2): this version of lictor does not know the type
         left out system metadata entries (1): they belong to the old servers
         left out records of the mesh's CA (1): lictor has no service mesh
-        left out chunks of large writes (1): Consul had not acknowledged these writes"#]],
+        left out chunks of large writes (1): Consul had not acknowledged these writes
+        left out field `NewField` of keys (1): lictor restores these records without it: `after`"#]],
     );
+}
+
+#[test]
+fn unknown_fields_are_reported_at_any_depth() {
+    let lines = r#"0 {"Node": "n", "Address": "a", "Rack": "secret", "Token": "secret", "Partition": "default"}
+        0 {"Node": "n", "Rack": "secret", "Service": {"ID": "a", "Service": "s", "AI": {"secret": 1}, "Empty": {"List": [""], "Real": 0.0}}}
+        0 {"Node": "n", "Service": {"ID": "b", "Service": "s", "AI": true, "Ports": [{"Name": "x", "Port": 1, "Default": true, "New": 1}, {"Name": "y", "Port": 2, "New": 1}]}}
+        0 {"Node": "n", "Service": {"ID": "c", "Service": "s", "Locality": {"Zone": "without a region"}}}
+        0 {"Node": "n", "Check": {"Node": "n", "CheckID": "c", "Status": "passing", "Definition": {"HTTP": "h", "New": "secret"}}}
+        7 {"ID": "@1", "Name": "q", "Service": {"Service": "s", "Namespace": "team", "Partition": "default"}}
+        27 {"Name": "aws", "Type": "aws-iam"}
+        45 {"Policy": {}}
+        173 {"Policy": {}}"#;
+    check(
+        lines,
+        &expect![[r#"
+        1 auth methods
+        1 nodes
+        1 prepared queries
+        3 services
+        1 checks
+        left out field `Rack` of nodes (1): lictor restores these records without it: `n`
+        left out field `AI` of services (2): lictor restores these records without it: `a`; `b`
+        left out field `Ports.New` of services (1): lictor restores these records without it: `b`
+        left out field `Locality` of services (1): lictor restores these records without it: `c`
+        left out field `Definition.New` of checks (1): lictor restores these records without it: `c`
+        left out field `Service.Namespace` of prepared queries (1): lictor restores these records without it: `q`
+        left out logins with auth methods (1): the methods are restored, but only the types jwt and kubernetes can log in: `aws` (aws-iam)
+        left out feature gates (2): lictor has none of the features that they enable"#]],
+    );
+}
+
+#[test]
+fn renamed_and_redundant_fields_are_not_reported() {
+    let lines = r#"0 {"Node": "n", "ID": "no UUID", "Address": "a", "Locality": {"region": "eu"}}
+        17 {"AccessorID": "@1", "SecretID": "s", "Hash": "h", "Policies": [{"ID": "@2", "Name": "p"}]}
+        16 {"Key": "kvs", "Value": 3}"#;
+    check(
+        lines,
+        &expect![[r#"
+        1 tokens
+        1 nodes"#]],
+    );
+}
+
+#[test]
+fn report_of_unknown_fields_is_bounded() {
+    let lines: Vec<_> = (0..300).map(|n| format!(r#"2 {{"Key": "k", "F{n}": 1}}"#)).collect();
+    let bytes = build_state_file(&lines.join("\n"));
+    let (_, provenance) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();
+    let last = provenance.skipped.last().unwrap();
+    assert_eq!(provenance.skipped.len(), 101);
+    assert_eq!((last.kind.as_str(), last.count), ("other fields of keys", 200));
 }
 
 #[test]
