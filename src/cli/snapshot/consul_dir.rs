@@ -1,7 +1,7 @@
 //! Builds a snapshot file from a Consul server's `raft/snapshots` directory, for a cluster that is
-//! no longer running.
+//! no longer running, or from a single `state.bin`.
 
-use std::io::{self, BufRead as _, BufReader, Seek as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -28,8 +28,7 @@ struct ConsulSnapshotMeta {
 /// any parent up to the data dir.
 pub(super) fn pack_newest_snapshot(path: &Path, output: &mut Output) -> io::Result<std::fs::File> {
     let (dir, ConsulSnapshotMeta { description: meta, crc }) = find_newest_snapshot(path)?;
-    let open_state = || fs::File::open(dir.join("state.bin"));
-    if crc64_base64(open_state()?)? != crc {
+    if crc64_base64(fs::File::open(dir.join("state.bin"))?)? != crc {
         return Err(corruption_error(&dir, "the CRC of state.bin does not match"));
     }
     output.print_diagnostic(&format!(
@@ -37,8 +36,47 @@ pub(super) fn pack_newest_snapshot(path: &Path, output: &mut Output) -> io::Resu
         dir.display(),
         meta.index
     ));
+    pack(&dir.join("state.bin"), meta)
+}
+
+/// Returns whether `path` is an uncompressed `state.bin`, as opposed to a snapshot file.
+pub(super) fn is_bare_state_file(path: &Path) -> bool {
+    let mut magic = [0; 2];
+    path.file_name().is_some_and(|name| name.eq_ignore_ascii_case("state.bin"))
+        && path.is_file()
+        && fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+        && magic != GZIP_MAGIC
+}
+
+/// Packs a `state.bin` into an unnamed temporary file. If a `meta.json` is in the same directory, it
+/// supplies the metadata, and the size and CRC to verify.
+pub(super) fn pack_state_file(path: &Path) -> io::Result<std::fs::File> {
+    let meta_json = match fs::read(path.with_file_name("meta.json")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let index = archive::read_last_index(&mut BufReader::new(fs::File::open(path)?));
+            return pack(
+                path,
+                ArchiveMeta::new(index.map_err(io::Error::other)?, 0, 0, Vec::new()),
+            );
+        }
+        read => read?,
+    };
+    let meta: ArchiveMeta = serde_json::from_slice(&meta_json)
+        .map_err(|error| corruption_error(path, &format!("meta.json: {error}")))?;
+    // The `meta.json` in a snapshot file has no CRC.
+    let is_crc_valid = match serde_json::from_slice::<ConsulSnapshotMeta>(&meta_json) {
+        Ok(ConsulSnapshotMeta { crc, .. }) => crc64_base64(fs::File::open(path)?)? == crc,
+        Err(_) => true,
+    };
+    if !is_crc_valid || fs::metadata(path)?.len() != meta.size {
+        return Err(corruption_error(path, "it does not match meta.json"));
+    }
+    pack(path, meta)
+}
+
+fn pack(state: &Path, meta: ArchiveMeta) -> io::Result<std::fs::File> {
     let mut file = tempfile::tempfile()?;
-    archive::write_with_state_file(open_state, meta, Now(0), &mut file)?;
+    archive::write_with_state_file(|| fs::File::open(state), meta, Now(0), &mut file)?;
     file.rewind()?;
     Ok(file)
 }
@@ -81,3 +119,5 @@ fn corruption_error(dir: &Path, reason: &str) -> io::Error {
         "`{dir}` is damaged ({reason}); use an older snapshot directory, or one from another server"
     ))
 }
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

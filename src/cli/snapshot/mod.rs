@@ -1,9 +1,11 @@
-//! Implements `lictor snapshot`, which saves, restores and inspects snapshots of the cluster state.
+//! Implements `lictor snapshot`, which saves, restores, inspects and decodes snapshots.
 
 mod consul_dir;
 
+mod file_name;
+
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Seek as _, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,8 +13,10 @@ use clap::{Args, Subcommand};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use lictor_config::RULE_PARSER;
-use lictor_state::catalog::archive::{self, Archive, ArchiveProvenance, TableStats};
-use serde_json::json;
+use lictor_state::catalog::archive::{
+    self, Archive, ArchiveError, ArchiveProvenance, KeyPrefixStats, TableStats,
+};
+use serde_json::{Value, json};
 
 use crate::cli::arguments::too_many_args_error;
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
@@ -27,7 +31,7 @@ pub(super) enum SnapshotCommand {
     #[command(
         after_help = "lictor snapshot save backup.snap\nlictor snapshot save -stale backup.snap"
     )]
-    Save(SnapshotFileFlags),
+    Save(SaveFlags),
     /// Replaces the whole state with a lictor or Consul snapshot
     #[command(
         after_help = "lictor snapshot restore backup.snap\nlictor snapshot restore -http-addr 10.0.0.6:8500 backup.snap"
@@ -38,6 +42,19 @@ pub(super) enum SnapshotCommand {
         after_help = "lictor snapshot inspect backup.snap\nlictor snapshot inspect -format json backup.snap"
     )]
     Inspect(InspectFlags),
+    /// Prints each record of a snapshot file as JSON, including secrets
+    #[command(after_help = "lictor snapshot decode backup.snap\nlictor snapshot decode state.bin")]
+    Decode(DecodeFlags),
+}
+
+/// Flags of `lictor snapshot save`.
+#[derive(Args)]
+pub(super) struct SaveFlags {
+    /// Adds the agent's `version`, `dc`, `node` or `status` to the file name; comma-separated
+    #[arg(long, value_name = "LIST")]
+    append_filename: Option<String>,
+    #[command(flatten)]
+    transfer: SnapshotFileFlags,
 }
 
 /// Flags shared by `lictor snapshot save` and `lictor snapshot restore`.
@@ -78,6 +95,23 @@ pub(super) struct InspectFlags {
     /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
+    /// Also shows the number and size of keys for each prefix
+    #[arg(long)]
+    kvdetails: bool,
+    /// Path segments in each prefix of -kvdetails
+    #[arg(long, value_name = "N", default_value_t = 2)]
+    kvdepth: usize,
+    /// Limits -kvdetails to keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    kvfilter: Option<String>,
+    /// The snapshot file
+    #[arg(value_name = "FILE")]
+    operands: Vec<String>,
+}
+
+/// Flags of `lictor snapshot decode`.
+#[derive(Args)]
+pub(super) struct DecodeFlags {
     /// The snapshot file
     #[arg(value_name = "FILE")]
     operands: Vec<String>,
@@ -88,16 +122,21 @@ pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), 
         SnapshotCommand::Save(flags) => save(flags, output),
         SnapshotCommand::Restore(flags) => restore(flags, output),
         SnapshotCommand::Inspect(flags) => inspect(flags, output),
+        SnapshotCommand::Decode(flags) => decode(flags, output),
     }
 }
 
 /// Downloads a snapshot to a temporary name, and renames it only after it has been verified.
-fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> {
-    let file = parse_file_arg(&flags.operands)?;
-    let client = AgentClient::new_without_timeout(&flags.client, output)?;
+fn save(flags: &SaveFlags, output: &mut Output) -> Result<(), CliError> {
+    let file = parse_file_arg(&flags.transfer.operands)?;
+    let client = AgentClient::new_without_timeout(&flags.transfer.client, output)?;
+    let file = match &flags.append_filename {
+        Some(properties) => file_name::append_agent_properties(&client, file, properties)?,
+        None => file.to_owned(),
+    };
     let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
     let saved = download_and_verify_snapshot(&client, &unverified).and_then(|archive| {
-        fs_err::rename(&unverified, file)
+        fs_err::rename(&unverified, &file)
             .map_err(io_error_with_context("Error renaming snapshot file"))?;
         Ok(archive.meta.index)
     });
@@ -151,10 +190,13 @@ pub(super) fn upload_snapshot(
 fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.operands)?;
     let Archive { meta: description, catalog, provenance } = read_and_verify_snapshot(
-        open_snapshot(Path::new(file), output)?,
-        "Error verifying snapshot",
+        open_snapshot_or_state_file(Path::new(file), output)?,
+        VERIFY_ERROR_CONTEXT,
     )?;
     let tables = archive::table_stats(&catalog);
+    let filter = flags.kvfilter.as_deref().unwrap_or_default();
+    let prefixes =
+        flags.kvdetails.then(|| archive::key_prefix_stats(&catalog, filter, flags.kvdepth));
     if flags.format == OutputFormat::Json {
         let tables = tables
             .iter()
@@ -162,7 +204,7 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
         let skipped = provenance.skipped.iter().map(|records| {
             json!({ "Name": records.kind, "Count": records.count, "Reason": records.reason, "Examples": records.names })
         });
-        return output.print_json(&json!({
+        let mut report = json!({
             "Meta": {
                 "ID": description.id, "Size": description.size, "Index": description.index,
                 "Term": description.term, "Version": description.version,
@@ -171,7 +213,16 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
             "WrittenBy": if provenance.is_from_consul { "Consul" } else { "lictor" },
             "Datacenter": provenance.datacenter,
             "LeftOut": skipped.collect::<Vec<_>>(),
-        }));
+        });
+        if let (Value::Object(fields), Some(prefixes)) = (&mut report, &prefixes) {
+            let stats = prefixes
+                .iter()
+                .map(|it| json!({ "Name": it.prefix, "Sum": it.bytes, "Count": it.count }));
+            let total: usize = prefixes.iter().map(|it| it.bytes).sum();
+            fields.insert("StatsKV".to_owned(), stats.collect());
+            fields.insert("TotalSizeKV".to_owned(), total.into());
+        }
+        return output.print_json(&report);
     }
     let pair = |name: &str, value: &dyn std::fmt::Display| row(&[name, &value.to_string()]);
     let meta = [
@@ -184,7 +235,25 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
     output.render_and_print_escaped(&meta.to_vec(), |meta| {
         format!("{}\n\n{}", render_rows(meta), render_table_stats(&tables))
     })?;
-    if provenance.is_from_consul { print_snapshot_origin(&provenance, output) } else { Ok(()) }
+    if let Some(prefixes) = prefixes {
+        print_key_prefix_stats(&prefixes, output)?;
+    }
+    if provenance.is_from_consul {
+        print_snapshot_origin(&provenance, output)?;
+    }
+    print_skipped_records(&provenance, output)
+}
+
+fn print_key_prefix_stats(
+    prefixes: &[KeyPrefixStats],
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let rows =
+        prefixes.iter().map(|it| row(&[&it.prefix, &it.count.to_string(), &it.bytes.to_string()]));
+    let rows: Vec<_> = rows.collect();
+    output.render_and_print_escaped(&rows, |rows| {
+        format!("\n{}", render_with_header(&["Key Name", "Count", "Bytes"], rows.iter().cloned()))
+    })
 }
 
 fn print_snapshot_origin(
@@ -199,7 +268,13 @@ fn print_snapshot_origin(
         .unwrap_or_default();
     output.print_text(&format!(
         "\nConsul{edition} wrote this snapshot{location}. lictor imports all of the above."
-    ))?;
+    ))
+}
+
+fn print_skipped_records(
+    provenance: &ArchiveProvenance,
+    output: &mut Output,
+) -> Result<(), CliError> {
     let rows = provenance.skipped.iter().map(|records| {
         row(&[&records.kind, &records.count.to_string(), &records.format_reason_and_names()])
     });
@@ -217,6 +292,35 @@ fn render_table_stats(tables: &[TableStats]) -> String {
         .iter()
         .map(|table| row(&[table.name, &table.count.to_string(), &table.bytes.to_string()]));
     render_with_header(&["Kind", "Count", "Bytes"], rows)
+}
+
+fn decode(flags: &DecodeFlags, output: &mut Output) -> Result<(), CliError> {
+    let mut file =
+        open_snapshot_or_state_file(Path::new(parse_file_arg(&flags.operands)?), output)?;
+    match archive::read(&file, RULE_PARSER) {
+        // Also decode an intact file that lictor cannot restore, to help find the cause.
+        Ok(_) | Err(ArchiveError::State(_)) => {}
+        Err(error) => return Err(CliError::Message(format!("{VERIFY_ERROR_CONTEXT}: {error}"))),
+    }
+    file.rewind().map_err(io_error_with_context(OPEN_ERROR_CONTEXT))?;
+    // Return an output error unchanged, so that a closed pipe is handled as in other commands.
+    let mut printed = Ok(());
+    let decoded = archive::decode(file, |record| {
+        printed = output.print_line(&record.to_string());
+        if printed.is_ok() { Ok(()) } else { Err(io::ErrorKind::Other.into()) }
+    });
+    printed?;
+    decoded.map_err(io_error_with_context("Error decoding snapshot"))
+}
+
+/// Like [`open_snapshot`], but also accepts a bare `state.bin`. A restore does not, because that file
+/// has no checksum of its own.
+fn open_snapshot_or_state_file(path: &Path, output: &mut Output) -> Result<File, CliError> {
+    if consul_dir::is_bare_state_file(path) {
+        consul_dir::pack_state_file(path).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
+    } else {
+        open_snapshot(path, output)
+    }
 }
 
 /// Opens a snapshot file, or builds one from a Consul server's directory.
@@ -248,8 +352,10 @@ fn parse_file_arg(args: &[String]) -> Result<&str, CliError> {
     }
 }
 
-fn io_error_with_context(context: &str) -> impl Fn(std::io::Error) -> CliError {
+fn io_error_with_context(context: &str) -> impl Fn(io::Error) -> CliError {
     move |error| CliError::Message(format!("{context}: {error}"))
 }
 
 const OPEN_ERROR_CONTEXT: &str = "Error opening snapshot file";
+
+const VERIFY_ERROR_CONTEXT: &str = "Error verifying snapshot";
