@@ -15,6 +15,7 @@ use crate::cli::client::{AgentClient, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::{reload, tls};
+use crate::server::takeover::describe_pending_import;
 
 /// Flags of `lictor validate`.
 #[derive(Args)]
@@ -75,6 +76,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                 let certificates = tls::certificate_expiry_warnings(&loaded.config)
                     .map_err(tls::tls_to_cli_error)?;
                 diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
+                diagnostics.extend(describe_pending_import(&loaded.config));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;

@@ -127,7 +127,7 @@ pub use self::acl_templates::parse_templated_policies;
 pub use self::acl_translation::translate_acl_rules;
 pub use self::body::{BodyDecodeError, check_from_json, service_from_json};
 pub use self::config::{Config, ListenerAddresses, ListenerPorts, RequestLimits};
-pub use self::consul_dir::read_consul_dir;
+pub use self::consul_dir::{describe_skipped_consul_files, read_consul_dir};
 pub use self::dns_signing::{SignedZones, SigningConfig};
 pub use self::encryption::GossipEncryption;
 pub use self::enrolment::{

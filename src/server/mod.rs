@@ -65,7 +65,7 @@ mod debug_config;
 
 mod banner;
 
-mod takeover;
+pub(crate) mod takeover;
 
 mod notify;
 

@@ -64,11 +64,29 @@ impl<'a> ConsulTakeover<'a> {
         for warning in warnings {
             tracing::warn!("{warning}");
         }
+        for note in lictor_config::describe_skipped_consul_files(self.source) {
+            tracing::info!("{note}");
+        }
         let (services, checks) = (inherited.services.len(), inherited.checks.len());
         lictor_agent::import_consul_state(self.target, options, files, inherited).await?;
         tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
         Ok(())
     }
+}
+
+/// Returns the warnings and notes of `lictor validate` about the data that `import_dir` will skip.
+pub(crate) fn describe_pending_import(config: &Config) -> Vec<String> {
+    let is_pending = config.data_dir.as_deref().is_none_or(lictor_agent::is_first_start);
+    let Some(source) = config.settings.import_dir.as_deref().filter(|_| is_pending) else {
+        return Vec::new();
+    };
+    let mut warnings = Vec::new();
+    if let Err(error) = lictor_config::read_consul_dir(source, &mut warnings) {
+        warnings.push(format!("cannot read `import_dir`: {error}"));
+    }
+    let notes = lictor_config::describe_skipped_consul_files(source);
+    let warnings = warnings.iter().map(|text| format!("warning: {text}"));
+    warnings.chain(notes.iter().map(|text| format!("note: {text}"))).collect()
 }
 
 /// A Consul data directory contains at least one of these entries.

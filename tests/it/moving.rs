@@ -2,15 +2,24 @@
 //! `tests/moving` test migration from a running Consul.
 
 use std::path::Path;
+use std::process::Command;
 
 use flate2::read::GzDecoder;
 use fs_err as fs;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{AgentBuilder, TestAgent};
 
 fn get_json(agent: &TestAgent, path: &str) -> Value {
     serde_json::from_str(&agent.http_ok("GET", path, "")).unwrap()
+}
+
+/// Runs a command on a file, and returns its stdout followed by its stderr.
+fn run_lictor(args: &[&str], file: &Path) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_lictor")).args(args).arg(file).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{text}");
+    text
 }
 
 /// Configures a server that imports the Consul data directory `dir/consul`.
@@ -57,6 +66,56 @@ fn invalid_import_dir_blocks_start_until_fixed() {
     }
     unpack_consul_data_dir(dir.path());
     assert_eq!(get_json(&importing_server(dir.path()).start(), "/v1/agent/service/db")["Port"], 5);
+}
+
+#[test]
+fn data_that_import_dir_skips_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack_consul_data_dir(dir.path());
+    let consul = dir.path().join("consul");
+    let service = r#"{"Service": {"ID": "new", "Service": "new", "Namespace": "default", "AI": {"Key": "hidden"}}}"#;
+    fs::write(consul.join("services/new"), service).unwrap();
+    fs::write(consul.join("acl-tokens.json"), r#"{"agent_recovery": "hidden", "other": "hidden"}"#)
+        .unwrap();
+    fs::write(consul.join("auto-config.json"), "{}").unwrap();
+    let config = dir.path().join("agent.json");
+    let settings = json!({ "data_dir": dir.path().join("lictor"), "import_dir": consul });
+    fs::write(&config, settings.to_string()).unwrap();
+
+    let output = run_lictor(&["validate"], &config);
+    let named: Vec<_> = output.lines().filter(|line| line.contains("not imported")).collect();
+    let expected = [
+        "services/new`: the field `Service.AI` is not imported",
+        "acl-tokens.json`: the field `other` is not imported",
+        "auto-config.json` is not imported",
+    ];
+    assert!(named.len() == expected.len() && !output.contains("hidden"), "{output}");
+    let agent = importing_server(dir.path()).start();
+    for (line, text) in named.into_iter().zip(expected) {
+        assert!(line.ends_with(text), "{output}");
+        agent.wait_for_line(text);
+    }
+}
+
+#[test]
+fn consul_snapshot_is_inspected_and_decoded_as_bare_state_file() {
+    let (dir, snapshot) = (tempfile::tempdir().unwrap(), Path::new("tests/moving/sample.snap"));
+    let packed = fs::File::open(snapshot).unwrap();
+    tar::Archive::new(GzDecoder::new(packed)).unpack(dir.path()).unwrap();
+    let state = dir.path().join("state.bin");
+    let report = run_lictor(&["snapshot", "inspect"], snapshot);
+    // lictor stores every field that Consul 1.8.7 wrote to this snapshot.
+    assert!(!report.contains("field `"), "{report}");
+    assert_eq!(run_lictor(&["snapshot", "inspect"], &state), report);
+
+    fs::remove_file(dir.path().join("meta.json")).unwrap();
+    let decoded = run_lictor(&["snapshot", "decode"], &state);
+    let records: Vec<Value> = decoded.lines().map(|line| line.parse().unwrap()).collect();
+    let find = |name: &str| &records.iter().find(|it| it["Type"] == name).unwrap()["Data"];
+    assert_eq!(find("SnapshotHeader")["Index"], 43);
+    assert_eq!(find("KVS")["Key"], "app/bytes");
+    assert!(find("KVS")["Value"].as_str().unwrap().starts_with("AAECAwQF"));
+    assert!(find("ACLToken")["CreateTime"].as_str().unwrap().ends_with('Z'));
 }
 
 #[test]

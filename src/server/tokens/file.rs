@@ -20,6 +20,10 @@ struct PersistedTokens {
     agent: Option<TokenSecret>,
     #[serde(skip_serializing_if = "Option::is_none")]
     agent_master: Option<TokenSecret>,
+    /// The name of `agent_master` since Consul 1.11. New tokens are saved under the old name, which
+    /// earlier lictor releases also read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agent_recovery: Option<TokenSecret>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replication: Option<TokenSecret>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,7 +38,7 @@ pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
     for (persisted, token) in [
         (persisted.default, &mut tokens.default),
         (persisted.agent, &mut tokens.agent),
-        (persisted.agent_master, &mut tokens.agent_recovery),
+        (persisted.agent_recovery.or(persisted.agent_master), &mut tokens.agent_recovery),
         (persisted.replication, &mut tokens.replication),
         (persisted.dns, &mut tokens.dns),
         (persisted.config_file_service_registration, &mut tokens.file_services),
@@ -57,7 +61,10 @@ pub(super) fn save_token(
     *match kind {
         AgentTokenKind::Default => &mut persisted.default,
         AgentTokenKind::Agent => &mut persisted.agent,
-        AgentTokenKind::Recovery => &mut persisted.agent_master,
+        AgentTokenKind::Recovery => {
+            persisted.agent_recovery = None;
+            &mut persisted.agent_master
+        }
         AgentTokenKind::Replication => &mut persisted.replication,
         AgentTokenKind::Dns => &mut persisted.dns,
         AgentTokenKind::FileServices => &mut persisted.config_file_service_registration,
@@ -89,6 +96,21 @@ mod tests {
         match Principal::from_secret(Some(text)) {
             Principal::Token(secret) => Some(secret),
             _ => None,
+        }
+    }
+
+    #[test]
+    fn imported_recovery_token_is_loaded_until_it_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE_NAME);
+        fs::write(&path, r#"{"agent_master": "old", "agent_recovery": "imported"}"#).unwrap();
+        for (kind, expected) in
+            [(AgentTokenKind::Dns, "imported"), (AgentTokenKind::Recovery, "new")]
+        {
+            save_token(&path, kind, secret("new")).unwrap();
+            let mut tokens = AgentTokens::default();
+            load_tokens(&path, &mut tokens);
+            assert_eq!(tokens.agent_recovery.unwrap().as_str(), expected);
         }
     }
 
