@@ -1,7 +1,7 @@
 //! Normalizes the response of `/v1/internal/ui/nodes`, so that equivalent nodes, services and
 //! checks compare equal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_base::model::imported_node::IMPORTED_META_KEY;
 use lictor_base::model::service::CONSUL_SERVICE;
@@ -20,6 +20,10 @@ pub(super) struct DumpedNode {
     /// Node metadata, without the key that `lictor import -follow` adds to the nodes that it
     /// imports.
     pub(super) meta: Map<String, Value>,
+    pub(super) locality: Option<Value>,
+    /// The non-empty fields that the normalized form omits, each with its kind of object, such as
+    /// `services`.
+    pub(super) omitted_fields: BTreeSet<(&'static str, String)>,
     pub(super) is_copy: bool,
     pub(super) is_server: bool,
     /// Keyed by lowercase ID, like `checks`.
@@ -38,6 +42,15 @@ impl CatalogDump {
                 .map(|node| (str_field(node, "Node").to_lowercase(), DumpedNode::new(node)))
                 .collect(),
         )
+    }
+
+    /// Sets the localities from a `/v1/catalog/nodes` response. Consul omits them from its dump.
+    pub(super) fn set_localities(&mut self, nodes: &Value) {
+        for listed in nodes.as_array().into_iter().flatten() {
+            if let Some(node) = self.0.get_mut(&str_field(listed, "Node").to_lowercase()) {
+                node.locality = normalize_locality(listed);
+            }
+        }
     }
 
     /// Sets `is_server` on the nodes that a `/v1/agent/members` response lists as servers. The
@@ -60,7 +73,9 @@ impl DumpedNode {
         };
         let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();
         Self {
-            attributes: select_non_empty_fields(node, "Node ID Address TaggedAddresses"),
+            attributes: select_non_empty_fields(node, NODE_FIELDS),
+            locality: normalize_locality(node),
+            omitted_fields: find_omitted_fields(node),
             is_copy: meta.shift_remove(IMPORTED_META_KEY).is_some(),
             is_server: array_field(node, "Services")
                 .iter()
@@ -91,14 +106,7 @@ fn normalize_service(service: &Value) -> Value {
     let is_default = |port: &&Value| port.get("Default") == Some(&Value::Bool(true));
     let default_port = array_field(&service, "Ports").iter().find(is_default);
     let default_port = default_port.and_then(|port| port.get("Port")).cloned();
-    let locality = service.get("Locality").and_then(|locality| {
-        let name = |key: &str| {
-            let value = locality.get(key).or_else(|| locality.get(key.to_ascii_lowercase()));
-            value.and_then(Value::as_str).unwrap_or_default()
-        };
-        let (region, zone) = (name("Region"), name("Zone"));
-        (!region.is_empty()).then(|| json!({ "Region": region, "Zone": zone }))
-    });
+    let locality = normalize_locality(&service);
     if let Value::Object(fields) = &mut service {
         // Consul may report port 0 for a service with named ports.
         fields.extend(default_port.map(|port| ("Port".to_owned(), port)));
@@ -110,6 +118,40 @@ fn normalize_service(service: &Value) -> Value {
         fields.insert("Priority".to_owned(), priority.clone());
     }
     selected
+}
+
+/// Returns the `Locality` of a node or a service, or `None` if it has no region.
+fn normalize_locality(parent: &Value) -> Option<Value> {
+    let locality = parent.get("Locality")?;
+    let name = |key: &str| {
+        let value = locality.get(key).or_else(|| locality.get(key.to_ascii_lowercase()));
+        value.and_then(Value::as_str).unwrap_or_default()
+    };
+    let (region, zone) = (name("Region"), name("Zone"));
+    (!region.is_empty()).then(|| json!({ "Region": region, "Zone": zone }))
+}
+
+/// Returns the non-empty fields of a node, its services and its checks that are neither in the
+/// normalized form nor derived from it.
+fn find_omitted_fields(node: &Value) -> BTreeSet<(&'static str, String)> {
+    let mut omitted = BTreeSet::new();
+    for (kind, objects, selected, others) in [
+        ("nodes", std::slice::from_ref(node), NODE_FIELDS, "Meta Locality Services Checks"),
+        ("services", array_field(node, "Services"), SERVICE_FIELDS, "Priority"),
+        ("checks", array_field(node, "Checks"), CHECK_FIELDS, "Node ServiceName ServiceTags"),
+    ] {
+        for (name, value) in objects.iter().filter_map(Value::as_object).flatten() {
+            let is_redundant = match name.as_str() {
+                "CreateIndex" | "ModifyIndex" => true,
+                "Namespace" | "Partition" if value == "default" => true,
+                _ => is_empty(value),
+            };
+            if !is_redundant && !selected.split(' ').chain(others.split(' ')).any(|it| it == name) {
+                omitted.insert((kind, name.clone()));
+            }
+        }
+    }
+    omitted
 }
 
 /// Returns an object with only the given space-separated fields. Empty fields are omitted, because
@@ -131,6 +173,8 @@ fn is_empty(value: &Value) -> bool {
         _ => *value == 0 || value.as_str() == Some(""),
     }
 }
+
+const NODE_FIELDS: &str = "Node ID Address TaggedAddresses";
 
 const SERVICE_FIELDS: &str = "ID Service Tags Address TaggedAddresses Meta Port Weights \
                               EnableTagOverride Kind Proxy Connect Ports Locality SocketPath";

@@ -194,7 +194,7 @@ impl<'a> CatalogCopier<'a> {
             .with_param("wait", Some(BLOCKING_WAIT.to_owned()));
         let response = self.old.send(&request).await?;
         let (index, has_leader) = (response.index, response.has_leader);
-        let source = CatalogDump::new(&decode_json(
+        let mut source = CatalogDump::new(&decode_json(
             OLD_CLUSTER_CONTEXT,
             &response.into_body(OLD_CLUSTER_CONTEXT)?,
         )?);
@@ -206,6 +206,9 @@ impl<'a> CatalogCopier<'a> {
                 "the old cluster lists no nodes, not even its servers".to_owned(),
             ));
         }
+        let request = ApiRequest::get(OLD_CLUSTER_CONTEXT, "/v1/catalog/nodes");
+        let nodes = self.old.send(&request).await?.into_body(OLD_CLUSTER_CONTEXT)?;
+        source.set_localities(&decode_json(OLD_CLUSTER_CONTEXT, &nodes)?);
         Ok((source, index))
     }
 }

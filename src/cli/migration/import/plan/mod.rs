@@ -61,6 +61,10 @@ pub(super) fn plan_import_writes(
             None => plan.plan_node_update(&to_imported_node(node), &DumpedNode::default()),
         }
     }
+    let omitted: BTreeSet<_> = source.0.values().flat_map(|node| &node.omitted_fields).collect();
+    for (kind, name) in omitted {
+        plan.warnings.push(format!("the field {name:?} of {kind} is not copied"));
+    }
     for (key, node) in target.0.iter().filter(|(_, node)| node.is_copy && !is_migrated(node)) {
         if source.0.get(key).is_none_or(|original| original.is_copy) {
             plan.removals.push(json!({ "Node": node.name() }));
@@ -101,6 +105,7 @@ impl CopyPlan {
             || !existing.is_copy
             || existing.attributes != desired.attributes
             || existing.meta != desired.meta
+            || existing.locality != desired.locality
         {
             let mut meta = desired.meta.clone();
             meta.insert(IMPORTED_META_KEY.to_owned(), "true".into());
@@ -109,6 +114,11 @@ impl CopyPlan {
                 ("NodeMeta".to_owned(), meta.into()),
                 ("Checks".to_owned(), json!(checks)),
             ]);
+            if existing.locality != desired.locality {
+                // A registration without this field keeps the locality, and `{}` removes it.
+                let locality = desired.locality.clone().unwrap_or_else(|| json!({}));
+                body.insert("Locality".to_owned(), locality);
+            }
             self.registrations.push(body.into());
         }
         for (id, service) in &desired.services {
