@@ -80,8 +80,8 @@ pub fn describe_skipped_consul_files(dir: &Path) -> Vec<String> {
 /// The format of one kind of JSON file in a Consul data directory.
 struct ConsulFileFormat<T> {
     parse: fn(&Value) -> Result<T, String>,
-    /// The objects in the file. Each has a key (empty for the root), the space-separated fields that
-    /// are imported or derived, and optionally a schema with more imported fields.
+    /// The objects in the file. Each has a key (empty for the root), the space-separated fields
+    /// that are imported or derived, and optionally a schema with more imported fields.
     objects: &'static [(&'static str, &'static str, Option<&'static Schema>)],
 }
 

@@ -48,8 +48,8 @@ pub(super) fn is_bare_state_file(path: &Path) -> bool {
         && magic != GZIP_MAGIC
 }
 
-/// Packs a `state.bin` into an unnamed temporary file. If a `meta.json` is in the same directory, it
-/// supplies the metadata, and the size and CRC to verify.
+/// Packs a `state.bin` into an unnamed temporary file. If a `meta.json` is in the same directory,
+/// it supplies the metadata, and the size and CRC to verify.
 pub(super) fn pack_state_file(path: &Path) -> io::Result<std::fs::File> {
     let meta_json = match fs::read(path.with_file_name("meta.json")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -313,8 +313,8 @@ fn decode(flags: &DecodeFlags, output: &mut Output) -> Result<(), CliError> {
     decoded.map_err(io_error_with_context("Error decoding snapshot"))
 }
 
-/// Like [`open_snapshot`], but also accepts a bare `state.bin`. A restore does not, because that file
-/// has no checksum of its own.
+/// Like [`open_snapshot`], but also accepts a bare `state.bin`. A restore does not, because that
+/// file has no checksum of its own.
 fn open_snapshot_or_state_file(path: &Path, output: &mut Output) -> Result<File, CliError> {
     if consul_dir::is_bare_state_file(path) {
         consul_dir::pack_state_file(path).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))

@@ -28,6 +28,21 @@ fn copy_is_marked_and_serf_health_is_renamed() {
 }
 
 #[test]
+fn locality_is_copied_and_unknown_fields_are_named() {
+    let source = r#"[{"Node": "n", "Locality": {"region": "eu"}, "Partition": "default", "Rack": "a",
+        "Services": [{"ID": "web", "AI": {"Role": "x"}, "New": "", "CreateIndex": 1}]}]"#;
+    check(
+        source,
+        "[]",
+        &expect![[r#"
+        + {"Node":"n","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"lictor-copy","Name":"Agent in the old cluster","Status":"passing","Output":"its node is a copy by `lictor import -follow`"}],"Locality":{"Region":"eu","Zone":""}}
+        + {"Node":"n","SkipNodeUpdate":true,"Service":{"ID":"web"},"Checks":null}
+        the field "Rack" of nodes is not copied
+        the field "AI" of services is not copied"#]],
+    );
+}
+
+#[test]
 fn copies_and_migrated_nodes_are_skipped() {
     let source = r#"[{"Node": "moved"}, {"Node": "renamed", "ID": "7"}, {"Node": "c", "Meta": {"lictor-copy": "true"}}]"#;
     check(source, "[]", &expect![""]);
@@ -61,20 +76,5 @@ fn restored_node_is_adopted_but_name_clash_is_not() {
         - {"Node":"restored","ServiceID":"old"}
         - {"Node":"restored","CheckID":"serfhealth"}
         node "namesake" is not copied: the new cluster already has a node with this name"#]],
-    );
-}
-
-#[test]
-fn locality_is_copied_and_unknown_fields_are_named() {
-    let source = r#"[{"Node": "n", "Locality": {"region": "eu"}, "Partition": "default", "Rack": "a",
-        "Services": [{"ID": "web", "AI": {"Role": "x"}, "New": "", "CreateIndex": 1}]}]"#;
-    check(
-        source,
-        "[]",
-        &expect![[r#"
-        + {"Node":"n","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"lictor-copy","Name":"Agent in the old cluster","Status":"passing","Output":"its node is a copy by `lictor import -follow`"}],"Locality":{"Region":"eu","Zone":""}}
-        + {"Node":"n","SkipNodeUpdate":true,"Service":{"ID":"web"},"Checks":null}
-        the field "Rack" of nodes is not copied
-        the field "AI" of services is not copied"#]],
     );
 }

@@ -14,7 +14,7 @@ use lictor_base::model::service::{CONSUL_SERVICE, Service};
 use rmpv::Value;
 
 use crate::acl::AclRule;
-use crate::acl::auth_method::{AuthMethod, BindingKind, BindingRule};
+use crate::acl::auth_method::{BindingKind, BindingRule};
 use crate::acl::stored::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclPolicy, AclToken};
 use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 use crate::catalog::archive::records::provenance::{
@@ -206,7 +206,7 @@ impl RecordLoader {
                 stored
             }
             record_type::ROLE => insert_row(record, |it| catalog.put_acl_role(it))?,
-            record_type::AUTH_METHOD => insert_row(record, |it| self.load_auth_method(it))?,
+            record_type::AUTH_METHOD => insert_row(record, |it| catalog.put_auth_method(it))?,
             record_type::BINDING_RULE => {
                 let rule = Arc::new(BindingRule::unpack(record)?);
                 if self.provenance.is_from_consul && rule.kind == BindingKind::Unknown {
@@ -238,18 +238,6 @@ impl RecordLoader {
             }
             _ => Value::Nil,
         })
-    }
-
-    fn load_auth_method(&mut self, method: &Arc<AuthMethod>) {
-        self.catalog.put_auth_method(method);
-        let AuthMethod { name, kind, .. } = &**method;
-        if self.provenance.is_from_consul && !matches!(kind.as_str(), "jwt" | "kubernetes") {
-            self.provenance.count_skipped_record(
-                "logins with auth methods",
-                "the methods are restored, but only the types jwt and kubernetes can log in",
-                Some(format!("`{name}` ({kind})")),
-            );
-        }
     }
 
     fn load_registration(&mut self, record: &Value) -> Result<(), String> {

@@ -9,8 +9,8 @@ use rmpv::Value;
 
 use crate::catalog::archive::records::packed::{ConsulCodec as _, is_go_zero, is_go_zero_time};
 
-/// Returns the paths of the lost fields, such as `Definition.Shell`. A path has no list indexes, and
-/// ends at the first lost field, because the keys below that field may be user data.
+/// Returns the paths of the lost fields, such as `Definition.Shell`. A path has no list indexes,
+/// and ends at the first lost field, because the keys below that field may be user data.
 pub(super) fn find_lost_fields(label: &str, record: &Value, stored: &Value) -> BTreeSet<String> {
     let mut comparison = FieldComparison { label, path: Vec::new(), lost: BTreeSet::new() };
     comparison.compare(record, stored);
@@ -40,12 +40,13 @@ impl<'a> FieldComparison<'a> {
     }
 
     fn compare_maps(&mut self, original: &'a [(Value, Value)], stored: &[(Value, Value)]) {
+        let stored = stored.iter().filter(|(_, value)| value.is_map() || !is_go_zero(value));
         // Sort the entries, since a linear search would be quadratic for large user-defined maps.
-        let mut stored: Vec<_> = stored.iter().map(|(key, it)| (key_bytes(key), it)).collect();
+        let mut stored: Vec<_> = stored.map(|(key, value)| (key_bytes(key), value)).collect();
         stored.sort_unstable_by_key(|(key, _)| *key);
         let find = |name: &[u8]| {
             let index = stored.binary_search_by(|(key, _)| Ord::cmp(*key, name)).ok()?;
-            stored.get(index).map(|(_, value)| *value).filter(|value| !value.is_nil())
+            stored.get(index).map(|(_, value)| *value)
         };
         for (key, value) in original.iter().filter(|entry| !is_empty_entry(entry)) {
             let name = key_bytes(key);

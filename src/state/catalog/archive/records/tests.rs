@@ -70,7 +70,7 @@ fn unknown_fields_are_reported_at_any_depth() {
         0 {"Node": "n", "Service": {"ID": "b", "Service": "s", "AI": true, "Ports": [{"Name": "x", "Port": 1, "Default": true, "New": 1}, {"Name": "y", "Port": 2, "New": 1}]}}
         0 {"Node": "n", "Service": {"ID": "c", "Service": "s", "Locality": {"Zone": "without a region"}}}
         0 {"Node": "n", "Check": {"Node": "n", "CheckID": "c", "Status": "passing", "Definition": {"HTTP": "h", "New": "secret"}}}
-        7 {"ID": "@1", "Name": "q", "Service": {"Service": "s", "Namespace": "team", "Partition": "default"}}
+        7 {"ID": "@1", "Name": "q", "Service": {"Service": "s", "Failover": {"New": 1}}}
         27 {"Name": "aws", "Type": "aws-iam"}
         45 {"Policy": {}}
         173 {"Policy": {}}"#;
@@ -87,9 +87,9 @@ fn unknown_fields_are_reported_at_any_depth() {
         left out field `Ports.New` of services (1): lictor restores these records without it: `b`
         left out field `Locality` of services (1): lictor restores these records without it: `c`
         left out field `Definition.New` of checks (1): lictor restores these records without it: `c`
-        left out field `Service.Namespace` of prepared queries (1): lictor restores these records without it: `q`
-        left out logins with auth methods (1): the methods are restored, but only the types jwt and kubernetes can log in: `aws` (aws-iam)
-        left out feature gates (2): lictor has none of the features that they enable"#]],
+        left out field `Service.Failover.New` of prepared queries (1): lictor restores these records without it: `q`
+        left out feature gates (2): lictor has none of the features that they enable
+        left out logins of auth methods (1): lictor supports only `jwt` and `kubernetes`; existing tokens stay valid: `aws` (aws-iam)"#]],
     );
 }
 
