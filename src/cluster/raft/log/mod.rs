@@ -380,8 +380,8 @@ fn enqueue(state: &mut SharedLogState, job: LogJob) -> io::Result<()> {
 /// Estimates the encoded size of an entry in bytes.
 fn entry_size(entry: &Entry) -> usize {
     let command = match &entry.payload {
-        openraft::EntryPayload::Normal(encoded) => encoded.bytes().len(),
-        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 0,
+        EntryPayload::Normal(encoded) => encoded.bytes().len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     };
     command + ENTRY_OVERHEAD_BYTES
 }
