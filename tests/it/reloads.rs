@@ -8,7 +8,7 @@ use fs_err as fs;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::TestAgent;
+use crate::harness::{TestAgent, wait_until};
 use crate::transcript::repository_root;
 
 #[test]
@@ -88,6 +88,32 @@ fn reload_that_acls_deny_falls_back_to_sighup_under_systemd() {
     assert_eq!(reload.output().unwrap().status.code(), Some(1));
     assert!(reload.env("MAINPID", agent.pid().to_string()).output().unwrap().status.success());
     agent.wait_for_line("configuration reloaded");
+}
+
+#[test]
+fn check_moves_between_services_that_have_their_own_tokens() {
+    let dir = tempfile::tempdir().unwrap();
+    let acl = r#"acl { enabled = true default_policy = "deny"
+        tokens { initial_management = "root" agent = "root" } }"#;
+    let agent = TestAgent::dev().args(["-hcl", acl, "-config-dir"]).args([dir.path()]).start();
+    let tokens = ["a", "b"].map(|name| {
+        let body = json!({ "ServiceIdentities": [{ "ServiceName": name }] }).to_string();
+        let token = agent.http_ok("PUT", "/v1/acl/token?token=root", &body);
+        (name, serde_json::from_str::<Value>(&token).unwrap()["SecretID"].clone())
+    });
+    for owner in ["a", "b"] {
+        let services = tokens.clone().map(|(name, token)| {
+            let checks =
+                if name == owner { json!([{ "id": "health", "ttl": "1h" }]) } else { json!([]) };
+            json!({ "name": name, "token": token, "checks": checks })
+        });
+        fs::write(dir.path().join("a.json"), json!({ "services": services }).to_string()).unwrap();
+        agent.http_ok("PUT", "/v1/agent/reload?token=root", "");
+        let path = format!("/v1/health/checks/{owner}?token=root");
+        wait_until(&format!("{owner} has the check"), || {
+            agent.http_ok("GET", &path, "").contains("health")
+        });
+    }
 }
 
 #[test]

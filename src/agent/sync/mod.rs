@@ -34,11 +34,11 @@ use lictor_base::model::limits::SYNC_CHECKS_BYTES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, Tag};
 use lictor_base::model::node::Node;
 use lictor_base::model::service::Service;
-use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::state::NodeEntry;
+use lictor_state::catalog::{Command, View};
 
 use crate::{LocalCheck, LocalView};
 
@@ -343,6 +343,23 @@ fn plan_deregistrations(
         .chain(checks)
         .map(|target| Command::Deregister(Deregistration { node: desired.node.clone(), target }))
         .collect()
+}
+
+/// Returns commands that deregister the checks that `command` moves to another service or to the
+/// node.
+fn plan_moved_check_removals(command: &Command, view: &View) -> Vec<Command> {
+    let Command::Register(registration) = command else { return Vec::new() };
+    let Some(entry) = view.node(registration.node.folded()) else { return Vec::new() };
+    let is_moved = |check: &&CheckRegistration| {
+        entry.checks.get(&check.id).is_some_and(|stored| {
+            stored.service.as_ref().map(|service| &service.id) != check.service_id.as_ref()
+        })
+    };
+    let remove = |check: &CheckRegistration| {
+        let target = DeregistrationTarget::Check(check.id.clone());
+        Command::Deregister(Deregistration { node: registration.node.clone(), target })
+    };
+    registration.checks.iter().filter(is_moved).map(remove).collect()
 }
 
 fn build_register_command(

@@ -27,7 +27,9 @@ use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::old_servers::{self, DroppedFields};
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::timer::{SyncOutcome, SyncTimer};
-use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
+use crate::sync::{
+    AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_moved_check_removals, plan_sync,
+};
 use crate::task::{ActionRequest, AgentAction};
 use crate::{AgentOptions, LocalView, local};
 
@@ -314,7 +316,7 @@ impl CatalogSyncer {
     async fn propose_and_log_command(&self, command: Command) -> SyncOutcome {
         let (result, subject) = (SyncedItem::from_command(&command), describe_command(&command));
         let principal = self.select_acl_principal(&command);
-        match self.propose_with_old_server_fallback(&principal, command).await {
+        match self.propose_with_moved_checks(&principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => {
                     if let Some(result) = result {
@@ -351,6 +353,26 @@ impl CatalogSyncer {
                 lock(&self.refused).record(subject, error.to_string());
                 SyncOutcome::Refused
             }
+        }
+    }
+
+    /// Proposes a command. A service's own token may not take over a check of another service, so
+    /// if ACLs deny such a move, deregisters the check and retries.
+    async fn propose_with_moved_checks(
+        &self,
+        principal: &Principal,
+        command: Command,
+    ) -> Result<Reply, ProposeError> {
+        let removals = plan_moved_check_removals(&command, &self.reader.load());
+        let retry = (!removals.is_empty()).then(|| command.clone());
+        match (self.propose_with_old_server_fallback(principal, command).await, retry) {
+            (Err(ProposeError::Denied), Some(command)) => {
+                for removal in removals {
+                    self.propose_with_agent_token_retry(&Principal::Services, removal).await?;
+                }
+                self.propose_with_old_server_fallback(principal, command).await
+            }
+            (result, _) => result,
         }
     }
 
