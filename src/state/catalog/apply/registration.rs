@@ -217,15 +217,12 @@ fn copy_service_fields_to_checks(
     let Some(instance) = catalog.instance(node, id).cloned() else { return };
     let Service { name, tags, .. } = &*instance.service;
     let checked = CheckedService { id: id.clone(), name: name.clone(), tags: tags.clone() };
-    for listed in &instance.service_checks {
-        // Read the check again: storing an earlier one can end a session, which updates checks.
-        let check = catalog.nodes.get(node).and_then(|entry| entry.checks.get(&listed.id));
-        let Some(check) = check else { continue };
+    for check in &instance.service_checks {
         if check.service.as_ref().is_some_and(|before| *before != checked) {
             let mut after = (**check).clone();
             after.service = Some(checked.clone());
             after.modify_revision = revision;
-            store_check(catalog, revision, &Arc::new(after), changes);
+            store_check_without_invalidation(catalog, revision, &Arc::new(after), changes);
         }
     }
 }

@@ -134,6 +134,17 @@ mod tests {
     }
 
     #[test]
+    fn new_tags_do_not_end_a_session_that_waits_for_a_check() {
+        let mut catalog = Catalog::default();
+        register(&mut catalog, "a", "session", "leader");
+        create(&mut catalog, "session 1 n release a", "standby");
+        let service = json!({ "id": "db", "name": "db", "tags": ["new"] });
+        let command = json!({ "op": "register", "node": "n", "service": service });
+        apply_and_audit(&mut catalog, &serde_json::from_value(command).unwrap());
+        assert_eq!(catalog.sessions().count(), 1);
+    }
+
+    #[test]
     fn cyclic_cascade_ends_and_records_its_changes() {
         let mut catalog = Catalog::default();
         for name in ["a", "b", "c"] {
