@@ -57,7 +57,14 @@ pub(crate) async fn restore_snapshot(
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot { index, provenance, parts, has_selection_fields, level } = decoded?;
+    let ValidatedSnapshot {
+        index,
+        provenance,
+        parts,
+        has_selection_fields,
+        has_check_settings,
+        level,
+    } = decoded?;
     let id = uuid::Uuid::new_v4().to_string();
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
     let started = Instant::now();
@@ -83,6 +90,10 @@ pub(crate) async fn restore_snapshot(
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
     lines.extend(restored_global_tokens_warning(&api));
+    if has_check_settings && !api.services.reader.load().has_check_settings() {
+        let fields = "`Interval`, `Timeout` and `ExposedPort` of checks";
+        lines.push(format!("Left out: {fields}: not all servers are known to support them\n"));
+    }
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
@@ -106,6 +117,7 @@ struct ValidatedSnapshot {
     /// The serialized catalog, split into chunks that each fit in one Raft command.
     parts: Vec<Bytes>,
     has_selection_fields: bool,
+    has_check_settings: bool,
     level: Option<CommandLevel>,
 }
 
@@ -139,8 +151,16 @@ fn decode_snapshot(
         let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
         if read.map_err(ArchiveError::Io).map_err(refused)? == 0 {
             let (index, has_selection_fields) = (description.index, catalog.has_selection_fields());
-            let level = catalog.backup_level();
-            return Ok(ValidatedSnapshot { index, provenance, parts, has_selection_fields, level });
+            let (level, has_check_settings) =
+                (catalog.backup_level(), catalog.has_check_settings());
+            return Ok(ValidatedSnapshot {
+                index,
+                provenance,
+                parts,
+                has_selection_fields,
+                has_check_settings,
+                level,
+            });
         }
         parts.push(part.into());
     }

@@ -273,7 +273,7 @@ fn restore_with_pki_is_not_sent_to_older_servers() {
     let restore = CommitRestore {
         level: Cluster::new().catalog.backup_level(),
         keeps_check_history: true,
-        keeps_check_settings: true,
+        keeps_check_settings: false,
         ..restore
     };
     let command = Command::Restore(restore);

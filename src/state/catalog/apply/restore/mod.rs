@@ -155,6 +155,12 @@ impl Catalog {
         })
     }
 
+    /// Returns whether any check has an interval, a timeout or an exposed port.
+    #[must_use]
+    pub fn has_check_settings(&self) -> bool {
+        self.nodes.values().flat_map(|entry| entry.checks.values()).any(|it| it.settings.is_some())
+    }
+
     /// Returns the level that servers need to restore a backup of this catalog, if it is higher
     /// than [`CommandLevel::SELECTION`].
     #[must_use]
