@@ -102,7 +102,10 @@ impl ApiError {
         self,
         find_accessor: impl FnOnce() -> Option<UuidText>,
     ) -> Response {
-        let is_denial = matches!(self, Self::Denied | Self::MissingPermission { .. });
+        let is_denial = matches!(
+            self,
+            Self::Denied | Self::MissingPermission { .. } | Self::Propose(ProposeError::Denied)
+        );
         let Some(accessor) = is_denial.then(find_accessor).flatten() else {
             return self.into_response();
         };

@@ -26,9 +26,9 @@ pub(in crate::cli) struct Flags {
     /// Prints all entries under the prefix; with `-keys`, all keys
     #[arg(long)]
     recurse: bool,
-    /// Separator at which `-keys` truncates keys
-    #[arg(long, value_name = "TEXT", default_value = "/")]
-    separator: String,
+    /// Separator at which `-keys` truncates keys; `/` without `-recurse`
+    #[arg(long, value_name = "TEXT")]
+    separator: Option<String>,
     /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
@@ -49,7 +49,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?);
     let needs_metadata = flags.recurse && flags.detailed && flags.format == OutputFormat::Pretty;
     if flags.keys && !needs_metadata {
-        let separator = Some(if flags.recurse { String::new() } else { flags.separator.clone() });
+        let separator = flags.separator.as_deref().unwrap_or(if flags.recurse { "" } else { "/" });
+        let separator = Some(separator.to_owned());
         let body = client.fetch_if_exists(
             &request.with_param("keys", None).with_param("separator", separator),
         )?;

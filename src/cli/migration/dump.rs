@@ -97,7 +97,9 @@ impl DumpedNode {
 pub(super) fn is_same_check(original: &Value, copy: &Value) -> bool {
     let compared = |check| select_non_empty_fields(check, COMPARED_CHECK_FIELDS);
     let has_type = original.get("Type").is_none_or(|kind| copy.get("Type") == Some(kind));
-    has_type && compared(original) == compared(copy)
+    let settings = |check| select_non_empty_fields(check, "Interval Timeout ExposedPort");
+    let has_settings = is_empty(&settings(copy)) || settings(original) == settings(copy);
+    has_type && has_settings && compared(original) == compared(copy)
 }
 
 /// Returns a service in the form in which lictor reports it after a registration.
@@ -184,5 +186,5 @@ const CHECK_FIELDS: &str =
 
 /// The fields in which a copy must equal the original check. The new cluster infers a missing
 /// `Type`, and drops `Interval`, `Timeout` and `ExposedPort` while a server is older than version
-/// 0.6.0, so comparing those would rewrite the check forever.
+/// 0.6.0, so those are compared only if the copy has them.
 const COMPARED_CHECK_FIELDS: &str = "CheckID Name Status Notes Output ServiceID Definition";

@@ -49,11 +49,13 @@ fn copies_and_migrated_nodes_are_skipped() {
 }
 
 #[test]
-fn dropped_interval_and_inferred_type_cause_no_write() {
+fn interval_is_compared_only_if_the_copy_has_one() {
     let source = r#"[{"Node": "n", "Checks": [{"CheckID": "c", "Interval": "10s"}]}]"#;
     let target = r#"[{"Node": "n", "Meta": {"lictor-copy": "true"}, "Checks": [{"CheckID": "c", "Type": "tcp"},
         {"CheckID": "lictor-copy", "Name": "Agent in the old cluster", "Status": "passing", "Output": "its node is a copy by `lictor import -follow`"}]}]"#;
     check(source, target, &expect![""]);
+    let outdated = target.replace(r#""Type": "tcp""#, r#""Interval": "5s""#);
+    check(source, &outdated, &expect![[r#"+ {"Node":"n","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"c","Interval":"10s"}]}"#]]);
 }
 
 #[test]
