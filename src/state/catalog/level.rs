@@ -70,6 +70,12 @@ impl Command {
         )
     }
 
+    /// Returns whether the command is proposed only if the catalog already has a CA.
+    #[must_use]
+    pub fn needs_existing_authority(&self) -> bool {
+        self.is_pki_command() && !matches!(self, Self::AuthoritySet(ca) if ca.generation == 1)
+    }
+
     /// Returns the level below which a server must stop at this command in its Raft log.
     ///
     /// It disregards the check history and the check settings, which every cluster writes. A single

@@ -147,8 +147,10 @@ fn downgrade_for_oldest_server<'a>(
     encoded: EncodedCommand,
     servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
 ) -> Result<EncodedCommand, ProposeError> {
-    let levels =
-        servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), level.is_none(), name));
+    // No older server can run in a cluster that has a CA, so an unreached one is not old.
+    let has_authority = encoded.command().needs_existing_authority();
+    let assumed = if has_authority { CommandLevel::ENROLMENT } else { UNREACHED_LEVEL };
+    let levels = servers.map(|(name, level)| (level.unwrap_or(assumed), level.is_none(), name));
     match levels.min() {
         Some((level, is_unknown, name))
             if level < encoded.command().required_command_set_version() =>
@@ -182,6 +184,7 @@ mod tests {
     use lictor_base::model::time::Now;
     use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord, ZoneUpdate};
     use lictor_state::catalog::Command;
+    use lictor_state::catalog::fixture::enrolment::{authority, join_token};
 
     use super::*;
 
@@ -255,6 +258,20 @@ mod tests {
         let n3 = NodeName::new("n3").unwrap();
         let result = downgrade_for_oldest_server(encoded, std::iter::once((&n3, None)));
         assert_eq!(result.err(), Some(ProposeError::unreached_server(&n3)));
+    }
+
+    #[test]
+    fn unreached_server_blocks_only_the_creation_of_the_ca() {
+        let n3 = NodeName::new("n3").unwrap();
+        for (command, is_proposed) in [
+            (Command::AuthoritySet(authority(1).into()), false),
+            (Command::AuthoritySet(authority(2).into()), true),
+            (Command::JoinTokenCreate(join_token("t", 1).into()), true),
+        ] {
+            let encoded = EncodedCommand::new(command, Now(0)).unwrap();
+            let result = downgrade_for_oldest_server(encoded, std::iter::once((&n3, None)));
+            assert_eq!(result.is_ok(), is_proposed);
+        }
     }
 
     #[test]

@@ -55,7 +55,13 @@ fn interval_is_compared_only_if_the_copy_has_one() {
         {"CheckID": "lictor-copy", "Name": "Agent in the old cluster", "Status": "passing", "Output": "its node is a copy by `lictor import -follow`"}]}]"#;
     check(source, target, &expect![""]);
     let outdated = target.replace(r#""Type": "tcp""#, r#""Interval": "5s""#);
-    check(source, &outdated, &expect![[r#"+ {"Node":"n","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"c","Interval":"10s"}]}"#]]);
+    check(
+        source,
+        &outdated,
+        &expect![[
+            r#"+ {"Node":"n","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"c","Interval":"10s"}]}"#
+        ]],
+    );
 }
 
 #[test]
