@@ -56,7 +56,10 @@ impl DroppedFields {
                 && entry.checks.get(&check.id).is_some_and(|stored| stored.settings.is_none())
         };
         if !self.should_skip_check_settings(now) && written.checks.iter().any(lacks_settings) {
-            self.settings_retry_at = Some(now.after(SETTINGS_RETRY_INTERVAL));
+            // In a new cluster, a server's version may just not be known yet.
+            let is_first = self.settings_retry_at.is_none();
+            let delay = if is_first { RETRY_INTERVAL } else { SETTINGS_RETRY_INTERVAL };
+            self.settings_retry_at = Some(now.after(delay));
         }
         let stored = written.service.as_ref().and_then(|service| entry.services.get(&service.id));
         if written.has_socket_path() && stored.is_some_and(|it| it.socket_path.is_empty()) {
