@@ -3,6 +3,7 @@
 //! The command generates the secret itself, and sends only its hash to the agent.
 
 use clap::Args;
+use lictor_base::model::enrolment::join_token_id;
 use lictor_base::model::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, JoinSecret};
 
 use crate::cli::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};
@@ -140,5 +141,5 @@ fn parse_token_id(text: &str) -> Result<String, CliError> {
         message: "-revoke requires the ID of a join token, or the complete token".to_owned(),
         hint: "`lictor invite -list` shows the IDs".to_owned(),
     })?;
-    Ok(invitation.secret.hash().to_string().chars().take(JOIN_TOKEN_ID_DIGITS).collect())
+    Ok(join_token_id(invitation.secret.hash()))
 }

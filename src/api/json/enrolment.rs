@@ -4,8 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::enrolment::{Authority, Digest, JoinToken, Machine};
-use lictor_base::model::invitation::JOIN_TOKEN_ID_DIGITS;
+use lictor_base::model::enrolment::{Authority, Digest, JoinToken, Machine, join_token_id};
 use lictor_base::model::limits::{
     JOIN_TOKEN_SERVICES_MAX, JOIN_TOKEN_TTL_DEFAULT, JOIN_TOKEN_TTL_MIN,
 };
@@ -142,8 +141,7 @@ pub(crate) struct MachineJson<'a> {
 
 impl<'a> MachineJson<'a> {
     pub(crate) fn new(machine: &'a Machine) -> Self {
-        let mut join_token_id = machine.join_token.map(|hash| hash.to_string()).unwrap_or_default();
-        join_token_id.truncate(JOIN_TOKEN_ID_DIGITS);
+        let join_token_id = machine.join_token.map(join_token_id).unwrap_or_default();
         Self {
             node: machine.node.as_str(),
             id: &machine.node_id,

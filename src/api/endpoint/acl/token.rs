@@ -268,7 +268,7 @@ pub(super) async fn delete_token(api: Api, call: ApiCall) -> Result<Response, Ap
 /// Fails for a machine's agent token, because the machine could not obtain another.
 pub(super) fn reject_machine_token(api: &Api, accessor: &UuidText) -> Result<(), ApiError> {
     let view = api.services.reader.load();
-    let Some(machine) = view.pki().machines().find(|machine| machine.accessor == *accessor) else {
+    let Some(machine) = view.pki().machine_by_accessor(accessor) else {
         return Ok(());
     };
     Err(ApiError::Invalid(format!(

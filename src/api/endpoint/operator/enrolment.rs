@@ -45,7 +45,7 @@ async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let body = read_json_body_bytes(body).await?;
     let token = read_join_token(&body, api.services.backend.now())?;
     let view = load_view_for_write(&api, &call).await?;
-    if view.pki().machines().next().is_none() {
+    if !view.pki().has_machines() {
         let text = "Join tokens require a cluster that was created with `lictor agent -init`";
         return Err(ApiError::Invalid(text.to_owned()));
     }

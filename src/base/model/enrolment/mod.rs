@@ -8,9 +8,11 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 
 use crate::model::gossip_key::GossipKey;
+use crate::model::invitation::JOIN_TOKEN_ID_DIGITS;
 use crate::model::name::{Datacenter, NodeName, ServiceName};
 use crate::model::principal::TokenSecret;
 use crate::model::service::CONSUL_SERVICE;
@@ -59,8 +61,14 @@ impl JoinToken {
     /// Returns the public ID: the first 12 hex digits of the secret's hash.
     #[must_use]
     pub fn id(&self) -> String {
-        self.secret_hash.to_string().chars().take(JOIN_TOKEN_ID_DIGITS).collect()
+        join_token_id(self.secret_hash)
     }
+}
+
+/// Returns the public ID of the join token whose secret has this hash.
+#[must_use]
+pub fn join_token_id(secret_hash: Digest) -> String {
+    secret_hash.to_string().chars().take(JOIN_TOKEN_ID_DIGITS).collect()
 }
 
 /// An enrolled node.
@@ -237,16 +245,8 @@ impl FromStr for Digest {
     type Err = DigestError;
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
-        // `from_str_radix` alone would accept a sign.
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(DigestError);
-        }
-        let mut hash = [0; 32];
-        for (index, byte) in hash.iter_mut().enumerate() {
-            let digits = text.get(2 * index..2 * index + 2).ok_or(DigestError)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| DigestError)?;
-        }
-        Ok(Self(hash))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| DigestError)?;
+        bytes.try_into().map(Self).map_err(|_| DigestError)
     }
 }
 
@@ -266,7 +266,7 @@ impl From<Digest> for String {
 
 impl fmt::Display for Digest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
+        out.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 
@@ -282,8 +282,6 @@ pub const CREDENTIALS_FILE: &str = "identity.json";
 /// A name in every server's certificate. An enrolling machine verifies this name, because it does
 /// not know the datacenter and domain yet.
 pub const ENROLMENT_SERVER_NAME: &str = "server.lictor.invalid";
-
-const JOIN_TOKEN_ID_DIGITS: usize = 12;
 
 #[cfg(test)]
 mod tests;
