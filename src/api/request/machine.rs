@@ -17,7 +17,8 @@ pub(super) fn is_own_registration(
     principal: &Principal,
     registration: &Registration,
 ) -> bool {
-    let secret = principal.secret().map(SecretHash::from_secret);
+    let secret = principal.secret().filter(|_| view.pki().has_machines());
+    let secret = secret.map(SecretHash::from_secret);
     let Some(machine) = secret.and_then(|secret| view.machine_by_agent_token(secret)) else {
         return false;
     };

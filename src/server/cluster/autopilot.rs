@@ -129,7 +129,9 @@ pub(super) async fn sync_peer_addresses(
     stop: CancellationToken,
 ) {
     loop {
-        let servers = alive_servers(&admitted_members(&reader.load(), &members.members()));
+        let announced: Vec<_> =
+            members.members().iter().filter(|it| it.is_server()).cloned().collect();
+        let servers = alive_servers(&admitted_members(&reader.load(), &announced));
         raft.update_peer_addresses(&servers);
         tokio::select! {
             biased;

@@ -103,8 +103,7 @@ impl CertificateRenewer {
                 self.store_new_cluster().await;
                 self.follow_catalog();
             }
-            self.remember_servers();
-            self.remember_gossip_keys();
+            self.update_membership();
             // Peers may be rejecting this agent because it has missed a rotation.
             let is_cut_off = !self.catalog.proposer.leader_contact().has_leader;
             let is_suspect =
@@ -207,34 +206,23 @@ impl CertificateRenewer {
         })))
     }
 
-    /// Stores the servers' addresses, with which the agent rejoins after a restart. A partial view
-    /// during an outage does not replace them.
-    fn remember_servers(&mut self) {
+    /// Stores the servers' addresses, with which an enrolled agent rejoins after a restart, and the
+    /// gossip keys, so that a copy of the identity file suffices for recovery.
+    fn update_membership(&mut self) {
+        let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
+        let Some(stored) = stored else { return };
+        let mut current = stored.clone();
         let servers = live_servers(&self.members.members());
-        let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
-        if stored.is_some_and(|stored| stored.servers != servers)
-            && !servers.is_empty()
-            && self.catalog.proposer.leader_contact().has_leader
-        {
-            self.update_credentials(|credentials| {
-                if let Some(membership) = &mut credentials.membership {
-                    membership.servers = servers;
-                }
-            });
+        // A partial view during an outage does not replace the addresses.
+        if !servers.is_empty() && self.catalog.proposer.leader_contact().has_leader {
+            current.servers = servers;
         }
-    }
-
-    /// Stores the current gossip keys, so that a copy of the identity file suffices for recovery.
-    fn remember_gossip_keys(&mut self) {
         let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
-        let keys = keyring.map(|keyring| keyring.report.keys).unwrap_or_default();
-        let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
-        if stored.is_some_and(|stored| stored.gossip_keys != keys) && !keys.is_empty() {
-            self.update_credentials(|credentials| {
-                if let Some(membership) = &mut credentials.membership {
-                    membership.gossip_keys = keys;
-                }
-            });
+        if let Some(keys) = keyring.map(|it| it.report.keys).filter(|keys| !keys.is_empty()) {
+            current.gossip_keys = keys;
+        }
+        if current != *stored {
+            self.update_credentials(|credentials| credentials.membership = Some(current));
         }
     }
 
