@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -156,6 +156,10 @@ pub(crate) struct FakeCluster {
     pub(crate) should_panic: AtomicBool,
     /// If set, the next proposal is refused for a transient reason.
     pub(crate) should_refuse: AtomicBool,
+    /// The ID of a service whose registration ACLs deny.
+    pub(crate) denied_service: Mutex<Option<ServiceId>>,
+    /// The number of proposals, including those that failed.
+    pub(crate) proposal_count: AtomicUsize,
     /// The command level of the oldest server.
     pub(crate) level: Mutex<CommandLevel>,
 }
@@ -164,12 +168,17 @@ impl FakeCluster {
     pub(crate) fn start() -> (Arc<Self>, ViewReader) {
         let (publisher, reader) = view_channel();
         publisher.publish_and_wake_all(View::new(Catalog::default()));
-        let state = Mutex::new((Catalog::default(), publisher));
-        let has_leader = AtomicBool::new(true);
-        let (applied, should_panic) = (Mutex::default(), AtomicBool::new(false));
-        let should_refuse = AtomicBool::new(false);
-        let level = Mutex::new(CommandLevel::CURRENT);
-        (Arc::new(Self { state, has_leader, applied, should_panic, should_refuse, level }), reader)
+        let cluster = Self {
+            state: Mutex::new((Catalog::default(), publisher)),
+            has_leader: AtomicBool::new(true),
+            applied: Mutex::default(),
+            should_panic: AtomicBool::new(false),
+            should_refuse: AtomicBool::new(false),
+            denied_service: Mutex::default(),
+            proposal_count: AtomicUsize::new(0),
+            level: Mutex::new(CommandLevel::CURRENT),
+        };
+        (Arc::new(cluster), reader)
     }
 
     pub(crate) fn apply(&self, command: Command) -> Reply {
@@ -197,11 +206,18 @@ impl Proposer for FakeCluster {
         assert!(is_agent, "the agent must propose with its own principals");
         Box::pin(async move {
             assert!(!self.should_panic.swap(false, Ordering::SeqCst), "injected catalog panic");
+            self.proposal_count.fetch_add(1, Ordering::SeqCst);
             if !self.has_leader.load(Ordering::SeqCst) {
                 return Err(ProposeError::NoLeader);
             }
             if self.should_refuse.swap(false, Ordering::SeqCst) {
                 return Err(ProposeError::Peers("the disk is stalled".to_owned()));
+            }
+            if let Command::Register(registration) = &command
+                && let Some(service) = &registration.service
+                && self.denied_service.lock().unwrap().as_ref() == Some(&service.id)
+            {
+                return Err(ProposeError::Denied);
             }
             let level = *self.level.lock().unwrap();
             let command = command.downgrade_to_command_set_version(level);

@@ -138,6 +138,7 @@ impl Agent {
             log: Mutex::default(),
             dropped_fields: Mutex::default(),
             refused: Arc::clone(&refused),
+            refused_items: Mutex::default(),
         };
         let (stop_sync, mut component) =
             (stop.clone(), TaskSupervisor::new("synchronisation", &stop));

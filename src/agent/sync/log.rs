@@ -9,8 +9,9 @@ use lictor_state::catalog::command::DeregistrationTarget;
 
 use crate::LocalView;
 
-/// The node, service or checks that a sync command registers or deregisters, for logging.
-pub(super) enum SyncedItem {
+/// The node, service or checks that a sync command registers or deregisters.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SyncedItem {
     Node,
     Service(ServiceId),
     Checks(Vec<CheckId>),

@@ -16,6 +16,8 @@ pub(crate) mod task;
 
 mod timer;
 
+mod repair;
+
 mod deferral;
 
 pub(crate) mod old_servers;

@@ -1,9 +1,8 @@
-//! Runs the anti-entropy task, which syncs the local state to the catalog after every change and
-//! periodically.
+//! Runs the anti-entropy task, which syncs the local state to the catalog after every local change,
+//! whenever the node's catalog entry comes to differ from it, and periodically.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::{StreamExt, stream};
@@ -26,6 +25,7 @@ use crate::sync::deferral::DeferredOutputs;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::old_servers::{self, DroppedFields};
 use crate::sync::refusals::RefusedRegistrations;
+use crate::sync::repair::RepairSchedule;
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{
     AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_moved_check_removals, plan_sync,
@@ -72,6 +72,9 @@ pub(crate) struct CatalogSyncer {
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) dropped_fields: Mutex<DroppedFields>,
     pub(crate) refused: Arc<Mutex<RefusedRegistrations>>,
+    /// The writes that the servers refused in the latest sync. Only the timer and local changes
+    /// retry them.
+    pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
 }
 
 /// Receives the request to leave the cluster, which carries a channel for the result.
@@ -89,13 +92,16 @@ pub(crate) async fn run(
     let mut rng = fastrand::Rng::with_seed(syncer.options.seed ^ JITTER_SEED);
     let mut timer = SyncTimer::new(syncer.clock.now());
     let mut deferred = DeferredOutputs::default();
+    let mut repair = RepairSchedule::default();
     let mut restored = syncer.reader.register_waiter(vec![Topic::Restore]);
+    let mut entry = syncer.reader.register_waiter(vec![Topic::Node(syncer.options.node.clone())]);
     loop {
         let mut is_restored = false;
         // Each incremental sync postpones the timer, so dropped fields need their own deadline.
         let retry_at = lock(&syncer.dropped_fields).retry_at();
         let full_at = retry_at.map_or(timer.next_deadline(), |at| at.min(timer.next_deadline()));
-        let next = [Some(full_at), deferred.next_deadline()].into_iter().flatten().min();
+        let deadlines = [Some(full_at), deferred.next_deadline(), repair.next_deadline()];
+        let next = deadlines.into_iter().flatten().min();
         tokio::select! {
             biased;
             // Poll shutdown and leave first, so that a stream of changes cannot starve them.
@@ -118,6 +124,12 @@ pub(crate) async fn run(
             () = restored.changed() => is_restored = true,
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
+            () = entry.changed(), if repair.next_deadline().is_none() => {
+                if syncer.needs_repair() {
+                    repair.schedule(syncer.clock.now());
+                }
+                continue;
+            }
         }
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
@@ -130,6 +142,7 @@ pub(crate) async fn run(
             compared = syncer.sync_once(&due, extent) => compared,
         };
         lock(&syncer.refused).finish_sync();
+        repair.record_sync(syncer.clock.now());
         let local = syncer.local.load();
         let is_failing = |id: &CheckId| {
             local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
@@ -188,9 +201,9 @@ impl CatalogSyncer {
         let SyncPlan { node_registration, commands, overflow_commands, deferred_outputs, adopted } =
             plan;
         self.request_local_tag_update(&adopted);
-        if node_registration.is_none() && commands.is_empty() && overflow_commands.is_empty() {
-            return SyncReport { outcome: SyncOutcome::InSync, deferred_outputs, scope };
-        }
+        lock(&self.refused_items).clear();
+        // Without a leader, even an empty plan proves nothing: the view may have been loaded from
+        // disk, or may lack a write that is still to be committed.
         if !self.proposer.leader_contact().has_leader
             && !self.proposer.is_view_from_previous_cluster()
         {
@@ -225,6 +238,20 @@ impl CatalogSyncer {
         SyncReport { outcome, deferred_outputs, scope }
     }
 
+    /// Returns whether the node's catalog entry needs a write, other than one that the servers have
+    /// just refused. Most changes to the entry need none, because they are this agent's own writes
+    /// or concern the leader's `serfHealth` check.
+    fn needs_repair(&self) -> bool {
+        let (entry, local) = (self.load_entry(), self.local.load());
+        let scope = self.select_scope(entry.as_ref(), &local, SyncExtent::Incremental);
+        let plan = self.plan_for_scope(entry.as_ref(), &local, &BTreeSet::new(), &scope);
+        let refused = lock(&self.refused_items);
+        let commands = plan.node_registration.iter().chain(&plan.commands);
+        let mut items =
+            commands.chain(&plan.overflow_commands).filter_map(SyncedItem::from_command);
+        items.any(|item| !refused.contains(&item))
+    }
+
     /// Returns whether the catalog has a node with both this agent's name and its node ID. A
     /// different ID means that another agent owns the name.
     fn is_node_registered(&self) -> bool {
@@ -241,57 +268,77 @@ impl CatalogSyncer {
             .await
     }
 
-    /// Plans a sync. An incremental sync covers the entries that changed locally or in the catalog
-    /// since the previous sync, and those that the previous sync tried to write.
+    /// Plans a sync, and makes the compared state the baseline for the next one.
     fn plan_next_sync(
         &mut self,
         due: &BTreeSet<CheckId>,
         extent: SyncExtent,
     ) -> (SyncPlan, SyncScope) {
-        let view = self.reader.load();
-        let entry = view
-            .node(self.options.node.folded())
-            .filter(|_| !self.proposer.is_view_from_previous_cluster());
-        let local = LocalView::clone(&self.local.load());
-        let compared = self.baseline.take();
-        let mut scope = match (&compared, entry, extent) {
-            (Some(before), Some(entry), SyncExtent::Incremental) => {
-                SyncScope::from_changes((&before.entry, &before.local), (entry, &local))
-            }
-            (Some(_) | None, _, SyncExtent::Incremental | SyncExtent::Full) => {
-                SyncScope::all_services_and_checks(entry, &local)
-            }
-        };
-        if let Some(before) = compared {
+        let (entry, local) = (self.load_entry(), LocalView::clone(&self.local.load()));
+        if let Some(before) = &self.baseline {
             lock(&self.log).set_previous_view(&before.local);
-            scope.mark_reregistered_services(&before.local, &local);
-            scope.extend(before.pending);
         }
-        scope.extend(SyncScope::from_checks(due));
         if extent == SyncExtent::Full {
             lock(&self.dropped_fields).cancel_retry();
         }
-        scope.skips_dropped_fields = lock(&self.dropped_fields).retry_at().is_some();
-        scope.skips_dropped_settings =
-            lock(&self.dropped_fields).should_skip_check_settings(self.clock.now());
-        let desired = DesiredState {
-            node: &self.options.node,
-            node_info: &self.options.node_info,
-            local: &local,
-            outputs_due: due,
-        };
-        let mut plan = plan_sync(entry, &desired, &scope);
-        if self.options.check_update_interval == Duration::ZERO {
-            let immediate = DesiredState { outputs_due: &plan.deferred_outputs, ..desired };
-            plan = plan_sync(entry, &immediate, &scope);
-        }
+        let mut scope = self.select_scope(entry.as_ref(), &local, extent);
+        scope.extend(SyncScope::from_checks(due));
+        let plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
         self.baseline = entry.map(|entry| {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.overflow_commands));
             pending.copy_reregistered_services_from(&scope);
-            Box::new(SyncBaseline { local: local.clone(), entry: Arc::clone(entry), pending })
+            Box::new(SyncBaseline { local, entry, pending })
         });
         (plan, scope)
+    }
+
+    /// Returns the node's entry in the catalog of the current cluster.
+    fn load_entry(&self) -> Option<Arc<NodeEntry>> {
+        let entry = self.reader.load().node(self.options.node.folded()).cloned();
+        entry.filter(|_| !self.proposer.is_view_from_previous_cluster())
+    }
+
+    /// Selects the services and checks to compare. An incremental sync covers those that changed
+    /// locally or in the catalog since the previous sync, and those that it tried to write.
+    fn select_scope(
+        &self,
+        entry: Option<&Arc<NodeEntry>>,
+        local: &LocalView,
+        extent: SyncExtent,
+    ) -> SyncScope {
+        let mut scope = match (&self.baseline, entry, extent) {
+            (Some(before), Some(entry), SyncExtent::Incremental) => {
+                SyncScope::from_changes((&before.entry, &before.local), (entry, local))
+            }
+            (Some(_) | None, _, SyncExtent::Incremental | SyncExtent::Full) => {
+                SyncScope::all_services_and_checks(entry, local)
+            }
+        };
+        if let Some(before) = &self.baseline {
+            scope.mark_reregistered_services(&before.local, local);
+            scope.extend(before.pending.clone());
+        }
+        let dropped = lock(&self.dropped_fields);
+        scope.skips_dropped_fields = dropped.retry_at().is_some();
+        scope.skips_dropped_settings = dropped.should_skip_check_settings(self.clock.now());
+        scope
+    }
+
+    fn plan_for_scope(
+        &self,
+        entry: Option<&Arc<NodeEntry>>,
+        local: &LocalView,
+        outputs_due: &BTreeSet<CheckId>,
+        scope: &SyncScope,
+    ) -> SyncPlan {
+        let AgentOptions { node, node_info, check_update_interval, .. } = &*self.options;
+        let desired = DesiredState { node, node_info, local, outputs_due };
+        let plan = plan_sync(entry, &desired, scope);
+        if !check_update_interval.is_zero() {
+            return plan;
+        }
+        plan_sync(entry, &DesiredState { outputs_due: &plan.deferred_outputs, ..desired }, scope)
     }
 
     /// Asks the agent task to update local services with the tags that were overridden in the
@@ -314,16 +361,24 @@ impl CatalogSyncer {
     }
 
     async fn propose_and_log_command(&self, command: Command) -> SyncOutcome {
-        let (result, subject) = (SyncedItem::from_command(&command), describe_command(&command));
+        let item = SyncedItem::from_command(&command);
+        let outcome = self.propose_and_log_errors(command).await;
+        match (outcome, item) {
+            (SyncOutcome::InSync, Some(item)) => {
+                lock(&self.log).log_synced(&item, self.clock.now())
+            }
+            (SyncOutcome::Refused, item) => lock(&self.refused_items).extend(item),
+            (SyncOutcome::InSync, None) | (SyncOutcome::NoLeader, _) => {}
+        }
+        outcome
+    }
+
+    async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
+        let subject = describe_command(&command);
         let principal = self.select_acl_principal(&command);
         match self.propose_with_moved_checks(&principal, command).await {
             Ok(reply) => match reply.into_result() {
-                Ok(true) => {
-                    if let Some(result) = result {
-                        lock(&self.log).log_synced(&result, self.clock.now());
-                    }
-                    SyncOutcome::InSync
-                }
+                Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
                 // neither.
                 Ok(false) => SyncOutcome::Refused,

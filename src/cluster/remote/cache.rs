@@ -168,6 +168,11 @@ impl CatalogCache {
         lock(&self.shared.state).contact.age()
     }
 
+    /// Returns whether a server that has a leader is keeping the cache current.
+    pub(super) fn is_confirmed(&self) -> bool {
+        lock(&self.shared.state).contact.is_connected()
+    }
+
     /// Returns whether the last call to every known server has failed.
     #[must_use]
     pub fn has_lost_all_servers(&self) -> bool {

@@ -209,7 +209,7 @@ impl Proposer for RemoteProposer {
 
     fn leader_contact(&self) -> LeaderContact {
         let last_contact = self.cache.time_since_last_confirmation();
-        let has_leader = last_contact.is_zero();
+        let has_leader = self.cache.is_confirmed();
         LeaderContact { has_leader, last_contact, has_lease: has_leader }
     }
 

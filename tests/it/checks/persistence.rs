@@ -129,14 +129,13 @@ fn anti_entropy_reverts_catalog_edits_to_local_node() {
         }),
     );
     let no_such = "NXDOMAIN; ede 0 Other: no such service";
-    assert_eq!(dig(&agent, "web.service.consul"), no_such);
-    // Any change to the agent's local registrations triggers a sync.
-    register_service(&agent, &json!({ "Name": "next", "Port": 1 }));
+    wait_for_json(&agent, "/v1/catalog/services", |services| services.get("foreign").is_none());
+    wait_for_check(&agent, "web", "passing");
     assert_eq!(dig(&agent, "web.service.consul"), DNS_PASSING);
     assert_eq!(dig(&agent, "foreign.service.consul"), no_such);
     // The sync preserves the entries that the leader manages.
     assert_eq!(dig(&agent, "consul.service.consul"), DNS_PASSING);
-    let checks = wait_for_json(&agent, "/v1/health/node/n1", |_| true);
+    let checks = wait_for_json(&agent, "/v1/health/node/n1", |checks| checks.get(2).is_none());
     let checks = checks.as_array().unwrap().iter().map(|check| check["CheckID"].as_str().unwrap());
     assert_eq!(checks.collect::<Vec<_>>(), ["serfHealth", "t"]);
     // The sync also reverts a check status that was changed directly in the catalog.
@@ -147,8 +146,6 @@ fn anti_entropy_reverts_catalog_edits_to_local_node() {
             "Check": { "CheckID": "t", "Name": "t", "ServiceID": "web", "Status": "critical" },
         }),
     );
-    assert_eq!(dig(&agent, "web.service.consul"), DNS_CRITICAL);
-    agent.http_ok("PUT", "/v1/agent/service/deregister/next", "");
     wait_for_check(&agent, "web", "passing");
     assert_eq!(dig(&agent, "web.service.consul"), DNS_PASSING);
 }

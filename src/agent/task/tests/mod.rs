@@ -4,6 +4,8 @@ mod panics;
 
 mod selection_fields;
 
+mod repair;
+
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -512,26 +514,6 @@ fn foreign_check() -> CheckRegistration {
         has_passed: None,
         settings: None,
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn anti_entropy_reverts_external_changes() {
-    let harness = AgentHarness::start(HarnessOptions {
-        files: file_definitions(&[("web", 1)]),
-        ..HarnessOptions::default()
-    });
-    harness.wait_until("synced", |harness| harness.format_catalog().contains("web")).await;
-    harness.cluster.apply(Command::Register(Box::new(Registration {
-        node: node("n1"),
-        node_info: None,
-        service: None,
-        checks: vec![foreign_check()],
-    })));
-    let elapsed = harness
-        .wait_until("removed", |harness| !harness.format_catalog().contains("foreign"))
-        .await;
-    assert!(elapsed <= seconds(121), "{elapsed:?}");
-    harness.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
