@@ -178,7 +178,11 @@ impl IntoResponse for ApiError {
         if let Self::Internal(text) = &self {
             tracing::error!(error = text.as_str(), "internal error while handling a request");
         }
-        error_response(self.status(), self.to_string())
+        let mut response = error_response(self.status(), self.to_string());
+        if matches!(self, Self::Propose(ProposeError::NoLeader)) {
+            response.extensions_mut().insert(crate::relay::NoLeader);
+        }
+        response
     }
 }
 

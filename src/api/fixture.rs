@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ use lictor_state::cluster::{
     ReadConsistency,
 };
 use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::relay::Relay;
@@ -51,6 +54,8 @@ use lictor_agent::{Agent, AgentOptions, CheckConcurrency, FileDefinitions, Scrip
 struct FakeProposer {
     state: Mutex<(Catalog, ViewPublisher)>,
     cluster: ClusterStatus,
+    /// The time at which this server was cut off from the other servers, if it was.
+    isolated_at: watch::Receiver<Option<Instant>>,
     /// The caller identity (token) with which each write was proposed, in order.
     principals: Arc<Mutex<Vec<Principal>>>,
 }
@@ -96,7 +101,24 @@ impl Proposer for FakeProposer {
 
     fn read_barrier(&self, _consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
         let result = self.cluster.leader.map(|_| ()).ok_or(ProposeError::NoLeader);
-        Box::pin(async move { result })
+        Box::pin(async move {
+            if self.isolated_at.borrow().is_none() {
+                return result;
+            }
+            sleep(Duration::from_secs(7)).await;
+            Err(ProposeError::NoLeader)
+        })
+    }
+
+    fn wait_for_leader_loss(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        let mut isolated_at = self.isolated_at.clone();
+        Box::pin(async move {
+            let at = isolated_at.wait_for(Option::is_some).await.ok().and_then(|at| *at);
+            match at {
+                Some(at) => sleep_until(at + Duration::from_secs(8)).await,
+                None => std::future::pending().await,
+            }
+        })
     }
 
     fn change_raft_peers<'a>(
@@ -115,7 +137,12 @@ impl Proposer for FakeProposer {
 
     fn leader_contact(&self) -> LeaderContact {
         let (has_leader, last_contact) = (self.cluster.leader.is_some(), self.cluster.last_contact);
-        LeaderContact { has_leader, last_contact, has_lease: false }
+        let isolated_for = self.isolated_at.borrow().map(|at| at.elapsed());
+        LeaderContact {
+            has_leader: has_leader && isolated_for.is_none(),
+            last_contact: isolated_for.unwrap_or(last_contact),
+            has_lease: false,
+        }
     }
 }
 
@@ -180,8 +207,8 @@ impl AgentBackend for StubBackend {
         sample_metrics()
     }
     /// Ends one interval. The sender is then dropped, which ends the stream.
-    fn watch_metrics_intervals(&self) -> tokio::sync::watch::Receiver<()> {
-        let (sender, intervals) = tokio::sync::watch::channel(());
+    fn watch_metrics_intervals(&self) -> watch::Receiver<()> {
+        let (sender, intervals) = watch::channel(());
         sender.send_replace(());
         intervals
     }
@@ -226,6 +253,7 @@ pub struct TestApi {
     /// The caller identity (token) with which each write was proposed, in order.
     pub principals: Arc<Mutex<Vec<Principal>>>,
     pub stop: CancellationToken,
+    isolated_at: watch::Sender<Option<Instant>>,
 }
 
 pub fn test_api(pretty: bool, leader: Option<u64>) -> TestApi {
@@ -282,8 +310,13 @@ fn build_test_api(
     let cluster = ClusterStatus { peers, ..cluster.clone() };
     let state = Mutex::new((Catalog::default(), publisher));
     let principals = Arc::<Mutex<_>>::default();
-    let proposer: Arc<dyn Proposer> =
-        Arc::new(FakeProposer { state, cluster, principals: Arc::clone(&principals) });
+    let isolated_at = watch::Sender::new(None);
+    let proposer: Arc<dyn Proposer> = Arc::new(FakeProposer {
+        state,
+        cluster,
+        isolated_at: isolated_at.subscribe(),
+        principals: Arc::clone(&principals),
+    });
     let mut options = ApiOptions {
         domain: "consul".to_owned(),
         ui: lictor_config::UiSettings::new(false),
@@ -334,6 +367,7 @@ fn build_test_api(
         rules,
         principals,
         stop,
+        isolated_at,
     }
 }
 
@@ -353,7 +387,8 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     let (publisher, reader) = view_channel();
     let state = Mutex::new((Catalog::default(), publisher));
     let (cluster, principals) = (ClusterStatus::default(), Arc::default());
-    let proposer = Arc::new(FakeProposer { state, cluster, principals });
+    let isolated_at = watch::channel(None).1;
+    let proposer = Arc::new(FakeProposer { state, cluster, isolated_at, principals });
     let attributes = NodeAttributes {
         id: String::new(),
         address: Address::new("127.0.0.1").unwrap(),
@@ -383,6 +418,12 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
 }
 
 impl TestApi {
+    /// Cuts this server off from the other servers. Like a real one, it then holds reads for seven
+    /// seconds, and reports the loss of the leader after eight.
+    pub fn isolate(&self) {
+        self.isolated_at.send_replace(Some(Instant::now()));
+    }
+
     pub async fn request(&self, line: &str) -> Response<Body> {
         let mut parts = line.splitn(3, ' ');
         let (method, uri) = (parts.next().unwrap(), parts.next().unwrap());

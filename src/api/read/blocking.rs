@@ -1,6 +1,7 @@
 //! Implements consistency modes and blocking queries.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,6 +91,8 @@ pub(crate) async fn read_view(
 /// service returns only when that one changes. Unless the scope is `Full`, wake-ups that leave the
 /// response unchanged are ignored too, which a 64-bit digest detects.
 ///
+/// The consistency applies throughout the wait: the query fails if this server loses the leader.
+///
 /// # Errors
 /// See [`respond_json`].
 pub(crate) async fn read_view_with_blocking_query(
@@ -100,7 +103,14 @@ pub(crate) async fn read_view_with_blocking_query(
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
     count_read_request();
     let BlockingQuery { topics, revision_of, scope } = query;
-    let (consistency, cache) = wait_for_read_consistency(api, options.freshness).await?;
+    let freshness = options.freshness;
+    let is_relayed = options.blocking.as_ref().is_some_and(|block| block.is_relayed);
+    let (mut consistency, mut cache) = tokio::select! {
+        biased;
+        confirmed = wait_for_read_consistency(api, freshness) => confirmed?,
+        // Do not hold a query that the forwarding agent can repeat at another server.
+        error = wait_until_too_stale(api, freshness), if is_relayed => return Err(error),
+    };
     let acl_changed_at = options.blocking.as_ref().and_then(|block| block.acl_changed_at);
     if let Some(block) = options.blocking.filter(|_| acl_changed_at.is_none()) {
         // Register before loading the View, so that no change between the two is missed.
@@ -130,7 +140,20 @@ pub(crate) async fn read_view_with_blocking_query(
                 waiter.changed().await;
             }
         };
-        wait_for_change(api, block.wait, changed).await?;
+        let mut too_stale = pin!(wait_until_too_stale(api, freshness));
+        let end = tokio::select! {
+            biased;
+            end = wait_for_change(api, block.wait, changed) => end?,
+            error = &mut too_stale => return Err(error),
+        };
+        if end == WaitEnd::Expired {
+            // The response claims that nothing has changed, which only the leader can confirm.
+            (consistency, cache) = tokio::select! {
+                biased;
+                confirmed = wait_for_read_consistency(api, freshness) => confirmed?,
+                error = too_stale => return Err(error),
+            };
+        }
     }
     let view = api.services.reader.load_full();
     if !view.is_ready() {
@@ -246,6 +269,32 @@ async fn enforce_cache_control_age(
     }
 }
 
+/// Waits until this server has lost the leader and its catalog is older than `freshness` allows,
+/// and returns the error for the read.
+async fn wait_until_too_stale(api: &Api, freshness: ReadFreshness) -> ApiError {
+    let Some(age_max) = freshness.age_max_without_leader() else {
+        return std::future::pending().await;
+    };
+    let proposer = &api.services.proposer;
+    loop {
+        proposer.wait_for_leader_loss().await;
+        let remaining = age_max.saturating_sub(proposer.leader_contact().last_contact);
+        if remaining.is_zero() {
+            return ApiError::Propose(ProposeError::NoLeader);
+        }
+        // Boxed, so that this rare case does not enlarge every waiting query.
+        Box::pin(tokio::time::sleep(remaining)).await;
+    }
+}
+
+/// The reason why a blocking query stopped waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitEnd {
+    Changed,
+    Expired,
+    Shutdown,
+}
+
 /// Waits until `changed` completes, `wait` (plus jitter) elapses, or the agent shuts down.
 ///
 /// # Errors
@@ -254,13 +303,13 @@ pub(crate) async fn wait_for_change(
     api: &Api,
     wait: Duration,
     changed: impl Future<Output = Result<(), ApiError>>,
-) -> Result<(), ApiError> {
+) -> Result<WaitEnd, ApiError> {
     tokio::select! {
         // Poll shutdown first, so that blocking queries cannot delay it.
         biased;
-        () = api.services.stop.cancelled() => Ok(()),
-        result = changed => result,
-        () = tokio::time::sleep(add_jitter(wait)) => Ok(()),
+        () = api.services.stop.cancelled() => Ok(WaitEnd::Shutdown),
+        result = changed => result.map(|()| WaitEnd::Changed),
+        () = tokio::time::sleep(add_jitter(wait)) => Ok(WaitEnd::Expired),
     }
 }
 

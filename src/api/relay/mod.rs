@@ -80,6 +80,11 @@ pub enum RelayError {
     Busy,
 }
 
+/// A response extension: the request failed because this server has no leader, so another server
+/// may be able to answer it.
+#[derive(Clone, Copy, Debug)]
+pub struct NoLeader;
+
 /// Describes an agent that forwards requests on behalf of its clients.
 #[derive(Clone, Debug)]
 pub struct RelayingAgent {

@@ -87,6 +87,23 @@ pub(crate) struct BlockingOptions {
     /// If the caller's permissions changed during the wait, the catalog revision at that time. The
     /// query then returns immediately, because the caller may now see different results.
     pub acl_changed_at: Option<Revision>,
+    /// Whether another agent forwarded the query, and can repeat it at another server.
+    pub is_relayed: bool,
+}
+
+impl ReadFreshness {
+    /// Returns the age up to which a server without a leader may answer from its catalog, or `None`
+    /// if there is no limit.
+    pub(crate) fn age_max_without_leader(self) -> Option<Duration> {
+        match self {
+            Self::Mode(ReadConsistency::Stale) => None,
+            Self::Mode(ReadConsistency::Lease | ReadConsistency::Linearizable) => {
+                Some(Duration::ZERO)
+            }
+            Self::StaleUpTo(age_max) => Some(age_max),
+            Self::Cached(control) => Some(control.age_max?.saturating_add(control.stale_if_error)),
+        }
+    }
 }
 
 impl ApiCall {
@@ -357,6 +374,7 @@ impl ApiCall {
             index: Revision(index),
             wait,
             acl_changed_at: self.acl_changed_at,
+            is_relayed: self.agent.is_some(),
         }))
     }
 

@@ -10,6 +10,7 @@ use axum::http::Request;
 use expect_test::{Expect, expect};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::cluster::ClusterStatus;
+use tokio::time::Instant;
 
 use crate::fixture::test_api_with_cluster_status;
 
@@ -129,4 +130,44 @@ async fn exceeding_max_stale_queries_the_leader() {
         /v1/catalog/nodes?max_stale=5s : 500
         /v1/kv/a?max_stale=10s : 404 x-consul-lastcontact=7000
     "#]]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_query_fails_once_the_catalog_is_too_stale_for_it() {
+    let mut output = String::new();
+    for (path, cache_control) in [
+        ("/v1/kv/a?wait=60s", ""),
+        ("/v1/kv/a?wait=60s&consistent", ""),
+        ("/v1/kv/a?wait=3s", ""),
+        ("/v1/session/list?wait=60s", ""),
+        ("/v1/health/service/web?wait=60s", ""),
+        ("/v1/health/service/web?wait=60s&max_stale=20s", ""),
+        ("/v1/health/service/web?wait=60s&cached", "max-age=10, stale-if-error=5"),
+        ("/v1/health/service/web?wait=12s&cached", ""),
+        ("/v1/health/service/web?wait=12s&stale", ""),
+    ] {
+        let (server, started) = (crate::fixture::test_api(false, Some(1)), Instant::now());
+        let request =
+            Request::get(format!("{path}&index=9")).header("cache-control", cache_control);
+        let isolate = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            server.isolate();
+        };
+        let (response, ()) =
+            tokio::join!(server.send(request.body(Body::empty()).unwrap()), isolate);
+        let (status, elapsed_s) = (response.status().as_u16(), started.elapsed().as_secs());
+        writeln!(output, "{path}: {status} after {elapsed_s} s").unwrap();
+    }
+    expect![[r"
+        /v1/kv/a?wait=60s: 500 after 9 s
+        /v1/kv/a?wait=60s&consistent: 500 after 9 s
+        /v1/kv/a?wait=3s: 500 after 9 s
+        /v1/session/list?wait=60s: 500 after 9 s
+        /v1/health/service/web?wait=60s: 500 after 9 s
+        /v1/health/service/web?wait=60s&max_stale=20s: 500 after 21 s
+        /v1/health/service/web?wait=60s&cached: 500 after 16 s
+        /v1/health/service/web?wait=12s&cached: 200 after 12 s
+        /v1/health/service/web?wait=12s&stale: 200 after 12 s
+    "]]
+    .assert_eq(&output);
 }

@@ -71,7 +71,9 @@ pub async fn handle_subscription(
     let mut waiter = reader.register_waiter(topics);
     loop {
         let now = Instant::now();
-        let age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
+        let age = age();
+        let stale_at = now + STALE_AGE_MIN.saturating_sub(age);
+        let age = Some(age).filter(|age| STALE_AGE_MIN <= *age);
         let must_respond = age.is_some() || deadline <= now;
         if let Some(response) = build_response_if_changed(
             &reader.load(),
@@ -82,10 +84,9 @@ pub async fn handle_subscription(
         ) {
             return Ok(encode_message(&SubscribeResponse { age, ..response }));
         }
-        // Wake up periodically to check whether this server has lost contact with the leader, and
-        // respond if so. As long as this call is pending, the agent assumes that its cache is
-        // current.
-        let _ = timeout_at(deadline.min(now + AGE_CHECK_INTERVAL), waiter.changed()).await;
+        // Wake up when the catalog would become stale without further contact with the leader. As
+        // long as this call is pending, the agent assumes that its cache is current.
+        let _ = timeout_at(deadline.min(stale_at), waiter.changed()).await;
     }
 }
 
@@ -200,8 +201,5 @@ fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.revision_for_cache_key(key);
     Excerpt { revision, is_too_large: true, ..Excerpt::default() }
 }
-
-/// How often a blocked subscription checks whether this server's catalog has become stale.
-const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);

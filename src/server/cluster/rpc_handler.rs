@@ -89,8 +89,13 @@ impl ServerRpcHandler {
         // changes that the secondary datacenter has already replicated.
         let barrier = self.raft.read_barrier(ReadConsistency::Lease).await;
         barrier.map_err(|error| RpcError::Refused(error.to_string()))?;
-        let response = self.stop.run_until_cancelled(request.respond(&self.reader)).await;
-        response.ok_or_else(|| RpcError::Refused("this agent is about to stop".to_owned()))
+        let reason = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => "this agent is about to stop",
+            response = request.respond(&self.reader) => return Ok(response),
+            () = self.raft.wait_for_leader_loss() => "this server has lost its leader",
+        };
+        Err(RpcError::Refused(reason.to_owned()))
     }
 
     /// Returns whether `principal` may propose `command`. Requests without a command require

@@ -1,20 +1,24 @@
 //! Forwards an HTTP request to a server, with failover to the other servers.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::{Method, Request};
+use axum::http::request::Parts;
+use axum::http::{Method, Request, Uri};
 use axum::response::Response;
 use h2::Reason;
 use lictor_api::relay::{Relay, RelayBody, RelayError, RelayFuture};
+use lictor_base::model::time::parse_duration;
 use lictor_cluster::remote::ServerRoute;
 use lictor_cluster::rpc::Dialer;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::http::strip_blocking_params;
+use crate::server::relay::NO_LEADER_HEADER;
 use crate::server::relay::connections::{AcquirePermitError, RelayConnectionPool, RequestPermit};
 
 /// Forwards the HTTP requests that this agent cannot handle locally to a server.
@@ -74,7 +78,7 @@ impl<D: Dialer> ServerRelayInner<D> {
             READ_METHODS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);
         let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
         let mut request = Request::from_parts(head.clone(), body);
-        let mut retries = 0;
+        let (started, mut retries, mut leaderless) = (Instant::now(), 0, BTreeSet::new());
         let mut deadline =
             Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);
         loop {
@@ -86,7 +90,22 @@ impl<D: Dialer> ServerRelayInner<D> {
                 () = self.stop.cancelled(), if non_blocking_uri.is_some() => None,
             };
             let mut error = match sent {
-                Some(Ok(response)) => return Ok(response),
+                Some(Ok(mut response)) => {
+                    if response.headers_mut().remove(NO_LEADER_HEADER).is_none() {
+                        return Ok(response);
+                    }
+                    self.route.fail_over(server);
+                    // Repeat a blocking query at each server at most once. Any other request has
+                    // already waited for a leader for as long as its caller expects.
+                    let has_next = leaderless.insert(server)
+                        && self.route.current().is_some_and(|next| !leaderless.contains(&next));
+                    if non_blocking_uri.is_none() || !has_next {
+                        return Ok(response);
+                    }
+                    deadline = Instant::now() + self.hold_timeout;
+                    request = repeat_request(&head, Body::empty(), started);
+                    continue;
+                }
                 Some(Err(error)) => error,
                 None => {
                     head.uri = non_blocking_uri.take().unwrap_or_default();
@@ -108,7 +127,7 @@ impl<D: Dialer> ServerRelayInner<D> {
             }
             request = match (error.take_message(), &copy) {
                 (Some(unsent), _) => unsent,
-                (None, Some(copy)) => Request::from_parts(head.clone(), copy.clone().into()),
+                (None, Some(copy)) => repeat_request(&head, copy.clone().into(), started),
                 (None, None) => return Err(RelayError::ConnectionLost),
             };
         }
@@ -136,6 +155,26 @@ impl<D: Dialer> ServerRelayInner<D> {
         };
         timeout_at(deadline, acquire).await.unwrap_or(Err(RelayError::NoServers))
     }
+}
+
+/// Rebuilds a request that was first sent at `started`. A blocking query waits only for the rest of
+/// its `wait`, because its caller's timeout is still running.
+fn repeat_request(head: &Parts, body: Body, started: Instant) -> Request<Body> {
+    let mut request = Request::from_parts(head.clone(), body);
+    if let Some(uri) = shorten_wait(&head.uri, started.elapsed()) {
+        *request.uri_mut() = uri;
+    }
+    request
+}
+
+/// Subtracts `elapsed` from the `wait` parameter of `uri`. Returns `None` if the server's default
+/// applies, because the parameter is absent or zero.
+fn shorten_wait(uri: &Uri, elapsed: Duration) -> Option<Uri> {
+    let mut params: Vec<String> = uri.query()?.split('&').map(str::to_owned).collect();
+    let param = params.iter_mut().find(|param| param.starts_with("wait="))?;
+    let wait = parse_duration(param.strip_prefix("wait=")?).ok().filter(|wait| !wait.is_zero())?;
+    *param = format!("wait={}ms", wait.saturating_sub(elapsed).as_millis().max(1));
+    Uri::try_from(format!("{}?{}", uri.path(), params.join("&"))).ok()
 }
 
 /// Returns whether the server rejected the request unprocessed because it is shutting down (RFC

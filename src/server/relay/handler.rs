@@ -7,14 +7,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::Request;
+use axum::http::{HeaderValue, Request};
 use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_api::HttpCaller;
-use lictor_api::relay::RelayingAgent;
+use lictor_api::relay::{NoLeader, RelayingAgent};
 use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_base::accept::{ByteStream, shutdown_and_discard_input};
 use lictor_base::model::limits::{
@@ -25,8 +25,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::relay::ConnectionTasks;
 use crate::server::relay::shared_stream::SharedStream;
+use crate::server::relay::{ConnectionTasks, NO_LEADER_HEADER};
 
 /// Serves forwarded HTTP requests while this server's API is running.
 #[derive(Default)]
@@ -124,9 +124,12 @@ async fn serve(
     let (stream, tasks) = (SharedStream::new(stream), ConnectionTasks::default());
     let handle = |request| {
         metrics::counter!("consul.rpc.request").increment(1);
-        dispatch_request(&*open.api, peer, request).map(|response| {
+        dispatch_request(&*open.api, peer, request).map(|mut response| {
             if response.status().is_server_error() {
                 metrics::counter!("consul.rpc.request_error").increment(1);
+            }
+            if response.extensions().get::<NoLeader>().is_some() {
+                response.headers_mut().insert(NO_LEADER_HEADER, HeaderValue::from_static("true"));
             }
             Ok::<_, Infallible>(response)
         })

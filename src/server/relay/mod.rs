@@ -63,5 +63,8 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for TaskSpawner {
     }
 }
 
+/// Marks the response of a server that has no leader. The forwarding agent removes it.
+const NO_LEADER_HEADER: &str = "x-lictor-no-leader";
+
 #[cfg(test)]
 mod tests;

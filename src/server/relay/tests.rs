@@ -387,3 +387,42 @@ async fn http1_clients_are_relayed() {
     drop(reader);
     wait_for_blocking_queries(&server, 0).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn blocking_query_is_repeated_at_a_server_that_has_a_leader() {
+    let (cut_off, healthy) = (leader_server(), leader_server());
+    let harness = RelayHarness::new(vec![cut_off.router.clone(), healthy.router.clone()]);
+    let started = Instant::now();
+    let changed = async {
+        let response = harness.request("GET /v1/kv/a?raw&index=1").await;
+        assert!(response.ends_with("\nnew"), "{response}");
+        assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+    };
+    let unchanged = async {
+        let response = harness.request("GET /v1/kv/b?index=9&wait=20s").await;
+        assert!(response.starts_with("404"), "{response}");
+        assert!((19..22).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+    };
+    let partition = async {
+        wait_for_blocking_queries(&cut_off, 2).await;
+        cut_off.isolate();
+        healthy.request("PUT /v1/kv/a old").await;
+        healthy.request("PUT /v1/kv/a new").await;
+    };
+    tokio::join!(changed, unchanged, partition);
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocking_query_fails_within_ten_seconds_if_no_server_has_a_leader() {
+    let servers = [leader_server(), leader_server(), leader_server()];
+    let harness = RelayHarness::new(servers.iter().map(|it| it.router.clone() as _).collect());
+    let partition = async {
+        wait_for_blocking_queries(&servers[0], 1).await;
+        servers.iter().for_each(TestApi::isolate);
+        Instant::now()
+    };
+    let (response, started) = tokio::join!(harness.request("GET /v1/kv/a?index=9"), partition);
+    assert!(response.ends_with("No cluster leader"), "{response}");
+    assert!(!response.contains(NO_LEADER_HEADER), "{response}");
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+}

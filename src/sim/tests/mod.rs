@@ -11,6 +11,8 @@ mod identity;
 
 mod hung_disk;
 
+mod leader_loss;
+
 mod timing;
 
 mod recovery;

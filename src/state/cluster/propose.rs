@@ -46,6 +46,13 @@ pub trait Proposer: Send + Sync + 'static {
     /// Waits until the local view is as fresh as `consistency` requires.
     fn read_barrier(&self, consistency: ReadConsistency) -> ProposeFuture<'_, ()>;
 
+    /// Waits until this server has been without a leader, or its leader without a quorum, for longer
+    /// than an election takes. Waiting costs no CPU time. Never returns on a client agent, whose
+    /// blocking queries wait at a server.
+    fn wait_for_leader_loss(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(std::future::pending())
+    }
+
     /// Returns the servers, the current leader and the progress of their logs.
     fn cluster_status(&self) -> ClusterStatus;
 

@@ -161,11 +161,11 @@ impl RaftNode {
         match self.send_to_leader(&BarrierRequest { is_linearizable }).await {
             // The disk may have failed while the request was running.
             Err(_) if self.is_sole_voter_with_unwritable_disk() => Ok(()),
-            confirmed => confirmed,
+            confirmed => confirmed.inspect(|()| inner.monitor.clear_leader_quorum_loss()),
         }
     }
 
-    fn is_sole_voter_with_unwritable_disk(&self) -> bool {
+    pub(super) fn is_sole_voter_with_unwritable_disk(&self) -> bool {
         let inner = &self.inner;
         let is_sole = || {
             let consensus = inner.consensus.load();

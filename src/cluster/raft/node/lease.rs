@@ -87,6 +87,7 @@ impl RaftNodeInner {
             return last_contact;
         }
         let age = last_contact.min(self.contact.time_since_leadership_confirmed());
+        let age = age.max(self.monitor.time_since_leader_lost_quorum(metrics.current_term));
         if self.shedding.is_active() {
             // Count the disk stall as staleness: heartbeats still arrive, but the other servers
             // commit entries that this one cannot store.

@@ -25,6 +25,8 @@ mod contact;
 
 mod failover;
 
+mod leader_loss;
+
 mod shedding;
 
 mod timing;
@@ -40,6 +42,7 @@ mod snapshot;
 pub(in crate::raft) mod test_hooks;
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -124,6 +127,8 @@ struct RaftNodeInner {
     contact: ContactTracker,
     /// Wakes the failover task when the connection to the leader is lost.
     lost_leader: Arc<Notify>,
+    /// Wakes the blocking queries, repeatedly, while this server is cut off from a quorum.
+    cut_off: Notify,
     bootstrapper: ClusterBootstrapper,
     /// Held for the duration of a membership change.
     membership_lock: Arc<tokio::sync::Mutex<()>>,
@@ -374,6 +379,10 @@ impl Proposer for RaftNode {
                 }
             }
         })
+    }
+
+    fn wait_for_leader_loss(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(self.inner.cut_off.notified())
     }
 
     fn change_raft_peers<'a>(

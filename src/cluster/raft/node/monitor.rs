@@ -34,8 +34,20 @@ pub(super) struct PeerMonitor {
     network: PeerNetwork,
     /// The latest status report from each other server with its arrival time, sorted by Raft ID.
     reports: Mutex<Vec<(PeerReport, Instant)>>,
+    /// Set while the leader reports that it has no quorum.
+    quorum_loss: Mutex<Option<QuorumLoss>>,
     levels: PeerCommandLevels,
     timing: TimingEstimator,
+}
+
+/// A leader's report that it has no quorum. Such a leader still sends heartbeats, so the followers
+/// that it reaches cannot detect the loss themselves.
+#[derive(Clone, Copy)]
+struct QuorumLoss {
+    term: u64,
+    /// The age of the leader's catalog at `reported_at`.
+    age: Duration,
+    reported_at: Instant,
 }
 
 impl PeerMonitor {
@@ -50,6 +62,7 @@ impl PeerMonitor {
             name,
             network,
             reports: Mutex::default(),
+            quorum_loss: Mutex::default(),
             levels: PeerCommandLevels::open(data_dir),
             timing,
         }
@@ -81,6 +94,17 @@ impl PeerMonitor {
         let reports = lock(&self.reports);
         let fresh = reports.iter().filter(|(_, at)| at.elapsed() < REPORT_AGE_MAX);
         fresh.map(|(report, _)| report.clone()).collect()
+    }
+
+    /// Returns for how long the leader of `term` has had no quorum, or zero if it has one.
+    pub(super) fn time_since_leader_lost_quorum(&self, term: u64) -> Duration {
+        let loss = lock(&self.quorum_loss).filter(|loss| loss.term == term);
+        loss.map_or(Duration::ZERO, |loss| loss.age.saturating_add(loss.reported_at.elapsed()))
+    }
+
+    /// Records that the leader has just proven that it has a quorum.
+    pub(super) fn clear_leader_quorum_loss(&self) {
+        *lock(&self.quorum_loss) = None;
     }
 
     /// Returns the level that each peer last reported to this server.
@@ -137,10 +161,16 @@ impl PeerMonitor {
         consensus: &ArcSwap<Consensus>,
         server: (u64, SocketAddr),
     ) -> Result<PeerReport, RpcError> {
-        let started = Instant::now();
+        let (started, before) = (Instant::now(), consensus.load().metrics());
         let report = request_status_report(&self.network, server, REPORT_TIMEOUT).await;
-        if report.is_ok() {
+        if let Ok(report) = &report {
             self.timing.record_round_trip(server.0, started.elapsed());
+            if before.current_leader == Some(server.0) {
+                // A leader with a quorum reports an age of zero.
+                let (term, age) = (before.current_term, report.last_contact);
+                let loss = QuorumLoss { term, age, reported_at: Instant::now() };
+                *lock(&self.quorum_loss) = (!age.is_zero()).then_some(loss);
+            }
         }
         let level = match report.as_ref().ok() {
             Some(PeerReport { level: None, .. }) => {

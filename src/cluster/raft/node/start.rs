@@ -171,6 +171,7 @@ pub(in crate::raft) async fn start_with_storage(
             restart_lock: tokio::sync::Mutex::default(),
             contact: ContactTracker::new(Instant::now()),
             lost_leader: Arc::default(),
+            cut_off: tokio::sync::Notify::new(),
             bootstrapper,
             membership_lock: Arc::default(),
             transfer_term: AtomicU64::new(0),
