@@ -1,7 +1,7 @@
 //! Provides test helpers: definition builders, an in-memory catalog, a fake prober, and a harness
 //! that runs an agent against them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,6 +19,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::NodeAttributes;
+use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View, apply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer,
@@ -160,6 +161,8 @@ pub(crate) struct FakeCluster {
     pub(crate) denied_service: Mutex<Option<ServiceId>>,
     /// The number of proposals, including those that failed.
     pub(crate) proposal_count: AtomicUsize,
+    /// The argument of the latest call to `subscribe_to_nodes`.
+    pub(crate) subscribed_nodes: Mutex<BTreeSet<NodeName>>,
     /// The command level of the oldest server.
     pub(crate) level: Mutex<CommandLevel>,
 }
@@ -176,6 +179,7 @@ impl FakeCluster {
             should_refuse: AtomicBool::new(false),
             denied_service: Mutex::default(),
             proposal_count: AtomicUsize::new(0),
+            subscribed_nodes: Mutex::default(),
             level: Mutex::new(CommandLevel::CURRENT),
         };
         (Arc::new(cluster), reader)
@@ -189,6 +193,10 @@ impl FakeCluster {
         publisher.publish_changes(View::new(catalog.clone()), &changes);
         self.applied.lock().unwrap().push(command);
         reply
+    }
+
+    pub(crate) fn catalog(&self) -> Catalog {
+        self.state.lock().unwrap().0.clone()
     }
 
     pub(crate) fn applied_count(&self) -> usize {
@@ -240,6 +248,10 @@ impl Proposer for FakeCluster {
     ) -> ProposeFuture<'a, ()> {
         let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
+    }
+
+    fn subscribe_to_nodes(&self, nodes: &BTreeSet<NodeName>) {
+        self.subscribed_nodes.lock().unwrap().clone_from(nodes);
     }
 
     fn cluster_status(&self) -> ClusterStatus {
@@ -308,6 +320,8 @@ pub(crate) struct HarnessOptions<'a> {
     pub(crate) containers: crate::ContainerFeed,
     /// Defaults to `ScriptPolicy::Never`.
     pub(crate) script_policy: Option<ScriptPolicy>,
+    /// If set, the agent starts with this catalog as a client agent's cache.
+    pub(crate) cache: Option<Catalog>,
     /// Whether the cluster starts without a leader.
     pub(crate) is_leaderless: bool,
     pub(crate) runs_remote_jobs: bool,
@@ -324,6 +338,10 @@ impl AgentHarness {
 
     pub(crate) fn try_start(setup: HarnessOptions<'_>) -> Result<Self, AgentError> {
         let (cluster, reader) = FakeCluster::start();
+        if let Some(cache) = setup.cache {
+            let view = View::from_client_cache(cache, ExcerptSet::default());
+            cluster.state.lock().unwrap().1.publish_and_wake_all(view);
+        }
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
         let options = AgentOptions {
             node: node("n1"),

@@ -119,6 +119,7 @@ impl Agent {
             Arc::clone(&local),
             generation_sender,
             reader.clone(),
+            Arc::clone(&proposer),
             clock,
             tasks.clone(),
         )?;

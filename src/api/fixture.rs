@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use lictor_base::model::address::Address;
+use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::ExplainRequest;
@@ -168,6 +169,10 @@ impl AgentBackend for StubBackend {
     fn members(&self) -> Vec<Member> {
         assert!(!self.members.is_empty(), "no members");
         self.members.clone()
+    }
+    fn coordinate(&self) -> Coordinate {
+        Coordinate::new(&CoordinateValues { height: 0.25, ..Coordinate::origin().values() })
+            .unwrap()
     }
     fn wan_members(&self) -> Vec<Member> {
         self.members.iter().filter_map(Member::to_wan_member).collect()

@@ -71,6 +71,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::{DnsExplanation, ExplainRequest};
@@ -134,6 +135,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     /// Returns the members of the WAN gossip pool, i.e. the servers of all datacenters, named
     /// `NODE.DATACENTER`.
     fn wan_members(&self) -> Vec<Member>;
+    /// Returns this node's network coordinate, as measured in the LAN gossip pool.
+    fn coordinate(&self) -> Coordinate;
     /// Lists or changes the gossip keys on all members of a pool.
     fn run_keyring_operation(&self, is_wan: bool, operation: KeyringOperation)
     -> KeyringFuture<'_>;

@@ -10,6 +10,7 @@ use lictor_api::{
     AgentBackend, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
     KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
 };
+use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::ExplainRequest;
@@ -144,6 +145,10 @@ impl AgentBackend for RunningAgentHandle {
 
     fn members(&self) -> Vec<Member> {
         self.members.members().to_vec()
+    }
+
+    fn coordinate(&self) -> Coordinate {
+        self.members.coordinate()
     }
 
     fn wan_members(&self) -> Vec<Member> {

@@ -109,24 +109,29 @@ pub(crate) fn collect_aliased_remote_nodes(
     nodes.filter(|aliased| aliased != node).collect()
 }
 
-/// Computes the status and output of the alias check `id`.
+/// Computes the status and output of the alias check `root`.
 fn evaluate_alias(
     local: &LocalView,
     index: &AliasIndex,
     view: &View,
     node: &NodeName,
-    id: &CheckId,
+    root: &CheckId,
 ) -> AliasState {
     let mut resolver =
         AliasResolver { local, index, view, node, visited: BTreeSet::new(), targets: Vec::new() };
-    let mut pending = vec![id.clone()];
+    let mut pending = vec![root.clone()];
     // Each check is expanded at most once, so the loop terminates even if aliases form a cycle.
     while let Some(id) = pending.pop() {
         if !resolver.visited.insert(id.clone()) {
             continue;
         }
         let Some(check) = local.checks.get(&id) else { continue };
-        let Some((node, service)) = check.definition.probe.alias_target() else {
+        let target = check.definition.probe.alias_target();
+        let Some((node, service)) = target.filter(|(node, _)| resolver.has_data_for(*node)) else {
+            // An alias whose node is not in the view yet keeps its last status.
+            if id == *root {
+                return AliasState { status: check.status, output: check.output.clone() };
+            }
             let name = &check.definition.name;
             resolver.targets.push((check.status, name.clone(), check.output.clone()));
             continue;
@@ -152,6 +157,12 @@ struct AliasResolver<'a> {
 }
 
 impl AliasResolver<'_> {
+    /// Returns whether all checks of `node` are known. A client agent's view lacks some or all of
+    /// them until its subscription to the node has been answered.
+    fn has_data_for(&self, node: Option<&NodeName>) -> bool {
+        node.is_none_or(|node| node == self.node || self.view.can_answer_for_node(node.folded()))
+    }
+
     /// Returns the IDs of the local checks that an alias of `node` and `service` mirrors. If `node`
     /// is a remote node, its checks are instead read from the catalog and added to `self.targets`.
     fn find_mirrored_checks(

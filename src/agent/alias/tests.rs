@@ -1,7 +1,8 @@
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
-use lictor_state::catalog::View;
+use lictor_state::catalog::view::ExcerptSet;
+use lictor_state::catalog::{Catalog, View};
 
 use super::{AliasIndex, collect_aliased_remote_nodes, reevaluate_alias_checks};
 use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_check};
@@ -35,9 +36,9 @@ fn check(
         local::set_check_result(&mut local, &check_id(id), *status, format!("out of {id}"));
     }
     let mut index = AliasIndex::default();
-    reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
-    let is_changed =
-        reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
+    let view = View::new(Catalog::default());
+    reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"));
+    let is_changed = reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"));
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -125,4 +126,14 @@ fn only_remote_nodes_are_watched() {
         collect_aliased_remote_nodes(&local, &mut AliasIndex::default(), &node("n1")),
         [node("n2")].into()
     );
+}
+
+#[test]
+fn alias_keeps_its_status_until_its_node_is_cached() {
+    let (mut local, mut index) = (LocalView::default(), AliasIndex::default());
+    let alias = alias_check("alias", Some("n2"), None);
+    local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+    local::set_check_result(&mut local, &check_id("alias"), HealthStatus::Passing, String::new());
+    let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
+    assert!(!reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1")));
 }

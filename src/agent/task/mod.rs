@@ -21,6 +21,7 @@ use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_M
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::View;
+use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -103,6 +104,8 @@ pub(crate) struct AgentTask {
     reap_due: Now,
     /// Reads the catalog, for alias checks that refer to other nodes.
     reader: ViewReader,
+    /// Subscribes a client agent to those nodes.
+    proposer: Arc<dyn Proposer>,
     /// The remote nodes that alias checks refer to, and a waiter that wakes when one of them
     /// changes.
     aliased_nodes: (BTreeSet<NodeName>, Option<TopicWaiter>),
@@ -132,6 +135,7 @@ impl AgentTask {
         published: Arc<ArcSwap<LocalView>>,
         generation: watch::Sender<Generation>,
         reader: ViewReader,
+        proposer: Arc<dyn Proposer>,
         clock: AgentClock,
         tasks: TaskTracker,
     ) -> Result<Self, AgentError> {
@@ -166,6 +170,7 @@ impl AgentTask {
             states_write: None,
             reap_due: now.after(REAP_INTERVAL),
             reader,
+            proposer,
             aliased_nodes: (BTreeSet::new(), None),
             clock,
             tasks,
@@ -380,10 +385,12 @@ fn restore_local_view(
             Arc::make_mut(check).has_passed_before = true;
         }
     }
-    // If the catalog has a status for a check, prefer it to the persisted one. On a server the
-    // catalog is updated before an API call returns, while `states.json` is written up to a second
-    // later, so after a crash the catalog is more recent.
-    let Some(entry) = catalog.node(options.node.folded()) else { return Ok(view) };
+    // If a server's catalog has a status for a check, prefer it to the persisted one. The catalog is
+    // updated before an API call returns, while `states.json` is written up to a second later, so
+    // after a crash the catalog is more recent. A client agent's cache, in contrast, lacks every
+    // result since the agent lost the servers.
+    let entry = catalog.node(options.node.folded()).filter(|_| catalog.has_entire_catalog());
+    let Some(entry) = entry else { return Ok(view) };
     for (id, catalog_check) in &entry.checks {
         if view.checks.get(id).is_some_and(|check| check.status != catalog_check.status) {
             local::set_check_result(

@@ -175,6 +175,7 @@ impl AgentTask {
             // Register the waiter before reading the catalog, so that no change is missed in
             // between.
             let waiter = (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
+            self.proposer.subscribe_to_nodes(&nodes);
             self.aliased_nodes = (nodes, waiter);
         }
         let view = self.reader.load();

@@ -1,11 +1,15 @@
 //! Tests coordinate behavior that differs from Consul's or that Consul lacks.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::http::Request;
 use expect_test::expect;
+use lictor_state::acl::AclsDisabled;
+use lictor_state::cluster::ClusterStatus;
 
 use super::{check_errors, check_on};
-use crate::fixture::{TestApi, render_response, test_api};
+use crate::fixture::{TestApi, render_response, test_api, test_api_with_cluster_status};
 
 #[tokio::test]
 async fn bad_coordinates_are_refused() {
@@ -128,4 +132,12 @@ async fn near_ip_sorts_by_client_address() {
     "#]],
     )
     .await;
+}
+
+#[tokio::test]
+async fn client_agent_reports_its_measured_coordinate() {
+    let (cluster, tokens) = (ClusterStatus::default(), Arc::new(AclsDisabled));
+    let agent = test_api_with_cluster_status(&cluster, tokens, &["n1"], |it| it.is_server = false);
+    let response = render_response(agent.request("GET /v1/agent/self").await).await;
+    assert!(response.contains(r#""Height":0.25"#), "{response}");
 }

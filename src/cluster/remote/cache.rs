@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
+    CATCH_UP_TIMEOUT, EXCERPTS_MAX, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
+    PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
@@ -38,8 +39,7 @@ pub struct CatalogCache {
 }
 
 pub struct CatalogCacheOptions {
-    /// Keys that are always subscribed to, even if they are never queried: the local node and the
-    /// servers.
+    /// Keys that are always subscribed to, even if they are never queried: the local node.
     pub pinned: Vec<ExcerptKey>,
     /// The file that persists the cache across restarts, or `None` to disable persistence. Its
     /// directory must exist.
@@ -77,7 +77,8 @@ pub enum RemoteQueryError {
 pub(super) struct CatalogCacheInner {
     pub(super) transport: Arc<dyn RpcTransport>,
     pub(super) route: ServerRoute,
-    pub(super) pinned: Vec<ExcerptKey>,
+    /// The keys of this agent's own data, which are always pinned.
+    pub(super) own_keys: Vec<ExcerptKey>,
     pub(super) file: Option<Arc<Mutex<CacheFile>>>,
     /// Wakes the task that writes the cache file.
     pub(super) needs_save: Notify,
@@ -121,6 +122,7 @@ impl CatalogCache {
         let prefetcher = Prefetcher::new(prefetched);
         let state = CatalogCacheState {
             excerpts,
+            pinned: pinned.iter().cloned().collect(),
             publisher,
             contact,
             prefetcher,
@@ -131,7 +133,7 @@ impl CatalogCache {
         let shared = CatalogCacheInner {
             transport,
             route,
-            pinned,
+            own_keys: pinned,
             file,
             needs_save: Notify::new(),
             method,
@@ -193,6 +195,14 @@ impl CatalogCache {
     #[must_use]
     pub fn prefetch_state(&self) -> PrefetchState {
         lock(&self.shared.state).prefetcher.state
+    }
+
+    /// Pins `keys` in place of those of the previous call. The subscription fetches them in the
+    /// background.
+    pub(super) fn pin(&self, keys: impl Iterator<Item = ExcerptKey>) {
+        let own_keys = self.shared.own_keys.iter().cloned();
+        lock(&self.shared.state).pinned = own_keys.chain(keys.take(PINNED_MAX)).collect();
+        self.shared.resubscribe.notify_one();
     }
 
     /// Subscribes to the service, node or token `key`, if it exists.
@@ -456,6 +466,9 @@ impl Drop for InFlightFetchGuard<'_> {
         }
     }
 }
+
+/// Limit on pinned keys, which leaves half of the cache for queried services.
+const PINNED_MAX: usize = EXCERPTS_MAX / 2;
 
 /// Timeout for a server's response to a non-blocking request.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
 //! Forwards a client agent's writes to a server, which commits them through Raft.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -211,6 +212,10 @@ impl Proposer for RemoteProposer {
         let last_contact = self.cache.time_since_last_confirmation();
         let has_leader = self.cache.is_confirmed();
         LeaderContact { has_leader, last_contact, has_lease: has_leader }
+    }
+
+    fn subscribe_to_nodes(&self, nodes: &BTreeSet<NodeName>) {
+        self.cache.pin(nodes.iter().cloned().map(ExcerptKey::Node));
     }
 
     fn is_view_from_previous_cluster(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Applies server responses to a client agent's catalog cache, makes the resulting `View` visible
 //! to readers, and tracks the changes that are not yet in the cache file.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefe
 
 pub(super) struct CatalogCacheState {
     pub(super) excerpts: ExcerptStore,
+    /// Keys that are subscribed to even if they do not exist, and are never evicted.
+    pub(super) pinned: BTreeSet<ExcerptKey>,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     pub(super) prefetcher: Prefetcher,
@@ -65,7 +68,7 @@ impl CatalogCacheState {
         now: Now,
         shared: &CatalogCacheInner,
     ) -> Option<SubscribeOutcome> {
-        let CatalogCacheInner { pinned, method, .. } = shared;
+        let CatalogCacheInner { own_keys, method, .. } = shared;
         let is_new = self.excerpts.revision(key) == Revision(0);
         let is_absent =
             excerpt.nodes.is_empty() && excerpt.unchanged.is_empty() && excerpt.grants.is_none();
@@ -75,24 +78,29 @@ impl CatalogCacheState {
             }
             return Some(SubscribeOutcome::TooLarge);
         }
-        if is_new && is_absent && !pinned.contains(key) {
+        if is_new && is_absent && !self.pinned.contains(key) {
             return Some(SubscribeOutcome::Absent);
         }
         let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
         let was_replaced = excerpt.follows_restore || self.excerpts.is_entry_outdated(key);
-        let changes = self.excerpts.apply_update(key, known, excerpt, now)?;
+        let mut changes = self.excerpts.apply_update(key, known, excerpt, now)?;
+        if is_new && let ExcerptKey::Node(name) = key {
+            // The view can now answer for the node, even if its data has not changed.
+            changes.topics.insert(Topic::Node(name.clone()));
+        }
         self.queue_change_for_cache_file(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
-        if was_replaced && pinned.contains(key) {
+        if was_replaced && own_keys.contains(key) {
             // Anti-entropy last compared the local services with this agent's node in a previous
             // cluster or before a snapshot restore, so it must run a full sync.
             self.publisher.publish_and_wake_topics(self.excerpts.view(), [&Topic::Restore]);
         }
-        let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);
         let is_local_dc = *method == RpcMethod::Subscribe;
         let capacity = if is_local_dc { EXCERPTS_MAX } else { PRIMARY_TOKENS_MAX };
         while self.excerpts.is_over_capacity(capacity)
-            && let Some((other, _)) = self.excerpts.least_recently_used(can_evict)
+            && let Some((other, _)) = self
+                .excerpts
+                .least_recently_used(|other| other != key && !self.pinned.contains(other))
         {
             self.evict(&other, shared);
         }

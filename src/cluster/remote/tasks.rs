@@ -96,7 +96,7 @@ impl CatalogCache {
             .revisions()
             .map(|(key, _)| (key.clone(), state.excerpts.base_revision_for_request(key)));
         let mut known: Vec<_> = cached.collect();
-        let missing = self.shared.pinned.iter();
+        let missing = state.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
         // While disconnected, request an immediate response instead of long-polling. A server that
@@ -131,8 +131,8 @@ impl CatalogCache {
         let now = self.now();
         let mut state = lock(&self.shared.state);
         state.excerpts.update_last_access_times(now);
-        let can_evict = |key: &_| !self.shared.pinned.contains(key);
-        while let Some((key, accessed_at)) = state.excerpts.least_recently_used(can_evict)
+        while let Some((key, accessed_at)) =
+            state.excerpts.least_recently_used(|key| !state.pinned.contains(key))
             && EXCERPT_IDLE_MAX <= now.since(accessed_at)
         {
             state.evict(&key, &self.shared);

@@ -1,5 +1,6 @@
 //! Defines the interface for submitting commands to the leader and querying the cluster's status.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use lictor_base::model::name::NodeName;
@@ -59,6 +60,11 @@ pub trait Proposer: Send + Sync + 'static {
     /// Returns whether a leader is known and how long ago this agent last heard from it. Every read
     /// request calls this, so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
+
+    /// Keeps `nodes` current in a client agent's view, whether or not they exist, until the next
+    /// call. `Topic::Node` is woken when the view can first answer for one of them. Does nothing on
+    /// a server, whose view has every node.
+    fn subscribe_to_nodes(&self, _nodes: &BTreeSet<NodeName>) {}
 
     /// Returns whether this client agent has connected to a different cluster but its cache still
     /// holds the previous cluster's catalog. If so, the cache does not show what is registered in

@@ -243,3 +243,13 @@ fn docker_checks_require_script_checks_flag() {
     assert_eq!(status, 500, "{body}");
     assert!(body.contains("Scripts are disabled on this agent from remote calls"), "{body}");
 }
+
+#[test]
+fn alias_on_a_client_agent_follows_another_node() {
+    let server = TestAgent::dev().start();
+    let client = server.client_agent("c1").start();
+    register_service(&client, &json!({ "Name": "web", "Check": { "AliasNode": "n1" } }));
+    wait_for_check(&server, "web", "passing");
+    server.http_ok("PUT", "/v1/agent/maintenance?enable=true", "");
+    wait_for_check(&server, "web", "critical");
+}

@@ -585,6 +585,9 @@ async fn aliases_follow_local_and_remote_checks() {
             harness.format_local().contains("Service db could not be found")
         })
         .await;
+    assert_eq!(*harness.cluster.subscribed_nodes.lock().unwrap(), [node("n2")].into());
+    agent.deregister_check(&check_id("there")).await.unwrap();
+    assert!(harness.cluster.subscribed_nodes.lock().unwrap().is_empty());
     harness.shutdown().await;
 }
 

@@ -195,3 +195,19 @@ async fn definitions_with_leader_owned_ids_are_persisted() {
     );
     harness.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn cache_from_before_an_outage_does_not_override_persisted_status() {
+    let dir = tempfile::tempdir().unwrap();
+    let setup = || HarnessOptions { data_dir: Some(dir.path()), ..HarnessOptions::default() };
+    let harness = AgentHarness::start(setup());
+    let (agent, id) = (&harness.agent, check_id("c"));
+    agent.register_check(ttl_check("c", 999)).await.unwrap();
+    agent.update_ttl(&id, HealthStatus::Passing, String::new()).await.unwrap();
+    let cache = Some(harness.cluster.catalog());
+    agent.update_ttl(&id, HealthStatus::Critical, String::new()).await.unwrap();
+    harness.shutdown().await;
+    let harness = AgentHarness::start(HarnessOptions { cache, is_leaderless: true, ..setup() });
+    assert_eq!(check_status(&harness, "c"), Some(HealthStatus::Critical));
+    harness.shutdown().await;
+}

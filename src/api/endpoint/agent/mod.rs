@@ -14,7 +14,6 @@ mod tasks;
 
 use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::name::NodeName;
 use lictor_base::model::node::Meta;
 use lictor_base::model::redact::redact;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
@@ -83,7 +82,7 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         debug_config: backend.debug_config(),
         coord: options
             .coordinates_enabled
-            .then(|| CoordinateJson::new(&node_coordinate_or_origin(&view, &options.node))),
+            .then(|| CoordinateJson::new(&own_coordinate(&api, &view))),
         member: member.map(MemberJson::new),
         stats: backend.stats(),
         xds: XdsJson::default(),
@@ -92,9 +91,13 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &output)
 }
 
-/// Returns this node's network coordinate, or the origin if none is stored yet.
-fn node_coordinate_or_origin(view: &View, node: &NodeName) -> Coordinate {
-    let coordinates = view.node_coordinates(node.folded());
+/// Returns this node's stored network coordinate, or the origin if none is stored yet. A client agent
+/// caches no coordinates, so it returns the measured one.
+fn own_coordinate(api: &Api, view: &View) -> Coordinate {
+    if !api.options.is_server {
+        return api.services.backend.coordinate();
+    }
+    let coordinates = view.node_coordinates(api.options.node.folded());
     let coordinate = coordinates.and_then(|coordinates| coordinates.segments.get(""));
     coordinate.copied().unwrap_or_else(Coordinate::origin)
 }

@@ -6,6 +6,8 @@ mod prefetch;
 
 mod upgrade;
 
+mod pinned;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
