@@ -200,8 +200,8 @@ settings! {
         "dns_config.a_record_limit": Integer, "0: no limit", Reload;
         /// maximum size of a UDP answer, in bytes
         "dns_config.max_udp_size": Integer, "65507", Reload;
-        /// when to set the TC flag: `false` never sets it, and `true` also sets it when
-        /// `udp_answer_limit` is exceeded
+        /// when to set the TC flag: `false` sets it only in signed responses, and `true` also sets
+        /// it when `udp_answer_limit` is exceeded
         "dns_config.enable_truncate": Bool, "for answers that do not fit", Reload;
         /// disable DNS name compression
         "dns_config.disable_compression": Bool, "`false`", Reload;

@@ -39,6 +39,8 @@ pub(super) struct EncodedAnswer {
     /// Whether some instances of a large service have no record here, because the full set would
     /// not fit into any DNS message.
     pub(super) is_sampled: bool,
+    /// Whether the answer or authority section has an RRSIG record.
+    pub(super) is_signed: bool,
     /// The Extended DNS Error (RFC 8914) to send with the answer.
     pub(super) ede: Option<ExtendedErrorKind>,
     answers: AnswerSection,
@@ -173,6 +175,8 @@ pub(super) fn encode_answer(
         order: answer.order,
         answers_max: answer.answers_max,
         is_sampled: answer.is_sampled,
+        is_signed: (answer.answers.iter().chain(&answer.authorities))
+            .any(|it| it.record.data.is_rrsig()),
         ede: answer.ede,
         answers: AnswerSection::from_records(answers),
         bytes: encoder.bytes.into(),

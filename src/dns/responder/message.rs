@@ -2,7 +2,8 @@
 //!
 //! Additional TXT records are dropped first, then additional addresses, then answer records from
 //! the end. Additional records are dropped a whole RRset at a time and without setting TC (RFC 2181 §9).
-//! Dropping answer records sets TC.
+//! Dropping answer records sets TC. In a signed response, dropping answer or authority records sets
+//! TC whatever `enable_truncate` is.
 //!
 //! In a truncated UDP response, the remaining answer records keep their address glue, as in Consul,
 //! because some clients read addresses only from there. Space for the OPT record is reserved first,
@@ -126,6 +127,8 @@ pub(super) fn write_message(
     if is_truncated && can_retry_over_tcp && encoded.order != AnswerOrder::Fixed {
         answers = writer.truncate_to_fit_glue(answers, scratch);
     }
+    // RFC 4035 §3.1.1 and §3.1.3: a resolver cannot validate part of a signed response.
+    let must_be_complete = encoded.is_signed && envelope.edns.is_some_and(|edns| edns.dnssec_ok);
     let mut authorities = 0;
     let mut additionals = 0;
     // If answer records with a fixed order were omitted, omit the authority and additional sections
@@ -133,7 +136,7 @@ pub(super) fn write_message(
     let may_follow = answers == wanted || encoded.order != AnswerOrder::Fixed;
     if may_follow {
         authorities = writer.write_authorities(scratch);
-        let is_required = answers == 0 || encoded.additionals().1;
+        let is_required = answers == 0 || must_be_complete || encoded.additionals().1;
         is_truncated |= authorities < encoded.authorities().len() && is_required;
     }
     if may_follow
@@ -154,7 +157,9 @@ pub(super) fn write_message(
             opt::pad_message(writer.out, scratch.opt.len());
         }
     }
-    let is_truncated = match envelope.context.config.settings.truncation {
+    let configured = envelope.context.config.settings.truncation;
+    let policy = if must_be_complete { TruncationPolicy::Always } else { configured };
+    let is_truncated = match policy {
         TruncationPolicy::Never => false,
         TruncationPolicy::WhenFull => is_truncated,
         TruncationPolicy::Always => is_truncated || limit < wanted,

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, SRV, TXT};
-use hickory_proto::rr::{Name, RData};
+use hickory_proto::rr::{Name, RData, RecordType};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::node::{Meta, VERSION_META_KEY};
 use lictor_base::model::number::{Priority, Ttl};
@@ -51,6 +51,10 @@ impl RecordData {
             Self::Srv { priority, .. } => Some(*priority),
             Self::Address(_) | Self::Other(_) => None,
         }
+    }
+
+    pub(super) fn is_rrsig(&self) -> bool {
+        matches!(self, Self::Other(data) if data.record_type() == RecordType::RRSIG)
     }
 
     pub(super) fn cname_target(&self) -> Option<&Name> {

@@ -102,7 +102,8 @@ mod files {
         rfc1034_aliases rfc1034_occluded rfc1034_referrals rfc1034_zones
         rfc1035_malformed rfc1464_meta rfc2181_large_sets rfc2308_families rfc2308_negative
         rfc2308_subzones rfc2782_cname_targets rfc2782_names
-        rfc3225_dnssec_ok rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4343_case rfc4592_delegating
+        rfc3225_dnssec_ok rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4035_truncation
+        rfc4343_case rfc4592_delegating
         rfc4592_empty_nonterminals rfc4592_wildcards rfc5001_identity rfc5155_hashed rfc6672_dname
         rfc6763_browse rfc6763_browse_off
         rfc6891_truncation rfc7828_keepalive rfc7871_client_subnet rfc7873_cookies rfc8482_any rfc8906_edns

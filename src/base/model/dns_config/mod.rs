@@ -87,7 +87,7 @@ pub struct DnsSettings {
 /// `enable_truncate` setting).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncationPolicy {
-    /// Never sets TC, so clients never retry over TCP.
+    /// Sets TC only in signed responses, so other clients never retry over TCP.
     Never,
     /// Sets TC if records do not fit in the message (RFC 2181 §9). Records omitted only because of
     /// a record count limit such as `udp_answer_limit` do not set TC, so that clients without TCP
