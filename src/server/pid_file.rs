@@ -1,5 +1,6 @@
 //! Manages the PID file, for service managers that need one.
 
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
@@ -14,7 +15,13 @@ pub(in crate::server) struct PidFile {
 impl PidFile {
     /// Writes the PID file, overwriting any existing one.
     pub(in crate::server) fn write(path: &Path) -> Result<Self, ServerError> {
-        fs::write(path, format!("{}\n", std::process::id())).map_err(ServerError::File)?;
+        match fs::write(path, format!("{}\n", std::process::id())) {
+            // The agent can still answer queries on a full disk.
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
+                tracing::warn!(%error, "the pid file could not be written");
+            }
+            result => result.map_err(ServerError::File)?,
+        }
         Ok(Self { path: path.to_owned() })
     }
 }

@@ -1,8 +1,8 @@
 //! Tests a server whose disk fills up or fails. Requires `unshare`, `mount` and `prlimit`.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::thread;
 
@@ -10,7 +10,7 @@ use fs_err as fs;
 use nix::sys::signal::Signal;
 
 use crate::harness::{HttpConnection, TestAgent, wait_until};
-use crate::sample_data::{assert_sample_data_readable, store_sample_data};
+use crate::sample_data::{assert_sample_data_readable, sample_answer_count, store_sample_data};
 
 /// Writes the file `filler` until only `free_bytes` remain free on its disk.
 fn fill_disk(filler: &Path, free_bytes: u64) {
@@ -133,4 +133,77 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     fs::remove_file(&filler).unwrap();
     wait_until("writes are accepted again", || write().0 == 200);
     assert_sample_data_readable(&agent);
+}
+
+/// A small file system in its own mount namespace, which outlives the agents that use it.
+struct SmallDisk {
+    dir: tempfile::TempDir,
+    /// Holds the namespace until its standard input is closed.
+    holder: Child,
+}
+
+impl SmallDisk {
+    fn mount() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let flags = if nix::unistd::geteuid().is_root() { "-m" } else { "-rm" };
+        let script = "mount -t tmpfs -o size=400m none \"$0\" && echo && exec cat";
+        let mut command = Command::new("unshare");
+        command.args([flags, "sh", "-c", script]).arg(dir.path());
+        let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        holder.stdout.as_mut().unwrap().read_exact(&mut [0]).expect("the disk is mounted");
+        Self { dir, holder }
+    }
+
+    /// Returns a path on the disk that is valid outside its namespace.
+    fn path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/root{}/{name}", self.holder.id(), self.dir.path().display()).into()
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        // `wait` closes the standard input first.
+        let _ = self.holder.wait();
+    }
+}
+
+#[test]
+fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
+    let (dirs, disk) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), SmallDisk::mount());
+    let leader = TestAgent::server(dirs[0].path()).start();
+    let _second = leader.peer_server("n2", dirs[1].path()).start();
+    let pid_file = format!("-pid-file={}", disk.path("pid").display());
+    let start = |arguments: &[&str]| leader.peer_server("n3", &disk.path("data")).args(arguments);
+    let follower = start(&[]).start();
+    wait_until("all three servers are voters", || {
+        let peers = leader.http_ok("GET", "/v1/operator/raft/configuration", "");
+        peers.matches("\"Voter\":true").count() == 3
+    });
+    store_sample_data(&leader);
+    let has_key =
+        |agent: &TestAgent, key| agent.http("GET", &format!("/v1/kv/{key}?stale"), b"").0 == 200;
+    // Each write stores the commit index of the previous one.
+    for key in ["first", "second"] {
+        leader.http_ok("PUT", &format!("/v1/kv/{key}"), "x");
+        follower.http_ok("GET", &format!("/v1/kv/{key}"), "");
+    }
+    fill_disk(&disk.path("filler"), 0);
+    follower.kill();
+    // Use up the space that the killed process released.
+    fill_disk(&disk.path("more-filler"), 0);
+    // The backlog needs many Raft messages, so the disk fails before the follower has caught up.
+    for _ in 0..30 {
+        leader.http_ok("PUT", "/v1/kv/backlog", &"x".repeat(500_000));
+    }
+    leader.http_ok("PUT", "/v1/kv/missed", "x");
+
+    let follower = start(&[&pid_file]).start();
+    assert_eq!(sample_answer_count(&follower), 1);
+    assert_eq!(follower.http_ok("GET", "/v1/kv/kept?raw&stale", ""), "before");
+    assert!(!has_key(&follower, "missed"));
+    let metrics = follower.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
+    assert!(metrics.contains("\nconsul_dns_stale_queries 1\n"), "{metrics}");
+
+    fs::remove_file(disk.path("filler")).unwrap();
+    wait_until("the follower has caught up", || has_key(&follower, "missed"));
 }

@@ -22,7 +22,8 @@
 //! - Acknowledged writes survive any crash, or the server refuses to start and reports why.
 //! - A disk failure stops writes, but reads continue from the last `View`. Only a restart retries
 //!   the disk, and it rewrites the journals first. If the disk is nearly full, writes are rejected
-//!   until space is available again.
+//!   until space is available again. A server that cannot write after a start serves the catalog
+//!   that it has stored, as stale.
 //! - An unresponsive disk does not count as failed. The server hands its client agents and the
 //!   leadership to other servers, and resumes when the disk responds.
 //! - After a panic, openraft restarts from disk in less than a second. Without a data dir, or after

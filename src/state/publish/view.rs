@@ -71,6 +71,12 @@ impl ViewPublisher {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake_all();
     }
+
+    /// Returns whether readers have a catalog yet.
+    #[must_use]
+    pub fn has_published(&self) -> bool {
+        self.shared.current.load().is_ready()
+    }
 }
 
 /// A cloneable handle that returns the latest version of the catalog.

@@ -242,17 +242,10 @@ fn lock_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError>
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
     let file = options.open(&path)?.into_file();
-    let io_error = |verb: &str, source: io::Error| {
-        let text = format!("cannot {verb} `{}`: {source}", path.display());
-        RaftNodeError::Io(io::Error::new(source.kind(), text))
-    };
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(mut lock) => {
-            let write_pid = |file: &mut std::fs::File| {
-                file.set_len(0)?;
-                writeln!(file, "{}", std::process::id())
-            };
-            write_pid(&mut lock).map_err(|source| io_error("write", source))?;
+            // The PID only improves an error message, so a full disk must not prevent the start.
+            let _ = lock.set_len(0).and_then(|()| writeln!(lock, "{}", std::process::id()));
             Ok(lock)
         }
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
@@ -263,7 +256,11 @@ fn lock_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError>
             let pid = if is_read && !pid.is_empty() { pid } else { "unknown" };
             Err(RaftNodeError::Locked { path: data_dir.into(), pid: pid.to_owned() })
         }
-        Err((_, errno)) => Err(io_error("lock", errno.into())),
+        Err((_, errno)) => {
+            let source = io::Error::from(errno);
+            let text = format!("cannot lock `{}`: {source}", path.display());
+            Err(RaftNodeError::Io(io::Error::new(source.kind(), text)))
+        }
     }
 }
 

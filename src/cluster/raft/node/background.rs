@@ -205,6 +205,9 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         };
         consensus.stopped.cancelled().await;
         drop(consensus);
+        if let Some(inner) = inner.upgrade() {
+            RaftNode { inner }.publish_stored_catalog_if_disk_failed().await;
+        }
         let was_full = health.required_recovery() == Some(DiskRecovery::FreeSpace);
         if was_full {
             health.wait_for_free_space().await;

@@ -115,10 +115,7 @@ impl Consensus {
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;
         let _ = self.raft.shutdown().await;
-        // Wait for the state machine to finish applying its entries. It drops the sender when it
-        // exits.
-        let mut published_index = self.published_index.clone();
-        while published_index.changed().await.is_ok() {}
+        self.wait_for_state_machine_exit().await;
         // Flush the log, because a new openraft instance assumes that all existing entries are
         // durable.
         let flushed = self
@@ -132,6 +129,13 @@ impl Consensus {
         let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_applied_state());
         let storage = RaftStorage { id, cluster, data_dir: None, log, state, mirror_writer };
         Self::start(storage, network, publisher, timing).await
+    }
+
+    /// Waits until openraft has stopped and its state machine has finished applying entries.
+    pub(super) async fn wait_for_state_machine_exit(&self) {
+        // The state machine drops the sender when it exits.
+        let mut published_index = self.published_index.clone();
+        while published_index.changed().await.is_ok() {}
     }
 
     /// Enables timeout-driven elections, and spawns the task that completes interrupted membership

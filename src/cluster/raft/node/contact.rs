@@ -130,8 +130,8 @@ impl ContactTracker {
                     break;
                 }
             }
-            // An error means that openraft has stopped. The catalog then becomes visible to readers
-            // after openraft restarts.
+            // An error means that openraft has stopped. The task that restarts it then makes the
+            // catalog visible to readers.
             let _ = start_publishing(&raft).await;
         });
     }

@@ -1,16 +1,20 @@
 //! Tests how a node handles openraft stopping because of a panic or a disk failure.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::principal::Principal;
 use lictor_state::cluster::Proposer as _;
+use lictor_state::publish::ViewReader;
 
 use crate::raft::RaftNode;
 use crate::raft::node::tests::{
-    kv_set, start_node, start_with_failing_disk, start_with_write_hook, write_keys,
+    copy_dir, kv_set, start_node, start_with_failing_disk, start_with_write_hook, write_keys,
 };
 use crate::raft::store::to_io_error;
 
@@ -117,12 +121,36 @@ async fn persistent_consensus_restarts_after_panic() {
         assert_eq!(reader.load().kv_keys().count(), 3 + round);
         let key = format!("after{round}");
         while node.propose(&Principal::Agent, kv_set(&key, "1")).await.is_err() {}
-        assert!(started.elapsed() < std::time::Duration::from_secs(5), "{:?}", started.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
         assert_eq!(reader.load().kv_keys().count(), 4 + round);
     }
     assert!(node.wait_for_fatal_error().now_or_never().is_none());
     node.shutdown().await.unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
     assert_eq!(reader.load().kv_keys().count(), 6);
+    node.shutdown().await.unwrap();
+}
+
+/// Starts a node on `dir` whose log writes fail for lack of space until it restarts openraft.
+async fn start_on_full_disk(dir: &Path) -> (RaftNode, ViewReader) {
+    start_with_write_hook(dir, || Err(io::ErrorKind::StorageFull.into())).await
+}
+
+#[tokio::test]
+async fn sole_voter_on_full_disk_serves_every_acknowledged_write() {
+    let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (node, _reader) = start_node(Some(dir.path())).await;
+    write_keys(&node, 0..3).await;
+    // The commit index of the last write is not on disk yet.
+    copy_dir(dir.path(), killed.path());
+    node.shutdown().await.unwrap();
+    let (node, reader) = start_on_full_disk(killed.path()).await;
+    assert_eq!(reader.load().kv_keys().count(), 3);
+    assert!(STALE_AGE_MIN <= node.leader_contact().last_contact);
+    while node.propose(&Principal::Agent, kv_set("after", "1")).await.is_err() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(reader.load().kv_keys().count(), 4);
+    assert_eq!(node.leader_contact().last_contact, Duration::ZERO);
     node.shutdown().await.unwrap();
 }

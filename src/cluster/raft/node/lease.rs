@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_state::cluster::LeaderContact;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -84,7 +85,10 @@ impl RaftNodeInner {
     fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         let last_contact = self.time_since_last_contact(metrics);
         if self.health.has_failed() {
-            return last_contact;
+            // A catalog that has not caught up since it was loaded from disk has an unknown age,
+            // so it is stale from the start.
+            let has_caught_up = *self.consensus.load().published_index.borrow() != 0;
+            return if has_caught_up { last_contact } else { last_contact + STALE_AGE_MIN };
         }
         let age = last_contact.min(self.contact.time_since_leadership_confirmed());
         let age = age.max(self.monitor.time_since_leader_lost_quorum(metrics.current_term));

@@ -23,6 +23,8 @@ mod rpc_handler;
 
 mod contact;
 
+mod stored_catalog;
+
 mod failover;
 
 mod leader_loss;

@@ -234,8 +234,7 @@ async fn initialize_and_publish_catalog(
             // exists.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(RaftError::APIError(error)) => return Err(consensus_error(error)),
-            // The disk has failed. Continue, so that reads can still be served from the existing
-            // catalog.
+            // The disk has failed. Continue, because openraft restarts once it works again.
             Err(RaftError::Fatal(error)) => {
                 tracing::error!(error = %error, "cannot bootstrap a cluster");
             }
@@ -247,18 +246,15 @@ async fn initialize_and_publish_catalog(
     }
     wait_until_log_applied(node, running).await;
     update_own_membership_entry(node, running).await;
-    match running.start_publishing().await {
-        Ok(()) => Ok(()),
-        // openraft stopped because the disk failed, but previously committed data can still be
-        // served.
-        Err(_) if node.inner.health.has_failed() => {
-            node.inner
-                .publisher
-                .publish_and_wake_all(running.mirror_writer.latest_applied_state().view());
-            Ok(())
-        }
-        Err(error) => Err(consensus_error(error)),
+    // After a disk failure, openraft may not have applied all acknowledged writes.
+    if !node.inner.health.has_failed()
+        && let Err(error) = running.start_publishing().await
+        && !node.inner.health.has_failed()
+    {
+        return Err(consensus_error(error));
     }
+    node.publish_stored_catalog_if_disk_failed().await;
+    Ok(())
 }
 
 /// Waits until the whole log is applied, openraft stops or the disk fails.

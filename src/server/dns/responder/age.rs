@@ -9,7 +9,7 @@ use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::responder::DnsResponder;
@@ -28,6 +28,10 @@ impl CatalogAge {
         Self { age_ms: AtomicU64::new(0), load_deadline: Instant::now() + STORED_CATALOG_WAIT_MAX }
     }
 
+    fn set(&self, age: Duration) {
+        self.age_ms.store(u64::try_from(age.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
     pub(super) fn get(&self) -> Duration {
         Duration::from_millis(self.age_ms.load(Ordering::Relaxed))
     }
@@ -41,20 +45,27 @@ impl DnsResponder {
         proposer: Arc<dyn Proposer>,
         stop: CancellationToken,
     ) {
+        let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         loop {
             let cluster = proposer.cluster_status();
             let age = cluster.last_contact;
-            let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-            self.age.age_ms.store(age_ms, Ordering::Relaxed);
+            self.age.set(age);
             if cluster.is_leader {
                 let age_ms = age.as_secs_f64() * 1_000.0;
                 metrics::histogram!("consul.raft.leader.lastContact").record(age_ms);
             }
             let interval =
                 if age < STALE_AGE_MIN { SAMPLE_INTERVAL } else { STALE_SAMPLE_INTERVAL };
-            if stop.run_until_cancelled(sleep(interval)).await.is_none() {
+            if stop.run_until_cancelled(timeout(interval, published.changed())).await.is_none() {
                 return;
             }
+        }
+    }
+
+    /// Measures the catalog's age now, because a catalog loaded from disk can be stale at once.
+    pub(super) fn refresh_catalog_age(&self) {
+        if let Some(proposer) = &self.primary.proposer {
+            self.age.set(proposer.leader_contact().last_contact);
         }
     }
 
@@ -78,6 +89,7 @@ impl DnsResponder {
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         if self.is_loading_catalog_after_restart() {
             let _ = timeout_at(self.age.load_deadline, published.changed()).await;
+            self.refresh_catalog_age();
         }
     }
 }

@@ -104,6 +104,7 @@ impl DnsResponder {
             fetcher: UpstreamFetcher::new(forwarder, servers, datacenters, &node, rng.fork()),
             node,
         };
+        responder.refresh_catalog_age();
         responder.rebuild_served_zones(Some(zones));
         responder
     }
