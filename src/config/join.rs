@@ -50,7 +50,8 @@ impl JoinSettings {
     }
 }
 
-/// The address of an agent to join. A `port` of `None` means the default port.
+/// The address of an agent to join. Without a `port`, the agent tries its own gossip port and then
+/// the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedAddress {
     /// A host name, or an IP address without brackets.

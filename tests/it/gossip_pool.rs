@@ -1,8 +1,9 @@
-//! Tests that user events and network coordinates propagate between servers on one host.
+//! Tests joins, user events and network coordinates between agents on one host.
 
 use serde_json::Value;
 
 use crate::harness::{HttpConnection, TestAgent, wait_until};
+use crate::ports::free_address;
 
 #[test]
 fn user_event_reaches_other_servers() {
@@ -53,4 +54,19 @@ fn servers_publish_network_coordinates() {
             false
         });
     }
+}
+
+#[test]
+fn address_without_port_gets_own_gossip_port() {
+    let (lan, wan) = (free_address().port(), free_address().port());
+    let ports = [format!("-serf-lan-port={lan}"), format!("-serf-wan-port={wan}")];
+    let agent =
+        |node: &str, ip: &str| TestAgent::dev().args(["-node", node, "-bind", ip]).args(&ports);
+    let first = agent("first", "127.0.0.1").start();
+    let _client =
+        agent("client", "127.0.0.2").args(["-server=false", "-join", "127.0.0.1"]).start();
+    assert!(first.http_ok("GET", "/v1/agent/members", "").contains("127.0.0.2"));
+    let _remote = agent("remote", "127.0.0.3").args(["-datacenter", "dc2"]).start();
+    first.http_ok("PUT", "/v1/agent/join/127.0.0.3?wan=1", "");
+    assert!(first.http_ok("GET", "/v1/agent/members?wan=1", "").contains("remote.dc2"));
 }

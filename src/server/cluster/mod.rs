@@ -21,6 +21,8 @@ pub(in crate::server) mod unavailability;
 
 mod join;
 
+mod seeds;
+
 pub(in crate::server) mod discovery;
 
 mod autopilot;

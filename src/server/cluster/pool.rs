@@ -2,7 +2,6 @@
 //! the only member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -24,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::server::cluster::seeds::{ResolvedSeed, resolve_seeds};
 use crate::server::start::spawn_with_restart_on_panic;
 use crate::server::{ServerError, clock};
 
@@ -42,6 +42,8 @@ pub(in crate::server) struct PoolHandle {
     pool: Option<GossipPool>,
     members: watch::Receiver<Arc<Vec<Member>>>,
     started: Instant,
+    /// The ports to try, in order, for a seed address without one.
+    seed_ports: Arc<[u16]>,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<String>>>,
 }
@@ -56,10 +58,11 @@ impl PoolHandle {
         seed: u64,
         stop: &CancellationToken,
     ) -> Result<Self, ServerError> {
-        let join_error = Arc::default();
+        let (join_error, seed_ports) = (Arc::default(), kind.seed_ports(config));
         let Some(sockets) = sockets else {
             let members = watch::channel(Arc::new(vec![own])).1;
-            return Ok(Self { kind, pool: None, members, started: clock::monotonic(), join_error });
+            let started = clock::monotonic();
+            return Ok(Self { kind, pool: None, members, started, seed_ports, join_error });
         };
         let (join, timing, datacenter, file) = match kind {
             PoolKind::Lan => {
@@ -92,6 +95,7 @@ impl PoolHandle {
             members: pool.members(),
             pool: Some(pool),
             started: clock::monotonic(),
+            seed_ports,
             join_error,
         })
     }
@@ -166,13 +170,15 @@ impl PoolHandle {
             let key = self.kind.port_setting_name();
             return Err(format!("this agent has no port for other agents (`{key}`)"));
         };
-        let (addresses, mut errors) = self.resolve_seeds(pool, seeds).await;
-        let joined = pool.join(&addresses).await;
-        errors.extend(joined.errors.iter().map(ToString::to_string));
-        match joined.joined.len() {
-            0 => Err(errors.join("; ")),
-            answered => Ok(answered),
+        let (resolved, mut errors) = resolve_seeds(pool, seeds, &self.seed_ports).await;
+        let (mut answered, members) = (0, self.members());
+        for result in join_all(resolved.iter().map(|seed| seed.join(pool, &members))).await {
+            match result {
+                Ok(()) => answered += 1,
+                Err(reason) => errors.push(reason),
+            }
         }
+        if answered == 0 { Err(errors.join("; ")) } else { Ok(answered) }
     }
 
     /// Records the result of an attempt to join the `retry_join` addresses, for
@@ -192,21 +198,18 @@ impl PoolHandle {
     pub(super) async fn join_seeds_missing_from_pool(
         &self,
         seeds: &[SeedAddress],
-        known: &mut BTreeSet<SocketAddr>,
+        known: &mut BTreeSet<ResolvedSeed>,
     ) {
         let Some(pool) = &self.pool else { return };
-        let (addresses, _) = self.resolve_seeds(pool, seeds).await;
+        let (resolved, _) = resolve_seeds(pool, seeds, &self.seed_ports).await;
         let members = self.members();
-        let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
-        let alive: BTreeSet<_> =
-            alive.map(|member| SocketAddr::new(member.address, member.port)).collect();
-        known.retain(|address| addresses.contains(address));
-        let unknown = addresses.into_iter().filter(|address| !alive.contains(address));
-        let unknown = unknown.filter(|address| !known.contains(address));
-        let joined = join_all(unknown.map(async |address| {
-            let is_joined = !pool.join(&[address]).await.joined.is_empty();
-            is_joined.then_some(address)
-        }));
+        let alive = || members.iter().filter(|member| member.status == MemberStatus::Alive);
+        known.retain(|seed| resolved.contains(seed));
+        let unknown = resolved.into_iter().filter(|seed| {
+            !known.contains(seed) && !alive().any(|member| seed.is_address_of(member))
+        });
+        let joined =
+            join_all(unknown.map(async |seed| seed.join(pool, &members).await.ok().map(|()| seed)));
         let joined = joined.await;
         known.extend(joined.into_iter().flatten());
     }
@@ -223,8 +226,8 @@ impl PoolHandle {
         mut servers: impl Iterator<Item = &Member>,
     ) -> Vec<String> {
         let Some(pool) = &self.pool else { return Vec::new() };
-        let (listed, _) = self.resolve_seeds(pool, seeds).await;
-        if servers.all(|server| listed.contains(&SocketAddr::new(server.address, server.port))) {
+        let (listed, _) = resolve_seeds(pool, seeds, &self.seed_ports).await;
+        if servers.all(|server| listed.iter().any(|seed| seed.is_address_of(server))) {
             return Vec::new();
         }
         let unreachable = seeds.iter().map(async |seed| {
@@ -249,24 +252,6 @@ impl PoolHandle {
         {
             tracing::debug!(reason = %error, "cannot change the tags of this agent");
         }
-    }
-
-    /// Resolves the seeds' host names. Returns the addresses, and an error message for each failed
-    /// lookup.
-    async fn resolve_seeds(
-        &self,
-        pool: &GossipPool,
-        seeds: &[SeedAddress],
-    ) -> (Vec<SocketAddr>, Vec<String>) {
-        let (mut addresses, mut errors) = (Vec::new(), Vec::new());
-        for seed in seeds {
-            let port = seed.port.unwrap_or(self.kind.default_port());
-            match pool.resolve_host(&seed.host, port).await {
-                Ok(found) => addresses.extend(found),
-                Err(error) => errors.push(format!("cannot look up `{}`: {error}", seed.host)),
-            }
-        }
-        (addresses, errors)
     }
 
     /// Marks a failed member as left.
@@ -398,12 +383,14 @@ async fn deliver_user_events(pool: GossipPool, agent: Agent, stop: CancellationT
 }
 
 impl PoolKind {
-    /// Returns the port for seed addresses that do not specify one.
-    fn default_port(self) -> u16 {
-        match self {
-            Self::Lan => 8301,
-            Self::Wan => 8302,
-        }
+    /// Returns the ports for a seed address without one: this agent's own port, as in Consul, and
+    /// then the default port. A port that the kernel chose says nothing about other agents.
+    fn seed_ports(self, config: &Config) -> Arc<[u16]> {
+        let (own, default) = match self {
+            Self::Lan => (config.ports.serf_lan, 8301),
+            Self::Wan => (config.ports.serf_wan, 8302),
+        };
+        own.filter(|port| ![0, default].contains(port)).into_iter().chain([default]).collect()
     }
 
     /// Returns the name of the setting for this pool's port.
@@ -428,3 +415,61 @@ const FAILURE_DETECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How often `force_leave` retries while the member still counts as alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    #[test]
+    fn own_port_comes_before_the_default_port() {
+        let mut config = Config::new(false);
+        assert_eq!(*PoolKind::Lan.seed_ports(&config), [8301]);
+        (config.ports.serf_lan, config.ports.serf_wan) = (Some(0), Some(9302));
+        assert_eq!(*PoolKind::Lan.seed_ports(&config), [8301]);
+        assert_eq!(*PoolKind::Wan.seed_ports(&config), [9302, 8302]);
+    }
+
+    /// Starts a pool on the loopback address, and returns it with its port.
+    async fn start_pool(name: &str, stop: &CancellationToken) -> (PoolHandle, u16) {
+        let mut bound = None;
+        for _ in 0..16 {
+            let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = tcp.local_addr().unwrap();
+            if let Ok(udp) = UdpSocket::bind(address).await {
+                bound = Some((PoolSockets::new(udp, tcp), address));
+                break;
+            }
+        }
+        let (sockets, address) = bound.expect("a port is free for both TCP and UDP");
+        let own = Member {
+            name: NodeName::new(name).unwrap(),
+            address: address.ip(),
+            port: address.port(),
+            tags: Arc::default(),
+            status: MemberStatus::Alive,
+        };
+        let config = Config::new(false);
+        let pool = PoolHandle::start(PoolKind::Lan, &config, own, Some(sockets), 1, stop);
+        (pool.unwrap(), address.port())
+    }
+
+    #[tokio::test]
+    async fn join_continues_to_the_first_port_of_another_agent() {
+        let stop = CancellationToken::new();
+        let (own, own_port) = start_pool("own", &stop).await;
+        let (mut first, first_port) = start_pool("first", &stop).await;
+        let (second, second_port) = start_pool("second", &stop).await;
+        // A socket that is bound but not listening refuses connections.
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let ports = [closed.local_addr().unwrap().port(), own_port, first_port, second_port];
+        let own = PoolHandle { seed_ports: ports.into(), ..own };
+        assert_eq!(own.join(&[SeedAddress::parse("127.0.0.1").unwrap()]).await, Ok(1));
+        let joined = first.members.wait_for(|members| members.len() == 2);
+        tokio::time::timeout(Duration::from_secs(20), joined).await.unwrap().unwrap();
+        assert_eq!(second.members().len(), 1);
+        stop.cancel();
+    }
+}
