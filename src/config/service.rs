@@ -84,9 +84,11 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
     }
     match ServiceName::new(text) {
         Ok(name) => {
-            if !name.is_dns_label() && diagnostics.origin == InputOrigin::Operator {
-                diagnostics
-                    .warn(read::key_location(value, "name"), invalid_dns_label_warning(&name));
+            // The agent warns about the names from other sources when it registers them.
+            if diagnostics.origin == InputOrigin::Operator
+                && let Some(warning) = name.dns_warning()
+            {
+                diagnostics.warn(read::key_location(value, "name"), warning);
             }
             Some(name)
         }
@@ -98,18 +100,6 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
             );
             None
         }
-    }
-}
-
-/// Returns the warning for a service name that is not a valid DNS label.
-fn invalid_dns_label_warning(name: &ServiceName) -> String {
-    match name.as_str().rsplit_once('.') {
-        Some((tag, service)) => format!(
-            "DNS queries for service `{name}` must escape each dot as `\\.`: `{name}.service` looks up `{service}` with the tag `{tag}`"
-        ),
-        None => format!(
-            "service `{name}` cannot be resolved through DNS: its name is longer than 63 bytes"
-        ),
     }
 }
 

@@ -118,5 +118,13 @@ fn monitor_logs_each_operator_action() {
     log.expect_line("[INFO]  agent: Deregistered service: service=web-1");
 }
 
+#[test]
+fn server_warns_about_invalid_host_name_in_the_catalog() {
+    let agent = TestAgent::dev().args(["-log-level", "info"]).start();
+    let body = r#"{"Node":"external","Address":"192.0.2.1","Service":{"Service":"web "}}"#;
+    agent.http_ok("PUT", "/v1/catalog/register", body);
+    agent.wait_for_line("service `web ` is not a valid host name");
+}
+
 /// How long to wait for the next log line. Only a hanging test reaches this timeout.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -27,6 +27,20 @@ pub(super) enum DefinitionChange<'a> {
     CheckRemoved(&'a CheckDefinition),
 }
 
+impl DefinitionChange<'_> {
+    /// Returns the service if it was added or renamed.
+    pub(super) fn newly_named_service(&self) -> Option<&ServiceDefinition> {
+        match self {
+            Self::ServiceAdded { service, .. } => Some(service),
+            Self::ServiceUpdated { service, fields } => fields.contains(&"name").then_some(service),
+            Self::ServiceRemoved(_)
+            | Self::CheckAdded(_)
+            | Self::CheckUpdated(_)
+            | Self::CheckRemoved(_) => None,
+        }
+    }
+}
+
 /// Returns the definition changes between two views. Checks that were added or removed together
 /// with their service are not listed separately.
 pub(super) fn diff_definitions<'a>(

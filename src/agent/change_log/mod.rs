@@ -141,6 +141,9 @@ impl ChangeSource {
 
 fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
     let by = source.as_str();
+    if let Some(service) = change.newly_named_service().filter(|_| source != ChangeSource::File) {
+        warn_about_service_name(service);
+    }
     match change {
         DefinitionChange::ServiceAdded { service, checks } => {
             let ServiceDefinition { id, name, port, .. } = service;
@@ -195,6 +198,14 @@ fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
                 "Removed check"
             );
         }
+    }
+}
+
+/// Logs a warning if DNS clients cannot look up `service`. It is not needed for services from
+/// files, because loading the configuration warns with the file's name and line.
+pub(crate) fn warn_about_service_name(service: &ServiceDefinition) {
+    if let Some(warning) = service.name.dns_warning() {
+        tracing::warn!(service = service.id.as_str(), "{warning}");
     }
 }
 

@@ -3,6 +3,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
+use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default};
@@ -174,4 +175,28 @@ async fn frequent_changes_are_summarized() {
         Check is now critical: check="flaps" status="critical" changes=601 during="10m0s"
     "#]]);
     harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_host_name_is_logged_at_registration_and_restart() {
+    let (capture, _guard) = LogCapture::start();
+    let count_warnings = || {
+        let log = std::mem::take(&mut *capture.0.lock().unwrap());
+        log.matches("service `web ` is not a valid host name").count()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let options = || HarnessOptions { data_dir: Some(dir.path()), ..HarnessOptions::default() };
+    let harness = AgentHarness::start(options());
+    let added = service("web ", vec![]);
+    let renamed = ServiceDefinition { id: service_id("web"), ..added.clone() };
+    let moved = ServiceDefinition { port: 81, ..added.clone() };
+    for (definition, warnings) in
+        [(added, 1), (moved, 0), (service("web", vec![]), 0), (renamed, 1)]
+    {
+        harness.agent.register_service(definition, false).await.unwrap();
+        assert_eq!(count_warnings(), warnings);
+    }
+    harness.shutdown().await;
+    AgentHarness::start(options()).shutdown().await;
+    assert_eq!(count_warnings(), 2);
 }

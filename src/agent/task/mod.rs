@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::alias;
-use crate::change_log::ChangeLog;
+use crate::change_log::{ChangeLog, warn_about_service_name};
 use crate::clock::AgentClock;
 use crate::containers::{ContainerFeed, ContainerList, apply_containers};
 use crate::local::{self, ExistingChecks, OrphanedCheck};
@@ -150,6 +150,9 @@ impl AgentTask {
         // Delete persisted definitions that could not be restored or that a configuration file now
         // overrides.
         store::apply_writes_blocking(&store.plan_writes(&view, &view)?)?;
+        for service in view.services.values().filter(|it| it.origin != DefinitionSource::File) {
+            warn_about_service_name(&service.definition);
+        }
         let now = clock.now();
         let mut task = Self {
             prober,

@@ -109,10 +109,7 @@ fn read_node_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config:
     if !node_name.is_empty() {
         match NodeName::new(node_name) {
             Ok(name) => {
-                if !name.is_dns_name() {
-                    let text = format!(
-                        "node `{name}` cannot be resolved through DNS: each label must be 1 to 63 bytes long"
-                    );
+                if let Some(text) = name.dns_warning() {
                     diagnostics.warn(read::key_location(root, "node_name"), text);
                 }
                 config.node_name = Some(name);

@@ -230,19 +230,36 @@ impl Datacenter {
 }
 
 impl ServiceName {
-    /// Returns whether the name fits in a single DNS label (RFC 1035 §2.3.4). The characters are
-    /// not restricted.
+    /// Returns a warning if ordinary DNS clients cannot look up this service.
     #[must_use]
-    pub fn is_dns_label(&self) -> bool {
-        is_dns_label(self.as_str()) && !self.as_str().contains('.')
+    pub fn dns_warning(&self) -> Option<String> {
+        let name = self.as_str();
+        if let Some((tag, service)) = name.rsplit_once('.') {
+            return Some(format!(
+                "DNS queries for service `{name}` must escape each dot as `\\.`: `{name}.service` \
+                 looks up `{service}` with the tag `{tag}`"
+            ));
+        }
+        if !is_dns_label(name) {
+            return Some(format!(
+                "service `{name}` cannot be resolved through DNS: its name is longer than 63 bytes"
+            ));
+        }
+        host_name_warning("service", name)
     }
 }
 
 impl NodeName {
-    /// Returns whether each dot-separated part of the name fits in a DNS label.
+    /// Returns a warning if ordinary DNS clients cannot look up this node.
     #[must_use]
-    pub fn is_dns_name(&self) -> bool {
-        self.as_str().split('.').all(is_dns_label)
+    pub fn dns_warning(&self) -> Option<String> {
+        let name = self.as_str();
+        if !name.split('.').all(is_dns_label) {
+            return Some(format!(
+                "node `{name}` cannot be resolved through DNS: each label must be 1 to 63 bytes long"
+            ));
+        }
+        host_name_warning("node", name)
     }
 
     /// Returns whether the name is a single DNS label of letters, digits and hyphens (RFC 1123 §2.1).
@@ -252,6 +269,18 @@ impl NodeName {
     }
 }
 
+/// Returns a warning if `name` has a character that resolvers reject or convert (RFC 1123 §2.1).
+/// They accept underscores. The code point identifies an invisible or look-alike character.
+fn host_name_warning(kind: &str, name: &str) -> Option<String> {
+    let found = name.chars().find(|it| !it.is_ascii_alphanumeric() && !"-_.".contains(*it))?;
+    Some(format!(
+        "{kind} `{name}` is not a valid host name, so most DNS clients cannot resolve it: it \
+         contains `{found}` (U+{:04X}); use ASCII letters, digits and hyphens",
+        u32::from(found)
+    ))
+}
+
+/// Returns whether `text` fits in one label (RFC 1035 §2.3.4).
 fn is_dns_label(text: &str) -> bool {
     (1..=63).contains(&text.len())
 }

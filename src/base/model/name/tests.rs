@@ -52,19 +52,22 @@ fn host_labels_are_letters_digits_and_hyphens() {
 }
 
 #[test]
-fn dns_labels_allow_any_characters() {
+fn names_that_dns_clients_cannot_resolve_have_a_warning() {
     let (long, longest) = ("x".repeat(64), "x".repeat(63));
     for (name, is_label, is_name) in [
         ("web_1", true, true),
-        ("Bücher & mehr", true, true),
+        ("Bücher", false, false),
+        ("web ", false, false),
+        ("web\u{200b}", false, false),
+        ("*", false, false),
         (&longest, true, true),
         (&long, false, false),
         ("a.b", false, true),
         ("a..b", false, false),
         ("a.", false, false),
     ] {
-        assert_eq!(ServiceName::new(name).unwrap().is_dns_label(), is_label, "{name}");
-        assert_eq!(NodeName::new(name).unwrap().is_dns_name(), is_name, "{name}");
+        assert_eq!(ServiceName::new(name).unwrap().dns_warning().is_none(), is_label, "{name}");
+        assert_eq!(NodeName::new(name).unwrap().dns_warning().is_none(), is_name, "{name}");
     }
 }
 

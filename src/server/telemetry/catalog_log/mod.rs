@@ -143,6 +143,9 @@ fn log_change(change: &CatalogChange<'_>) {
             let (id, name) = (service.id.as_str(), service.name.as_str());
             let (node, port) = (node.as_str(), service.port);
             tracing::info!(service = id, name, port, node, by, "Registered service");
+            if let Some(warning) = service.name.dns_warning() {
+                tracing::warn!(service = id, node, "{warning}");
+            }
         }
         CatalogChange::ServiceUpdated(node, service) => {
             let (service, node) = (service.id.as_str(), node.as_str());
