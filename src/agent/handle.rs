@@ -25,6 +25,7 @@ use crate::events::{EventOutcome, SharedEventLog};
 use crate::local::ExistingChecks;
 use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
+use crate::schedule::LateChecks;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
@@ -45,6 +46,7 @@ pub struct Agent {
     leave: Arc<Mutex<Option<LeaveSender>>>,
     refused: Arc<Mutex<RefusedRegistrations>>,
     container_notices: Arc<ArcSwap<Vec<String>>>,
+    late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
     events: Arc<SharedEventLog>,
@@ -125,6 +127,7 @@ impl Agent {
         )?;
         let (history, container_notices) =
             (task.history.clone(), Arc::clone(&task.container_notices));
+        let late_checks = Arc::clone(&task.late_checks.published);
         let refused = Arc::new(Mutex::new(RefusedRegistrations::default()));
         let mut syncer = CatalogSyncer {
             options,
@@ -166,6 +169,7 @@ impl Agent {
             leave,
             refused,
             container_notices,
+            late_checks,
             history,
             events,
             remote_jobs,
@@ -180,11 +184,17 @@ impl Agent {
         lock(&self.refused).messages()
     }
 
-    /// Returns a bounded list of messages about an unreachable container engine and about skipped
-    /// containers.
+    /// Returns a bounded list of messages about an unreachable container engine, skipped containers
+    /// and capped labels.
     #[must_use]
     pub fn container_notices(&self) -> Vec<String> {
         self.container_notices.load().to_vec()
+    }
+
+    /// Returns the checks that are overdue because they wait for a slot.
+    #[must_use]
+    pub fn late_checks(&self) -> Arc<Vec<LateChecks>> {
+        self.late_checks.load_full()
     }
 
     /// Returns a snapshot of the locally registered services and checks.

@@ -17,7 +17,7 @@
 //!   `consul`).
 //! - Two runs of one check never overlap, and a hanging probe does not delay others. Up to
 //!   [`SCRIPTS_RUNNING_MAX`] scripts and [`NETWORK_PROBES_RUNNING_MAX`] network probes run
-//!   concurrently, each with a timeout.
+//!   concurrently, each with a timeout. Files, the API and containers each have reserved slots.
 //!
 //! Terms: each run of a `Probe` yields a `ProbeResult`. The check takes that status once its
 //! `StatusThreshold` of consecutive results is reached. `AdoptedTags` are tags that another client
@@ -85,6 +85,7 @@ pub use self::change_log::CheckStatusChange;
 pub use self::containers::ContainerFeed;
 pub use self::handle::{Agent, LocalViewWatcher};
 pub use self::probe::handler::WatchHandlerRunner;
+pub use self::schedule::LateChecks;
 pub use self::store::import::{import_consul_state, is_first_start};
 
 /// The sources from which the agent accepts script checks.
@@ -100,7 +101,7 @@ pub enum ScriptPolicy {
 }
 
 /// The origin of a service or check definition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DefinitionSource {
     /// A configuration file. A reload removes the definition if the files no longer contain it.
     File,
@@ -108,6 +109,20 @@ pub enum DefinitionSource {
     Http,
     /// The labels of a running container. A file or the API overrides the definition.
     Container,
+}
+
+impl DefinitionSource {
+    pub const ALL: [Self; 3] = [Self::File, Self::Http, Self::Container];
+
+    /// Returns the name that metrics use.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::File => "file",
+            Self::Http => "api",
+            Self::Container => "container",
+        }
+    }
 }
 
 /// The configuration of an agent, fixed at startup.

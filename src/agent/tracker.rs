@@ -13,7 +13,7 @@ use lictor_base::model::time::Now;
 use tokio_util::sync::CancellationToken;
 
 use crate::damping::FlapDamper;
-use crate::schedule::{CheckSchedule, DueRun, ProbeLane};
+use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId};
 use crate::threshold::StatusThreshold;
 use crate::{CheckConcurrency, DefinitionSource, LocalCheck, LocalView};
 
@@ -76,13 +76,15 @@ impl CheckTracker {
         if let Some(run) = self.checks.get_mut(id)
             && Arc::ptr_eq(&run.definition, &check.definition)
         {
+            self.schedule.set_source(id, check.origin);
             return run.record_status(check.status, now);
         }
         self.stop_tracking_check(id);
         match check.definition.probe.timing() {
             Some(timing) => {
                 let lane = ProbeLane::from_probe(&check.definition.probe);
-                self.schedule.insert(id, timing.interval, lane, now);
+                let queue = QueueId { lane, source: check.origin };
+                self.schedule.insert(id, timing.interval, queue, now);
                 // A container has just started, and its server may need a moment to listen.
                 if check.origin == DefinitionSource::Container {
                     self.schedule.start_warmup(id, now);
@@ -242,6 +244,10 @@ impl CheckTracker {
 
     pub(crate) fn critical_since(&self, id: &CheckId) -> Option<Now> {
         self.checks.get(id).and_then(|run| run.critical_since)
+    }
+
+    pub(crate) fn schedule(&self) -> &CheckSchedule {
+        &self.schedule
     }
 
     /// Returns the time of the next TTL expiry or scheduled run.

@@ -200,3 +200,28 @@ async fn invalid_host_name_is_logged_at_registration_and_restart() {
     AgentHarness::start(options()).shutdown().await;
     assert_eq!(count_warnings(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn hung_checks_are_reported_and_do_not_block_another_source() {
+    let (capture, _guard) = LogCapture::start();
+    let count_lines = |text: &str| capture.0.lock().unwrap().matches(text).count();
+    let checks = (0..1_100).map(|number| interval_check(&format!("hang{number}"), 1)).collect();
+    let files = FileDefinitions { checks, ..FileDefinitions::default() };
+    let harness = AgentHarness::start(HarnessOptions { files, ..HarnessOptions::default() });
+    advance_time(Duration::from_secs(10)).await;
+    harness.agent.register_check(interval_check("db", 1)).await.unwrap();
+    advance_time(Duration::from_secs(80)).await;
+    assert!(79 <= harness.prober.run_count("db"));
+    let late: Vec<_> = harness.agent.late_checks().iter().map(ToString::to_string).collect();
+    expect!["Network checks from configuration files run up to 1m29s late (332 waiting), because slow checks hold all 768 slots available to them; `hang315` has been running for 1m29s"].assert_eq(&late.join("\n"));
+    assert_eq!(count_lines("because slow checks"), 2, "one warning per minute");
+
+    harness.agent.reload(FileDefinitions::default()).await.unwrap();
+    harness.wait_until("no check is late", |it| it.agent.late_checks().is_empty()).await;
+    assert_eq!(count_lines("the agent was suspended"), 0);
+    tokio::time::advance(Duration::from_secs(30)).await;
+    harness
+        .wait_until("the stall is logged", |_| count_lines("the agent was suspended") == 1)
+        .await;
+    harness.shutdown().await;
+}

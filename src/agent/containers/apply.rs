@@ -11,8 +11,8 @@ use crate::probe::truncate_output;
 use crate::task::AgentAction;
 use crate::{AgentError, AgentOptions, DefinitionSource, LocalCheck, LocalView, ScriptPolicy};
 
-/// Makes the view's container services match `list`, and returns a message for each container that
-/// is skipped. The services register with `token`.
+/// Makes the view's container services match `list`, and returns a warning for each container that
+/// is skipped, followed by those about labels. The services register with `token`.
 ///
 /// A service that is already registered keeps its ID and the results of its checks. The checks of a
 /// restarted container are reset, because earlier results do not apply to the new process.
@@ -23,7 +23,7 @@ pub(crate) fn apply_containers(
     options: &AgentOptions,
 ) -> Vec<String> {
     remove_stale_definitions(local, list);
-    let mut skipped = Vec::new();
+    let (mut skipped, mut capped) = (Vec::new(), Vec::new());
     for container in &list.containers {
         let before = local.clone();
         if let Err(reason) = register_container(local, container, token, options) {
@@ -35,8 +35,11 @@ pub(crate) fn apply_containers(
                 }
             }
             skipped.push(format!("skipping container `{}`: {reason}", container.name));
+        } else if let Some(warning) = &container.warning {
+            capped.push(format!("container `{}`: {warning}", container.name));
         }
     }
+    skipped.extend(capped);
     skipped
 }
 

@@ -7,7 +7,7 @@ use lictor_base::model::time::Now;
 
 use crate::containers::ContainerRegistration;
 use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent};
-use crate::containers::labels::{LabelContext, build_services};
+use crate::containers::labels::{LabelContext, build_services, capped_timeout_warning};
 use crate::probe::ProbeResult;
 use crate::probe::engine::EngineKind;
 
@@ -199,10 +199,11 @@ impl ContainerRun {
             services => services.map(Into::into),
         };
         let (name, state) = (details.name().to_owned(), details.state_result());
+        let warning = capped_timeout_warning(&details);
         Some(Self {
             stop_signal: details.stop_signal(),
             started_at: details.state.started_at,
-            registration: ContainerRegistration { name, services, state },
+            registration: ContainerRegistration { name, services, state, warning },
         })
     }
 }

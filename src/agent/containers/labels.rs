@@ -8,10 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
-use lictor_base::model::limits::CONTAINER_SERVICES_MAX;
+use lictor_base::model::limits::{CONTAINER_CHECK_TIMEOUT_MAX, CONTAINER_SERVICES_MAX};
 use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::service::CONSUL_SERVICE;
-use lictor_base::model::time::parse_duration;
+use lictor_base::model::time::{GoDuration, parse_duration};
 use serde_json::{Value, json};
 
 use crate::containers::details::{ContainerDetails, PortBinding};
@@ -63,6 +63,18 @@ pub(super) fn build_services(
             .to_owned());
     }
     Ok(services)
+}
+
+/// Returns a warning if a check timeout of the container exceeds the limit.
+pub(super) fn capped_timeout_warning(container: &ContainerDetails) -> Option<String> {
+    let settings = ContainerSettings::read(container);
+    let mut timeouts = settings.0.values().filter_map(|port| port.0.get("check_timeout"));
+    let name = timeouts.find(|value| is_timeout_too_long(value.text))?.name;
+    Some(format!("`{name}` is capped at {}", GoDuration(CONTAINER_CHECK_TIMEOUT_MAX)))
+}
+
+fn is_timeout_too_long(text: &str) -> bool {
+    parse_duration(text).is_ok_and(|timeout| CONTAINER_CHECK_TIMEOUT_MAX < timeout)
 }
 
 /// The `SERVICE_*` settings of a container, by the port that they apply to. `None` is every port.
@@ -334,9 +346,11 @@ impl ServiceSource<'_> {
         } else if target.port() == 0 && !checks.is_empty() {
             return Err("its check needs a port; name one with `SERVICE_<port>_NAME`".to_owned());
         }
+        let timeout_max = GoDuration(CONTAINER_CHECK_TIMEOUT_MAX).to_string();
+        let timeout = self.duration("check_timeout")?;
         let periodic = json!({
             "Interval": self.duration("check_interval")?.unwrap_or(CHECK_INTERVAL_DEFAULT),
-            "Timeout": self.duration("check_timeout")?,
+            "Timeout": timeout.map(|it| if is_timeout_too_long(it) { &timeout_max } else { it }),
             "TLSSkipVerify": settings.is_on("check_tls_skip_verify"),
         });
         extend_objects(&mut checks, &periodic);

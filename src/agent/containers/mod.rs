@@ -10,7 +10,8 @@
 //! - The engine's list decides which containers exist; events only trigger a comparison with it.
 //!   Nothing is stored on disk, and nothing is removed while the engine is unreachable.
 //! - Labels come from images, so they are untrusted. They cannot run a program, aim a check at
-//!   another address, or replace a definition from a file, the API or another container.
+//!   another address, set a long timeout, or replace a definition from a file, the API or another
+//!   container.
 //! - Environment variables can hold secrets, so they never become metadata.
 //!
 //! Only `watcher` does I/O.
@@ -59,6 +60,8 @@ pub(crate) struct ContainerRegistration {
     pub(crate) services: Result<Arc<[ServiceDefinition]>, String>,
     /// The result of those first checks.
     pub(crate) state: ProbeResult,
+    /// A warning about a label whose value is capped.
+    pub(crate) warning: Option<String>,
 }
 
 impl ContainerFeed {

@@ -415,4 +415,17 @@ async fn container_does_not_take_a_persisted_check_at_startup() {
     harness.shutdown().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn long_timeout_is_capped_with_a_notice() {
+    let capped = "container `c1`: `SERVICE_80_CHECK_TIMEOUT` is capped at 1m0s";
+    for (label, seconds, notices) in [("24h", 60, vec![capped]), ("59s", 59, vec![])] {
+        let web = container(&format!("{WEB} SERVICE_80_CHECK_TIMEOUT={label}"));
+        let (harness, _update) = start_agent(&[&web], HarnessOptions::default());
+        let timing = harness.agent.local().checks[&check_id("service:w")].definition.probe.timing();
+        assert_eq!(timing.unwrap().timeout, Duration::from_secs(seconds));
+        assert_eq!(harness.agent.container_notices(), notices);
+        harness.shutdown().await;
+    }
+}
+
 const WEB: &str = "80/tcp>:8080 SERVICE_NAME=web SERVICE_ID=w SERVICE_CHECK_TCP=true";

@@ -6,33 +6,38 @@
 //! run is skipped if the previous one is still in progress. A check can also start with a warm-up,
 //! in which it runs at once and then at growing intervals.
 //!
-//! Checks that spawn a process and checks that probe over the network have separate queues
-//! (`ProbeLane`). Each queue has its own limit in `CheckConcurrency`, so that hung checks of one
-//! kind cannot block the other kind.
+//! Checks that spawn a process and checks that probe over the network have separate limits
+//! (`ProbeLane`), so that hung checks of one kind cannot block the other kind. `lane` shares each
+//! limit between the sources of definitions, and `late` reports the checks that wait too long.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod lane;
+
+mod late;
+
+use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::time::Duration;
 
-use lictor_base::model::definition::Probe;
 use lictor_base::model::limits::CHECK_INTERVAL_MIN_MS;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 
-use crate::CheckConcurrency;
+pub(crate) use self::lane::ProbeLane;
+use self::lane::{LaneQueues, SourceQueue};
+pub(crate) use self::late::LATE_DELAY_MIN;
+pub use self::late::LateChecks;
+use crate::{CheckConcurrency, DefinitionSource};
 
 /// The schedule of all periodic checks.
 #[derive(Debug)]
 pub(crate) struct CheckSchedule {
     seed: u64,
     entries: BTreeMap<CheckId, ScheduleEntry>,
-    /// The queue of checks that spawn a process.
-    scripts: LaneQueue,
-    /// The queue of checks that probe over the network.
-    sockets: LaneQueue,
-    /// For each check that is currently running, the ID of the run and the concurrency limit
-    /// (script or network) that it counts against.
-    running: BTreeMap<CheckId, (RunId, ProbeLane)>,
+    /// The checks that spawn a process.
+    scripts: LaneQueues,
+    /// The checks that probe over the network.
+    sockets: LaneQueues,
+    running: BTreeMap<CheckId, ActiveRun>,
     last_run_id: RunId,
 }
 
@@ -40,44 +45,20 @@ pub(crate) struct CheckSchedule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RunId(u64);
 
-/// The kind of a check run, which selects its queue and concurrency limit: it either spawns a
-/// process or uses the network.
+/// Identifies the queue in which a check waits for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeLane {
-    Script,
-    Socket,
+pub(crate) struct QueueId {
+    pub(crate) lane: ProbeLane,
+    pub(crate) source: DefinitionSource,
 }
 
-impl ProbeLane {
-    /// Returns `Script` if `probe` spawns a process, and `Socket` otherwise.
-    pub(crate) fn from_probe(probe: &Probe) -> Self {
-        if probe.spawns_local_process() { Self::Script } else { Self::Socket }
-    }
-}
-
-/// The scheduled checks of one kind (script or network), and the limit on their concurrent runs.
-#[derive(Debug)]
-struct LaneQueue {
-    /// The checks, ordered by the time of their next run.
-    due: BTreeSet<(Now, CheckId)>,
-    running: usize,
-    running_max: usize,
-}
-
-impl LaneQueue {
-    fn new(running_max: usize) -> Self {
-        Self { due: BTreeSet::new(), running: 0, running_max }
-    }
-
-    fn has_capacity(&self) -> bool {
-        self.running < self.running_max
-    }
-
-    /// Returns when the next check is due, or `None` if the queue is empty or its concurrency limit
-    /// is reached.
-    fn next_deadline(&self) -> Option<Now> {
-        self.due.first().map(|(due, _)| *due).filter(|_| self.has_capacity())
-    }
+/// A run in progress.
+#[derive(Clone, Copy, Debug)]
+struct ActiveRun {
+    id: RunId,
+    /// The queue whose slot the run holds, even if the check is redefined meanwhile.
+    queue: QueueId,
+    started: Now,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +66,7 @@ struct ScheduleEntry {
     interval: Duration,
     /// The time of the next run.
     due: Now,
-    lane: ProbeLane,
+    queue: QueueId,
     /// During the warm-up, the delay that follows the next run.
     warmup_delay: Option<Duration>,
     /// Runs with an ID up to this one started before the check was last redefined, so their results
@@ -107,25 +88,25 @@ impl CheckSchedule {
         Self {
             seed,
             entries: BTreeMap::new(),
-            scripts: LaneQueue::new(running_max.scripts_max),
-            sockets: LaneQueue::new(running_max.sockets_max),
+            scripts: LaneQueues::new(ProbeLane::Script, running_max.scripts_max),
+            sockets: LaneQueues::new(ProbeLane::Socket, running_max.sockets_max),
             running: BTreeMap::new(),
             last_run_id: RunId::default(),
         }
     }
 
     /// Schedules a new or redefined check. Its first run is due within one interval.
-    pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, lane: ProbeLane, now: Now) {
+    pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, queue: QueueId, now: Now) {
         self.remove(id);
         let interval = interval.max(Duration::from_millis(CHECK_INTERVAL_MIN_MS));
         let due = now.after(self.offset_within_interval(id, interval));
-        self.queue_mut(lane).due.insert((due, id.clone()));
+        self.queue_mut(queue).due.insert((due, id.clone()));
         self.entries.insert(
             id.clone(),
             ScheduleEntry {
                 interval,
                 due,
-                lane,
+                queue,
                 warmup_delay: None,
                 last_stale_run: self.last_run_id,
             },
@@ -137,8 +118,8 @@ impl CheckSchedule {
     pub(crate) fn start_warmup(&mut self, id: &CheckId, now: Now) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         entry.warmup_delay = Some(WARMUP_DELAY_MIN);
-        let (before, lane) = (std::mem::replace(&mut entry.due, now), entry.lane);
-        let queue = &mut self.queue_mut(lane).due;
+        let (before, queue) = (std::mem::replace(&mut entry.due, now), entry.queue);
+        let queue = &mut self.queue_mut(queue).due;
         queue.remove(&(before, id.clone()));
         queue.insert((now, id.clone()));
     }
@@ -149,26 +130,35 @@ impl CheckSchedule {
         }
     }
 
+    /// Records which source now defines a check, without changing its next run.
+    pub(crate) fn set_source(&mut self, id: &CheckId, source: DefinitionSource) {
+        let Some(entry) = self.entries.get_mut(id).filter(|it| it.queue.source != source) else {
+            return;
+        };
+        let (before, key) = (entry.queue, (entry.due, id.clone()));
+        entry.queue.source = source;
+        self.queue_mut(before).due.remove(&key);
+        self.queue_mut(QueueId { source, ..before }).due.insert(key);
+    }
+
     /// Unschedules a check. The caller must still call `finish_run` for a run in progress.
     pub(crate) fn remove(&mut self, id: &CheckId) {
         if let Some(entry) = self.entries.remove(id) {
-            self.queue_mut(entry.lane).due.remove(&(entry.due, id.clone()));
+            self.queue_mut(entry.queue).due.remove(&(entry.due, id.clone()));
         }
     }
 
-    /// Returns the runs that are due, most overdue first, within the concurrency limits for script
-    /// checks and for network checks.
+    /// Returns the runs that are due and have a free slot.
     pub(crate) fn start_due_runs(&mut self, now: Now) -> Vec<DueRun> {
         let mut runs = Vec::new();
-        for lane in [ProbeLane::Script, ProbeLane::Socket] {
+        for lane in ProbeLane::ALL {
             self.collect_due_runs(lane, now, &mut runs);
         }
         runs
     }
 
     fn collect_due_runs(&mut self, lane: ProbeLane, now: Now, runs: &mut Vec<DueRun>) {
-        while self.queue_mut(lane).next_deadline().is_some_and(|due| due <= now) {
-            let Some((due, id)) = self.queue_mut(lane).due.pop_first() else { break };
+        while let Some((due, id)) = self.lane_mut(lane).pop_due(now) {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             entry.due = match entry.warmup_delay {
                 Some(delay) => now.after(delay),
@@ -176,14 +166,15 @@ impl CheckSchedule {
             };
             let longer = entry.warmup_delay.map(|delay| delay + delay / 4);
             entry.warmup_delay = longer.filter(|delay| *delay < entry.interval);
-            let next = (entry.due, id.clone());
-            self.queue_mut(lane).due.insert(next);
+            let (next, queue) = ((entry.due, id.clone()), entry.queue);
+            self.queue_mut(queue).due.insert(next);
             if self.running.contains_key(&id) {
                 continue;
             }
             self.last_run_id = RunId(self.last_run_id.0 + 1);
-            self.running.insert(id.clone(), (self.last_run_id, lane));
-            self.queue_mut(lane).running += 1;
+            self.running
+                .insert(id.clone(), ActiveRun { id: self.last_run_id, queue, started: now });
+            self.queue_mut(queue).running += 1;
             runs.push(DueRun { id, run_id: self.last_run_id });
         }
     }
@@ -191,12 +182,12 @@ impl CheckSchedule {
     /// Records that a run has finished. Returns `false` if its result must be discarded because the
     /// check was removed or redefined.
     pub(crate) fn finish_run(&mut self, run: &DueRun) -> bool {
-        let Some((run_id, lane)) = self.running.get(&run.id).copied() else { return false };
-        if run_id != run.run_id {
+        let Some(active) = self.running.get(&run.id).copied() else { return false };
+        if active.id != run.run_id {
             return false;
         }
         self.running.remove(&run.id);
-        let queue = self.queue_mut(lane);
+        let queue = self.queue_mut(active.queue);
         queue.running = queue.running.saturating_sub(1);
         self.entries.get(&run.id).is_some_and(|entry| entry.last_stale_run < run.run_id)
     }
@@ -207,7 +198,18 @@ impl CheckSchedule {
         [self.scripts.next_deadline(), self.sockets.next_deadline()].into_iter().flatten().min()
     }
 
-    fn queue_mut(&mut self, lane: ProbeLane) -> &mut LaneQueue {
+    fn queue_mut(&mut self, queue: QueueId) -> &mut SourceQueue {
+        self.lane_mut(queue.lane).queue_mut(queue.source)
+    }
+
+    fn lane(&self, lane: ProbeLane) -> &LaneQueues {
+        match lane {
+            ProbeLane::Script => &self.scripts,
+            ProbeLane::Socket => &self.sockets,
+        }
+    }
+
+    fn lane_mut(&mut self, lane: ProbeLane) -> &mut LaneQueues {
         match lane {
             ProbeLane::Script => &mut self.scripts,
             ProbeLane::Socket => &mut self.sockets,

@@ -7,8 +7,8 @@ use lictor_base::model::limits::{
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 
-use super::{CheckSchedule, DueRun, ProbeLane};
-use crate::CheckConcurrency;
+use super::{CheckSchedule, DueRun, ProbeLane, QueueId};
+use crate::{CheckConcurrency, DefinitionSource};
 
 fn check_id(text: &str) -> CheckId {
     CheckId::new(text).unwrap()
@@ -39,7 +39,7 @@ fn checks_are_spread_over_their_interval() {
             schedule.insert(
                 &check_id(&format!("service:web-{number}")),
                 seconds(30),
-                ProbeLane::Socket,
+                SOCKET,
                 Now(0),
             );
         }
@@ -59,7 +59,7 @@ fn checks_are_spread_over_their_interval() {
 #[test]
 fn runs_keep_phase_after_late_poll() {
     let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
-    schedule.insert(&check_id("c"), seconds(10), ProbeLane::Socket, Now(500));
+    schedule.insert(&check_id("c"), seconds(10), SOCKET, Now(500));
     let first = schedule.next_deadline().unwrap();
     assert!(Now(500) <= first && first < Now(10_500));
     let late = first.after(seconds(25));
@@ -71,7 +71,7 @@ fn runs_keep_phase_after_late_poll() {
 #[test]
 fn running_check_is_skipped() {
     let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
-    schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(0));
+    schedule.insert(&check_id("c"), seconds(1), SOCKET, Now(0));
     let due = schedule.start_due_runs(Now(1_000));
     assert_eq!(due.len(), 1);
     for now in (2_000..60_000).step_by(500) {
@@ -84,9 +84,9 @@ fn running_check_is_skipped() {
 #[test]
 fn result_of_redefined_check_is_discarded() {
     let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
-    schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(0));
+    schedule.insert(&check_id("c"), seconds(1), SOCKET, Now(0));
     let old = schedule.start_due_runs(Now(1_000)).remove(0);
-    schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(1_000));
+    schedule.insert(&check_id("c"), seconds(1), SOCKET, Now(1_000));
     assert_eq!(schedule.start_due_runs(Now(5_000)), [], "the old run is still in progress");
     assert!(!schedule.finish_run(&old));
     let new = schedule.start_due_runs(Now(7_000)).remove(0);
@@ -98,8 +98,9 @@ fn result_of_redefined_check_is_discarded() {
 
 #[test]
 fn concurrency_is_limited_and_most_overdue_runs_next() {
+    // The reserves of the other sources stay free.
     for (lane, running_max) in
-        [(ProbeLane::Script, SCRIPTS_RUNNING_MAX), (ProbeLane::Socket, NETWORK_PROBES_RUNNING_MAX)]
+        [(SCRIPT, SCRIPTS_RUNNING_MAX / 8 * 7), (SOCKET, NETWORK_PROBES_RUNNING_MAX / 8 * 6)]
     {
         let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
         for number in 0..running_max + 2 {
@@ -118,9 +119,7 @@ fn concurrency_is_limited_and_most_overdue_runs_next() {
 
 #[test]
 fn hung_runs_do_not_block_other_lane() {
-    for (hung, other) in
-        [(ProbeLane::Script, ProbeLane::Socket), (ProbeLane::Socket, ProbeLane::Script)]
-    {
+    for (hung, other) in [(SCRIPT, SOCKET), (SOCKET, SCRIPT)] {
         let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
         for number in 0..PROBES_RUNNING_MAX {
             schedule.insert(&check_id(&format!("hung{number}")), seconds(10), hung, Now(0));
@@ -139,3 +138,62 @@ fn hung_runs_do_not_block_other_lane() {
         assert_eq!(schedule.start_due_runs(Now(30_000)), []);
     }
 }
+
+/// Schedules `count` checks named `{prefix}0` and so on, and starts the runs that have a slot.
+fn start_checks(
+    schedule: &mut CheckSchedule,
+    queue: QueueId,
+    prefix: &str,
+    count: usize,
+) -> Vec<DueRun> {
+    for number in 0..count {
+        schedule.insert(&check_id(&format!("{prefix}{number}")), seconds(1), queue, Now(0));
+    }
+    schedule.start_due_runs(Now(1_000))
+}
+
+#[test]
+fn hung_runs_leave_slots_for_every_other_source() {
+    for (sockets_max, expected) in [(3, [1, 1, 1]), (7, [5, 1, 1]), (1_024, [768, 128, 128])] {
+        let mut sources = DefinitionSource::ALL;
+        for _ in 0..sources.len() {
+            sources.rotate_left(1);
+            let limits = CheckConcurrency { sockets_max, ..CheckConcurrency::MAX };
+            let mut schedule = CheckSchedule::new(3, limits);
+            let started = sources.map(|source| {
+                let queue = QueueId { source, ..SOCKET };
+                start_checks(&mut schedule, queue, source.as_str(), sockets_max).len()
+            });
+            assert_eq!(started, expected, "{sources:?}");
+        }
+    }
+}
+
+#[test]
+fn free_slot_goes_to_the_source_with_the_fewest_runs() {
+    let limits = CheckConcurrency { sockets_max: 9, ..CheckConcurrency::MAX };
+    let mut schedule = CheckSchedule::new(3, limits);
+    let api = QueueId { source: DefinitionSource::Http, ..SOCKET };
+    let first = start_checks(&mut schedule, api, "api", 50);
+    assert_eq!((first.len(), start_checks(&mut schedule, SOCKET, "file", 50).len()), (7, 1));
+    for run in &first {
+        schedule.finish_run(run);
+    }
+    let next = schedule.start_due_runs(Now(1_000));
+    let files = next.iter().filter(|run| run.id.as_str().starts_with("file")).count();
+    assert_eq!((next.len(), files), (7, 3), "each source now has four runs");
+}
+
+#[test]
+fn check_that_changes_its_source_uses_that_reserve() {
+    let limits = CheckConcurrency { sockets_max: 3, ..CheckConcurrency::MAX };
+    let mut schedule = CheckSchedule::new(3, limits);
+    assert_eq!(start_checks(&mut schedule, SOCKET, "hung", 1).len(), 1);
+    assert_eq!(start_checks(&mut schedule, SOCKET, "moved", 1), []);
+    schedule.set_source(&check_id("moved0"), DefinitionSource::Http);
+    assert_eq!(schedule.start_due_runs(Now(1_000)).len(), 1);
+}
+
+const SCRIPT: QueueId = QueueId { lane: ProbeLane::Script, source: DefinitionSource::File };
+
+const SOCKET: QueueId = QueueId { lane: ProbeLane::Socket, source: DefinitionSource::File };

@@ -1,4 +1,4 @@
-//! Keeps the services of containers in the `LocalView`, and reports the containers that are skipped.
+//! Keeps the services of containers in the `LocalView`, and reports the warnings about them.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ impl AgentTask {
     pub(super) async fn refresh_containers(&mut self) {
         let list = self.containers.latest();
         let mut after = self.local.clone();
-        let skipped = apply_containers(&mut after, &list, &self.container_token, &self.options);
-        self.report_skipped_containers(skipped, list.engine_error.clone());
+        let warnings = apply_containers(&mut after, &list, &self.container_token, &self.options);
+        self.report_container_warnings(warnings, list.engine_error.clone());
         let before = self.local.clone();
         if let Err(error) = self.persist_and_publish_view(after, ChangeSource::Container).await {
             tracing::error!(%error, "cannot update the services of containers");
@@ -30,18 +30,18 @@ impl AgentTask {
         }
     }
 
-    /// Logs each newly skipped container, and updates the notices that `lictor status` shows.
-    pub(super) fn report_skipped_containers(
+    /// Logs each new warning, and updates the notices that `lictor status` shows.
+    pub(super) fn report_container_warnings(
         &mut self,
-        skipped: Vec<String>,
+        warnings: Vec<String>,
         engine_error: Option<String>,
     ) {
-        for message in skipped.iter().filter(|it| !self.skipped_containers.contains(*it)) {
+        for message in warnings.iter().filter(|it| !self.container_warnings.contains(*it)) {
             tracing::warn!("{message:.MESSAGE_CHARS_MAX$}");
         }
-        let notices = engine_error.into_iter().chain(skipped.iter().cloned());
+        let notices = engine_error.into_iter().chain(warnings.iter().cloned());
         self.container_notices.store(Arc::new(notices.take(CONTAINER_NOTICES_MAX).collect()));
-        self.skipped_containers = skipped.into_iter().collect();
+        self.container_warnings = warnings.into_iter().collect();
     }
 }
 

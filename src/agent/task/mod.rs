@@ -5,6 +5,8 @@ mod action;
 
 mod containers;
 
+mod late_checks;
+
 mod results;
 
 mod recovery;
@@ -39,6 +41,7 @@ use crate::schedule::DueRun;
 use crate::store::{self, AgentStore, PersistedState};
 use crate::sync::AdoptedTags;
 use crate::sync::task::Generation;
+use crate::task::late_checks::LateCheckReporter;
 use crate::task::recovery::catch_probe_panic;
 use crate::task::results::PublishTo;
 use crate::tracker::CheckTracker;
@@ -91,9 +94,10 @@ pub(crate) struct AgentTask {
     pub(crate) history: ChangeHistory,
     containers: ContainerFeed,
     container_token: String,
-    /// The messages about skipped containers that have been logged.
-    skipped_containers: BTreeSet<String>,
+    /// The warnings about containers that have been logged.
+    container_warnings: BTreeSet<String>,
     pub(crate) container_notices: Arc<ArcSwap<Vec<String>>>,
+    pub(crate) late_checks: LateCheckReporter,
     store: AgentStore,
     /// When to persist the check states. `None` if no write is scheduled.
     states_due: Option<Now>,
@@ -146,7 +150,7 @@ impl AgentTask {
         let list = containers.latest();
         let mut view = restore_local_view(files, &list, persisted, &options, &reader.load())?;
         // Apply the containers again, because their current state replaces the restored one.
-        let skipped = apply_containers(&mut view, &list, &container_token, &options);
+        let warnings = apply_containers(&mut view, &list, &container_token, &options);
         // Delete persisted definitions that could not be restored or that a configuration file now
         // overrides.
         store::apply_writes_blocking(&store.plan_writes(&view, &view)?)?;
@@ -166,8 +170,9 @@ impl AgentTask {
             history: ChangeHistory::default(),
             containers,
             container_token,
-            skipped_containers: BTreeSet::new(),
+            container_warnings: BTreeSet::new(),
             container_notices: Arc::default(),
+            late_checks: LateCheckReporter::default(),
             store,
             states_due: None,
             states_write: None,
@@ -179,7 +184,7 @@ impl AgentTask {
             tasks,
             is_interrupted: false,
         };
-        task.report_skipped_containers(skipped, list.engine_error.clone());
+        task.report_container_warnings(warnings, list.engine_error.clone());
         task.tracker.reconcile_with_local_view(&task.local, now);
         // Expire overdue TTL checks before the view is first published, so that readers never see a
         // persisted status whose TTL ran out while the agent was down.
@@ -204,7 +209,8 @@ impl AgentTask {
         let mut is_open = true;
         loop {
             self.spawn_due_check_runs(&sender, stop);
-            let next = self.next_deadline();
+            self.late_checks.scan_if_due(self.tracker.schedule(), self.clock.now());
+            let (next, next_run) = (self.next_deadline(), self.tracker.schedule().next_deadline());
             tokio::select! {
                 biased;
                 // Poll probe results before API requests: the check schedule bounds the rate of
@@ -225,6 +231,9 @@ impl AgentTask {
                 () = self.clock.sleep_until_deadline(next) => {}
             }
             self.run_due_timers().await;
+            if let Some(due) = next_run {
+                self.late_checks.warn_if_stalled(due, self.clock.now());
+            }
         }
     }
 
@@ -235,6 +244,7 @@ impl AgentTask {
             self.states_due,
             self.tracker.next_deadline(),
             self.log.next_deadline(),
+            self.late_checks.next_deadline(),
         ];
         fixed.into_iter().flatten().min()
     }

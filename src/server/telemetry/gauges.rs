@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use lictor_agent::DefinitionSource;
 use lictor_api::{AgentBackend as _, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::version::CONSUL_VERSION;
@@ -85,6 +86,11 @@ fn set_agent_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) {
     metrics::gauge!("consul.rpc.queries_blocking").set(handle.reader.blocking_query_count() as f64);
     let dropped: usize = handle.log_lines_dropped.iter().map(ErrorCounter::dropped_lines).sum();
     metrics::gauge!("lictor.log.lines_dropped").set(dropped as f64);
+    let late = handle.agent.late_checks();
+    for source in DefinitionSource::ALL {
+        let count: usize = late.iter().filter(|it| it.source == source).map(|it| it.count).sum();
+        metrics::gauge!("lictor.checks.late", "source" => source.as_str()).set(count as f64);
+    }
     process::set_runtime_gauges(handle.reader.load().object_count());
 }
 

@@ -77,6 +77,7 @@ impl StatsCollector<'_> {
         };
         let refused = numbered("refused", self.handle.agent.refused_registrations());
         let containers = numbered("containers", self.handle.agent.container_notices());
+        let late = self.handle.agent.late_checks().iter().map(ToString::to_string).collect();
         let notices = [
             ("catalog", unavailable),
             ("cluster", self.handle.role.operator_warning()),
@@ -86,7 +87,7 @@ impl StatsCollector<'_> {
         ];
         let notices =
             notices.into_iter().filter_map(|(key, message)| Some((key.to_owned(), message?)));
-        notices.chain(refused).chain(containers).collect()
+        notices.chain(refused).chain(containers).chain(numbered("late_checks", late)).collect()
     }
 
     /// Returns the `serf_lan` or `serf_wan` statistics for a gossip pool with the given members.

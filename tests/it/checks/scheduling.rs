@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::target::HttpTarget;
 use super::{dig, register_service, wait_for_check};
-use crate::harness::TestAgent;
+use crate::harness::{TestAgent, wait_until};
 
 #[test]
 fn check_runs_are_spread_over_their_interval() {
@@ -72,4 +72,22 @@ fn hanging_targets_do_not_delay_other_checks() {
         let length = stream.peek(&mut request).unwrap();
         assert!(request[..length].starts_with(b"GET / "), "the request is still pending");
     }
+}
+
+#[test]
+fn checks_without_a_slot_appear_in_notices_and_metrics() {
+    // With 256 open files there are seven slots, of which the API may use five.
+    let agent =
+        TestAgent::dev().with_wrapper(["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"]).start();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", silent.local_addr().unwrap());
+    let checks = vec![json!({ "HTTP": url, "Interval": "1s", "Timeout": "24h" }); 8];
+    let service = json!({ "Name": "web", "Checks": checks });
+    agent.http_ok("PUT", "/v1/agent/service/register", &service.to_string());
+    wait_until("three checks are late", || {
+        let metrics = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
+        metrics.contains("\nlictor_checks_late{source=\"api\"} 3\n")
+    });
+    let notice = "(3 waiting), because slow checks hold all 5 slots";
+    assert!(agent.http_ok("GET", "/v1/agent/self", "").contains(notice));
 }

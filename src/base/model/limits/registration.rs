@@ -1,5 +1,7 @@
 //! Defines the limits for node and service registrations.
 
+use std::time::Duration;
+
 pub const SERVICE_TAGS_MAX: usize = 512;
 
 /// Maximum number of named ports of a service instance.
@@ -30,6 +32,10 @@ pub const META_VALUE_BYTES_MAX: usize = 512;
 
 /// Maximum number of services of one container. A published port range would define one per port.
 pub const CONTAINER_SERVICES_MAX: usize = 128;
+
+/// Maximum timeout of a check from a container's labels, which are untrusted. It bounds how long
+/// one container can delay the checks of the others.
+pub const CONTAINER_CHECK_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum number of notices about containers that an agent reports. The log has all of them.
 pub const CONTAINER_NOTICES_MAX: usize = 10;
