@@ -145,6 +145,19 @@ impl SyncScope {
         self.reregistered.clear();
     }
 
+    /// Selects the checks of `scope` that only the catalog has. The command that removes one may name
+    /// only its service, and becomes obsolete if that service is registered again.
+    pub(crate) fn add_checks_to_remove(
+        &mut self,
+        scope: &Self,
+        entry: &NodeEntry,
+        local: &LocalView,
+    ) {
+        let is_obsolete =
+            |id: &&CheckId| entry.checks.contains_key(*id) && !local.checks.contains_key(*id);
+        self.checks.extend(scope.checks.iter().filter(is_obsolete).cloned());
+    }
+
     pub(crate) fn from_checks(checks: &BTreeSet<CheckId>) -> Self {
         Self { checks: checks.clone(), ..Self::default() }
     }

@@ -288,6 +288,7 @@ impl CatalogSyncer {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.overflow_commands));
             pending.copy_reregistered_services_from(&scope);
+            pending.add_checks_to_remove(&scope, &entry, &local);
             Box::new(SyncBaseline { local, entry, pending })
         });
         (plan, scope)

@@ -87,6 +87,21 @@ async fn comparison_without_leader_does_not_count_as_synced() {
     harness.shutdown().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn check_is_removed_if_its_service_returns_before_its_deregistration_is_synced() {
+    let harness = start_with_web().await;
+    let job = service("job", vec![ttl_check("obsolete", 9_999)]);
+    harness.agent.register_service(job, false).await.unwrap();
+    harness.cluster.has_leader.store(false, Ordering::SeqCst);
+    harness.agent.deregister_service(&service_id("job")).await.unwrap();
+    harness.cluster.has_leader.store(true, Ordering::SeqCst);
+    harness.agent.register_service(service("job", Vec::new()), false).await.unwrap();
+    let elapsed =
+        harness.wait_until("removed", |it| !it.format_catalog().contains("obsolete")).await;
+    assert!(elapsed < seconds(2), "{elapsed:?}");
+    harness.shutdown().await;
+}
+
 async fn start_with_web() -> AgentHarness {
     let services = vec![service("web", vec![ttl_check("c", 9_999)])];
     let files = FileDefinitions { services, ..FileDefinitions::default() };
