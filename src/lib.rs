@@ -59,6 +59,7 @@
 //! | [base](lictor_base) | `model` | shared types: names, numbers, time, limits, nodes, services, checks |
 //! | | `supervise` | catches panics and restarts the task that panicked |
 //! | | `accept` | accepts connections and limits them per client |
+//! | | `network` | opens TCP connections on the system's network or the simulator's |
 //! | | `durable` | replaces small files atomically |
 //! | | `platform` | everything that differs between Linux and macOS: UDP batches, `/proc`, limits |
 //! | | `tls` | certificates and peer verification, with rustls |

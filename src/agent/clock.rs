@@ -1,9 +1,7 @@
-//! Provides the agent's time sources.
+//! Provides the clock of the agent's timers.
 //!
 //! Timers use Tokio's clock, which tests can pause and advance. Wall-clock time is used only for
-//! timestamps that must outlive the process.
-
-use std::time::{SystemTime, UNIX_EPOCH};
+//! timestamps that must outlive the process, and must not be compared with this clock.
 
 use lictor_base::model::time::Now;
 use tokio::time::{Instant, sleep_until};
@@ -23,14 +21,6 @@ impl AgentClock {
 
     pub(crate) fn now(self) -> Now {
         Now::default().after(self.started.elapsed())
-    }
-
-    /// Returns the wall-clock time, for persisted timestamps. It must not be compared with
-    /// [`now`](Self::now).
-    #[expect(clippy::disallowed_methods, reason = "this is the agent's time source")]
-    pub(crate) fn wall_time() -> Now {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Now::default().after(since)
     }
 
     /// Sleeps until `deadline`, or forever if it is `None`.

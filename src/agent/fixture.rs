@@ -352,6 +352,7 @@ impl AgentHarness {
             docker_host: String::new(),
             containers: setup.containers,
             tls: lictor_base::tls::AgentTls::default(),
+            network: lictor_base::network::Network::System,
             check_output_bytes_max: 4096,
             discard_check_output: setup.discard_check_output,
             flap_hold: Duration::ZERO,

@@ -14,6 +14,7 @@ use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::supervise::TaskSupervisor;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -87,7 +88,11 @@ impl Agent {
         proposer: Arc<dyn Proposer>,
         stop: CancellationToken,
     ) -> Result<Self, AgentError> {
-        let prober = Arc::new(NetworkProber::new(&options.docker_host, options.tls.clone()));
+        let prober = Arc::new(NetworkProber::new(
+            &options.docker_host,
+            options.tls.clone(),
+            options.network.clone(),
+        ));
         Self::start_with_prober(prober, options, files, reader, proposer, stop)
     }
 
@@ -146,19 +151,19 @@ impl Agent {
         };
         let (stop_sync, mut component) =
             (stop.clone(), TaskSupervisor::new("synchronisation", &stop));
-        tasks.spawn(async move {
+        tasks.spawn(in_current_sim_process(async move {
             let (sync, leave) = (&mut syncer, &mut leave_receiver);
             while component
                 .run_and_back_off_on_panic(sync::task::run(sync, leave, &stop_sync))
                 .await
             {}
             syncer.progress.send_replace(SyncProgress::STOPPED);
-        });
+        }));
         let mut component = TaskSupervisor::new("checks", &stop);
-        tasks.spawn(async move {
+        tasks.spawn(in_current_sim_process(async move {
             while component.run_and_back_off_on_panic(task.run(&mut receiver, &stop)).await {}
             task.persist_final_check_states().await;
-        });
+        }));
         tasks.close();
         let leave = Arc::new(Mutex::new(Some(leave)));
         Ok(Self {

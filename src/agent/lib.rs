@@ -141,6 +141,8 @@ pub struct AgentOptions {
     pub containers: ContainerFeed,
     /// The agent's certificates, which checks use if `enable_agent_tls_for_checks` is set.
     pub tls: lictor_base::tls::AgentTls,
+    /// The network on which checks open TCP connections.
+    pub network: lictor_base::network::Network,
     /// Maximum size of a check's stored output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
     pub discard_check_output: bool,

@@ -410,6 +410,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         docker_host: String::new(),
         containers: lictor_agent::ContainerFeed::default(),
         tls: lictor_base::tls::AgentTls::default(),
+        network: lictor_base::network::Network::System,
         check_output_bytes_max: 4096,
         discard_check_output: false,
         flap_hold: Duration::ZERO,

@@ -312,6 +312,7 @@ async fn serve_blocking_query(
                 match &mut remote_change {
                     None => acls.changed().await,
                     Some(remote_change) => tokio::select! {
+                        biased;
                         () = acls.changed() => {}
                         () = remote_change => {}
                     },

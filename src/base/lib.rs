@@ -1,5 +1,5 @@
 //! Provides the building blocks of all other crates: core types, task supervision, listeners,
-//! atomic file writes, TLS and platform-specific code.
+//! connections, atomic file writes, TLS and platform-specific code.
 //!
 //! See `src/lib.rs` for a map of all crates and modules.
 
@@ -8,6 +8,8 @@ pub mod model;
 pub mod supervise;
 
 pub mod accept;
+
+pub mod network;
 
 pub mod durable;
 

@@ -2,7 +2,6 @@
 //! agent.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +9,9 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
-use lictor_base::tls::AgentTls;
+use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::{ClusterBinding, ClusterTag};
-use lictor_cluster::raft::{self, DataDir, RaftNode};
+use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_cluster::remote::{CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
@@ -29,6 +28,7 @@ use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::diagnostics::ClusterDiagnostics;
 use crate::server::dns::DnsCatalog;
+use crate::server::host::Host;
 use crate::server::relay::ServerRelay;
 use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_with_restart_on_panic;
@@ -48,8 +48,8 @@ pub(in crate::server) struct CatalogAccess {
     /// The ACL tokens that the agent uses for its own requests.
     pub(in crate::server) tokens: AgentTokenStore,
     pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
-    /// TLS configuration for connections to servers.
-    tls: AgentTls,
+    /// Opens connections to servers.
+    pub(in crate::server) dialer: TcpDialer,
 }
 
 /// The source of this agent's catalog data.
@@ -77,7 +77,7 @@ pub(crate) struct RemoteCatalog {
     /// cluster.
     notice: Arc<ArcSwapOption<String>>,
     /// Keeps the data directory locked while the agent runs.
-    _data_dir_lock: Option<Arc<DataDir>>,
+    _data_dir_lock: Option<DataDir>,
 }
 
 impl CatalogAccess {
@@ -88,52 +88,49 @@ impl CatalogAccess {
         identity: &AgentIdentity,
         data_dir: Option<DataDir>,
         rpc: &RpcEndpoint,
-        seed: u64,
+        host: &dyn Host,
         stop: &CancellationToken,
     ) -> Result<Self, ServerError> {
-        if config.server {
-            let (publisher, reader) = publish::view_channel();
-            let options = settings::build_raft_options(config, identity, data_dir, rpc);
-            let raft = raft::start(options, publisher).await?;
-            return Ok(Self::for_server(config, rpc, (raft, reader), stop));
+        if !config.server {
+            return Ok(Self::for_client_agent(config, identity, data_dir, rpc));
         }
-        let file = data_dir.as_ref().map(|dir| dir.path().join("held"));
-        let storage = (file, data_dir.map(Arc::new));
-        Ok(Self::for_client_agent(config, identity, storage, rpc, seed))
+        let (publisher, reader) = publish::view_channel();
+        let options = settings::build_raft_options(config, identity, data_dir, rpc);
+        let raft = host.start_raft(options, publisher).await?;
+        Ok(Self::for_server(config, rpc, (raft, reader), stop))
     }
 
-    pub(in crate::server) fn for_server(
+    fn for_server(
         config: &Config,
         rpc: &RpcEndpoint,
         (raft, reader): (RaftNode, ViewReader),
         stop: &CancellationToken,
     ) -> Self {
-        let (tokens, tls) = (AgentTokenStore::open(config), rpc.tls.clone());
+        let (tokens, dialer) = (AgentTokenStore::open(config), rpc.dialer.clone());
         let (proposer, transport) = (Arc::new(raft.clone()), Arc::clone(&rpc.transport));
-        let datacenters = DatacenterRouter::new(config, transport, tls.clone(), stop.clone());
+        let datacenters = DatacenterRouter::new(config, transport, dialer.clone(), stop.clone());
         let route = datacenters.route_to_primary_datacenter();
         let primary_cache = route.and_then(|route| {
             build_primary_dc_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc)
         });
         let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
         let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
-        Self { reader, proposer, backend, datacenters, primary_cache, tokens, diagnostics, tls }
+        Self { reader, proposer, backend, datacenters, primary_cache, tokens, diagnostics, dialer }
     }
 
-    /// Creates the catalog cache of a client agent. The cache is persisted to `file`, if given, and
-    /// `data_dir_lock` keeps that file's directory locked.
-    pub(in crate::server) fn for_client_agent(
+    /// Creates the catalog cache of a client agent, which is persisted in `data_dir`.
+    fn for_client_agent(
         config: &Config,
         identity: &AgentIdentity,
-        (file, data_dir_lock): (Option<PathBuf>, Option<Arc<DataDir>>),
+        data_dir: Option<DataDir>,
         rpc: &RpcEndpoint,
-        seed: u64,
     ) -> Self {
-        let (tokens, tls) = (AgentTokenStore::open(config), rpc.tls.clone());
+        let seed = new_rng().u64(..);
+        let (tokens, dialer) = (AgentTokenStore::open(config), rpc.dialer.clone());
         let (route, peers) = (ServerRoute::new(seed), Arc::<ArcSwap<Vec<RaftPeer>>>::default());
         let options = CatalogCacheOptions {
             pinned: vec![ExcerptKey::Node(identity.node.clone())],
-            file,
+            file: data_dir.as_ref().map(|dir| dir.path().join("held")),
             method: RpcMethod::Subscribe,
             now: clock::now(),
         };
@@ -165,7 +162,7 @@ impl CatalogAccess {
             primary_route,
             peers,
             notice: Arc::default(),
-            _data_dir_lock: data_dir_lock,
+            _data_dir_lock: data_dir,
         });
         let proposer = Arc::new(servers);
         let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
@@ -177,7 +174,7 @@ impl CatalogAccess {
             primary_cache,
             tokens,
             diagnostics,
-            tls,
+            dialer,
         }
     }
 
@@ -232,7 +229,7 @@ impl CatalogAccess {
         let CatalogBackend::Remote(remote) = &self.backend else { return None };
         let route = remote.route.clone();
         Some(Arc::new(ServerRelay::new(
-            TcpDialer { tls: self.tls.clone(), bind_addr: Some(config.bind_addr) },
+            self.dialer.clone(),
             route,
             config.settings.leader_hold,
             stop.clone(),

@@ -1,159 +1,195 @@
-//! Runs an agent on a simulated host, with cluster communication and DNS but without the HTTP API
-//! or health checks.
+//! Runs an agent on a simulated host, through the same code as `lictor agent`, and gives the
+//! simulator access to it.
 
+use std::io;
 use std::net::SocketAddr;
+use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use lictor_base::accept::Accept;
 use lictor_base::model::lock::lock;
 use lictor_base::model::member::Member;
-use lictor_base::supervise::in_current_sim_process;
+use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
-use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::{SimDisk, start_on_sim_disk};
+use lictor_cluster::raft::{RaftNode, RaftNodeError, RaftOptions};
 use lictor_cluster::remote::{CatalogCache, ServerRoute};
-use lictor_cluster::rpc::serve_streams;
-use lictor_config::Config;
+use lictor_config::{Config, ConfigSources};
 pub(crate) use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::query::QueryOptions;
 use lictor_dns::responder::{self, DnsTransport, IncomingQuery, QueryDisposition};
 use lictor_state::cluster::Proposer;
-use lictor_state::publish::{self, ViewReader};
+use lictor_state::publish::{ViewPublisher, ViewReader};
+use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::MainLoopRequest;
-use crate::server::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::cluster::{ClusterContext, ClusterRole, ClusterService, RpcEndpoint};
-use crate::server::dns::{DnsServer, DnsSockets};
+use crate::server::api_backend::RunningAgentHandle;
+use crate::server::banner::Banner;
+use crate::server::catalog_access::{CatalogBackend, RemoteCatalog};
+use crate::server::cluster::ClusterRole;
+use crate::server::cluster::sockets::{ClusterSockets, RpcListener};
+use crate::server::dns::DnsSockets;
+use crate::server::host::{Host, ProcessResources};
+use crate::server::http::HttpListener;
 use crate::server::open_files::OpenFileBudget;
-use crate::server::settings::{self, AgentIdentity};
-use crate::server::start::spawn_catalog_tasks;
-use crate::server::{ServerError, identity};
+use crate::server::running::AgentSignals;
+use crate::server::sockets::ServerSockets;
+use crate::server::telemetry::log::LogHandle;
+use crate::server::telemetry::metrics::MetricsRecorder;
+use crate::server::{ServerError, load_config, run_agent};
 use crate::sim::SimHost;
 
 pub(crate) struct FixtureOptions {
-    pub(crate) config: Config,
+    pub(crate) sources: ConfigSources,
     pub(crate) host: SimHost,
     /// The server's simulated disk. `None` for a client agent.
     pub(crate) disk: Option<SimDisk>,
-    pub(crate) seed: u64,
+    /// Cancelling this token acts as SIGTERM.
+    pub(crate) terminate: CancellationToken,
+    /// Is called as soon as the agent serves requests.
+    pub(crate) on_start: Box<dyn Fn(FixtureAgent) + Send + Sync>,
+}
+
+/// Runs an agent until it exits.
+pub(crate) async fn run(options: FixtureOptions) -> Result<ExitCode, ServerError> {
+    let terminate = stream::once(options.terminate.clone().cancelled_owned());
+    let signals = AgentSignals {
+        interrupt: stream::pending().boxed(),
+        terminate: terminate.chain(stream::pending()).boxed(),
+        hangup: stream::pending().boxed(),
+    };
+    let (http, connections) = mpsc::unbounded_channel();
+    let host = SimulatedHost { options, http, connections: Mutex::new(Some(connections)) };
+    let sources = &host.options.sources;
+    run_agent(load_config(sources)?, sources, &host, signals).await
+}
+
+struct SimulatedHost {
+    options: FixtureOptions,
+    http: mpsc::UnboundedSender<DuplexStream>,
+    connections: Mutex<Option<mpsc::UnboundedReceiver<DuplexStream>>>,
+}
+
+impl Host for SimulatedHost {
+    fn network(&self) -> Network {
+        Network::Simulated(Arc::new(self.options.host.clone()))
+    }
+
+    fn bind_sockets(&self, config: &Config, _: &AgentTls) -> Result<ServerSockets, ServerError> {
+        let host = &self.options.host;
+        let rpc_port = config.ports.server.filter(|_| config.server);
+        let cluster = ClusterSockets {
+            rpc: rpc_port.map(|port| RpcListener::Simulated(host.listen(port), port)),
+            lan: config.ports.serf_lan.map(|port| host.bind_gossip_sockets(port)),
+            ..ClusterSockets::default()
+        };
+        let loopback = LoopbackListener(lock(&self.connections).take().unwrap().into());
+        Ok(ServerSockets {
+            http: vec![HttpListener::Simulated(loopback)],
+            dns: DnsSockets::default(),
+            cluster,
+            cluster_bind_error: None,
+            warnings: Vec::new(),
+        })
+    }
+
+    fn set_up_process(
+        &self,
+        config: &Config,
+        _: &Banner<'_>,
+    ) -> Result<ProcessResources, ServerError> {
+        Ok(ProcessResources {
+            log: LogHandle::detached(),
+            metrics: MetricsRecorder::new(config.metric_names.clone()),
+            files: OpenFileBudget::from_limit(OPEN_FILES),
+        })
+    }
+
+    fn start_raft(
+        &self,
+        options: RaftOptions,
+        publisher: ViewPublisher,
+    ) -> BoxFuture<'_, Result<RaftNode, RaftNodeError>> {
+        Box::pin(start_on_sim_disk(self.options.disk.as_ref().unwrap(), options, publisher))
+    }
+
+    fn attach(
+        &self,
+        handle: &Arc<RunningAgentHandle>,
+        backend: &CatalogBackend,
+        _: &CancellationToken,
+        _: &mut JoinSet<()>,
+    ) {
+        let (handle, backend, http) = (Arc::clone(handle), backend.clone(), self.http.clone());
+        (self.options.on_start)(FixtureAgent { handle, backend, http });
+    }
+
+    fn report_ready(&self, _: &Config, _: &Banner<'_>) {}
+}
+
+/// Accepts the HTTP connections of programs on the agent's host, which no network fault affects.
+pub(in crate::server) struct LoopbackListener(
+    tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>,
+);
+
+impl Accept for LoopbackListener {
+    type Stream = DuplexStream;
+    type Peer = ();
+
+    async fn accept_connection(&self) -> io::Result<(DuplexStream, ())> {
+        let stream = self.0.lock().await.recv().await;
+        Ok((stream.expect("the host has a sender"), ()))
+    }
 }
 
 /// A running simulated agent. Clones refer to the same agent.
 #[derive(Clone)]
 pub(crate) struct FixtureAgent {
-    shared: Arc<FixtureAgentInner>,
-}
-
-struct FixtureAgentInner {
-    catalog: CatalogAccess,
-    dns: DnsServer,
-    members: PoolHandle,
-    role: ClusterRole,
-    cluster: Mutex<Option<ClusterService>>,
-    /// Keeps the main loop's request channel open. The fixture never handles the requests.
-    _requests: Mutex<mpsc::Receiver<MainLoopRequest>>,
-    tasks: Mutex<JoinSet<()>>,
-    stop: CancellationToken,
-}
-
-/// Starts a simulated agent, mirroring `start_components`.
-pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgent, ServerError> {
-    let FixtureOptions { config, host, disk, seed } = fixture_options;
-    let mut rng = fastrand::Rng::with_seed(seed);
-    let identity = AgentIdentity {
-        node: identity::resolve_node_name(config.node_name.as_ref())?,
-        id: config.node_id.clone().unwrap_or_default(),
-        is_id_new: false,
-        advertised: host.ip,
-        dns: Vec::new(),
-    };
-    let files = OpenFileBudget::from_limit(OPEN_FILES);
-    let pool = config.ports.serf_lan.map(|port| host.bind_gossip_sockets(port));
-    let sockets = ClusterSockets { lan: pool, ..ClusterSockets::default() };
-    let rpc_port = config.ports.server.filter(|_| config.server);
-    let listener = rpc_port.map(|port| host.listen(port));
-    let ports = (rpc_port, sockets.lan_port());
-    let rpc = RpcEndpoint::with_dialer(host.clone(), host.ip, ports, AgentTls::default());
-    let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
-    let catalog = match &disk {
-        Some(disk) => {
-            let (publisher, reader) = publish::view_channel();
-            let options = settings::build_raft_options(&config, &identity, None, &rpc);
-            let raft = start_on_sim_disk(disk, options, publisher).await?;
-            CatalogAccess::for_server(&config, &rpc, (raft, reader), &stop)
-        }
-        None => {
-            let cache = config.data_dir.as_ref().map(|dir| dir.join("held"));
-            CatalogAccess::for_client_agent(&config, &identity, (cache, None), &rpc, rng.u64(..))
-        }
-    };
-    let tokens = catalog.build_token_resolver(&config, &identity.node);
-    let no_sockets = DnsSockets::default();
-    let (node, dns_catalog) = (&identity.node, catalog.dns_catalog());
-    let dns =
-        DnsServer::start(no_sockets, &config, node, dns_catalog, &tokens, &files, &mut rng).await?;
-    let context =
-        ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
-    if let (Some(listener), Some(raft)) = (listener, catalog.backend.raft()) {
-        let (handler, options) = rpc.build_rpc_server_handler(context, raft, &files, &stop);
-        tasks.spawn(in_current_sim_process(serve_streams(
-            listener,
-            handler,
-            options,
-            stop.clone(),
-        )));
-    }
-    let (sender, requests) = mpsc::channel(1);
-    let cluster =
-        ClusterService::start(context, sockets, rpc, &files, &sender, rng.u64(..)).await?;
-    let members = cluster.lan_pool.clone();
-    spawn_catalog_tasks(&config, node, &catalog, &members, &dns.responder, &stop, &mut tasks);
-    let shared = FixtureAgentInner {
-        catalog,
-        dns,
-        members,
-        role: cluster.role.clone(),
-        cluster: Mutex::new(Some(cluster)),
-        _requests: Mutex::new(requests),
-        tasks: Mutex::new(tasks),
-        stop,
-    };
-    Ok(FixtureAgent { shared: Arc::new(shared) })
+    handle: Arc<RunningAgentHandle>,
+    backend: CatalogBackend,
+    http: mpsc::UnboundedSender<DuplexStream>,
 }
 
 impl FixtureAgent {
     pub(crate) fn reader(&self) -> ViewReader {
-        self.shared.catalog.reader.clone()
+        self.handle.reader.clone()
     }
 
     pub(crate) fn proposer(&self) -> Arc<dyn Proposer> {
-        Arc::clone(&self.shared.catalog.proposer)
+        Arc::clone(&self.handle.proposer)
     }
 
     /// Returns the members of the LAN pool, with this agent first.
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
-        self.shared.members.members()
+        self.handle.members.members()
     }
 
     pub(crate) fn role(&self) -> &ClusterRole {
-        &self.shared.role
+        &self.handle.role
     }
 
     /// Returns the Raft node, or `None` on a client agent.
     pub(crate) fn raft(&self) -> Option<&RaftNode> {
-        self.shared.catalog.backend.raft()
+        self.backend.raft()
     }
 
     /// Returns a client agent's catalog cache and server route, or `None` on a server.
     pub(crate) fn remote_catalog(&self) -> Option<(&CatalogCache, &ServerRoute)> {
-        match &self.shared.catalog.backend {
+        match &self.backend {
             CatalogBackend::Raft(_) => None,
             CatalogBackend::Remote(RemoteCatalog { cache, route, .. }) => Some((cache, route)),
         }
+    }
+
+    /// Opens a connection to the HTTP API. It is closed at once if the agent no longer listens.
+    pub(crate) fn connect_http(&self) -> DuplexStream {
+        let (client, server) = duplex(SOCKET_BUFFER_BYTES);
+        drop(self.http.send(server));
+        client
     }
 
     /// Sends a DNS query to this agent and returns the encoded response.
@@ -165,7 +201,7 @@ impl FixtureAgent {
     /// Sends a raw DNS message to this agent and returns the first response message.
     pub(crate) async fn exchange_dns(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
-        let responder = &self.shared.dns.responder;
+        let responder = &self.handle.responder;
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
         let (disposition, reply) = {
             let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
@@ -182,19 +218,9 @@ impl FixtureAgent {
             QueryDisposition::Ignore => None,
         }
     }
-
-    /// Shuts down gracefully, without notifying the other members.
-    pub(crate) async fn stop(&self) {
-        let cluster = lock(&self.shared.cluster).take();
-        let Some(mut cluster) = cluster else { return };
-        self.shared.stop.cancel();
-        cluster.stop_rpc().await;
-        let mut tasks = std::mem::take(&mut *lock(&self.shared.tasks));
-        while tasks.join_next().await.is_some() {}
-        self.shared.catalog.backend.shutdown().await;
-        cluster.stop_gossip_pools().await;
-    }
 }
 
 /// The simulated open file limit.
 const OPEN_FILES: u64 = 4_096;
+
+const SOCKET_BUFFER_BYTES: usize = 256 * 1024;

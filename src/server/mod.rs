@@ -3,6 +3,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`mod@start`], [`mod@running`] | ordered startup; signal handling, reloads and ordered shutdown |
+//! | [`mod@host`] | the sockets, disk and process that the simulator replaces |
 //! | [`mod@sockets`] | binds every socket |
 //! | [`mod@open_files`] | divides the open file limit among the components |
 //! | [`mod@dns`] | answers DNS queries over UDP and TCP |
@@ -24,6 +25,8 @@
 //! finish), health checks, DNS, and finally Raft, which closes its files.
 
 mod start;
+
+mod host;
 
 mod readiness;
 
@@ -95,12 +98,13 @@ use lictor_base::tls::TlsError;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
 pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
-use lictor_config::{ConfigLoadError, ConfigSources};
+use lictor_config::{ConfigLoadError, ConfigSources, LoadedConfig};
 use lictor_dns::forward;
 
 use crate::server::config_watcher::ConfigWatcher;
 #[doc(hidden)]
 pub use crate::server::dns::serve_single_connection;
+use crate::server::host::{Host, SystemHost};
 #[cfg(test)]
 pub(crate) use crate::server::open_files::OpenFileBudget;
 use crate::server::running::AgentSignals;
@@ -116,8 +120,8 @@ pub use crate::server::telemetry::panics::install_panic_hook;
 /// # Errors
 /// Returns a [`ServerError`] if the agent cannot start. The error has not been printed yet.
 pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
-    let inherited = sockets::InheritedSockets::from_env();
-    let loaded = lictor_config::load(sources)?.reject_disabled_script_checks()?;
+    let host = SystemHost::from_env();
+    let loaded = load_config(sources)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("lictor")
@@ -125,29 +129,8 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
         .map_err(ServerError::Runtime)?;
     let run = || {
         runtime.block_on(async {
-            let mut signals = AgentSignals::install().map_err(ServerError::Runtime)?;
-            // Start watching before readiness is reported, so that a file changed right afterwards
-            // is not missed.
-            let config_watcher = loaded
-                .config
-                .settings
-                .auto_reload
-                .then(|| ConfigWatcher::new(sources.clone(), &loaded.config.tls));
-            let starting = async {
-                let mut loaded = loaded;
-                if enrolment::enrol_at_first_start(&loaded.config).await? {
-                    loaded = lictor_config::load(sources)?.reject_disabled_script_checks()?;
-                }
-                start::start(loaded, sources.clone(), inherited).await
-            };
-            let running = tokio::select! {
-                // A stop signal aborts startup, which can be slow if the Raft log is long. Aborting
-                // is safe, because the data on disk must survive a kill at any moment anyway.
-                biased;
-                () = signals.wait_for_stop_signal() => return Ok(ExitCode::FAILURE),
-                running = Box::pin(starting) => running?,
-            };
-            Ok::<_, ServerError>(Box::pin(running.run_until_stopped(signals, config_watcher)).await)
+            let signals = AgentSignals::install().map_err(ServerError::Runtime)?;
+            run_agent(loaded, sources, &host, signals).await
         })
     };
     let result = catch_unwind(AssertUnwindSafe(run));
@@ -155,6 +138,38 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     // the main thread panicked and the panic hook has logged it.
     runtime.shutdown_background();
     result.unwrap_or_else(|_| Ok(ExitCode::from(PANIC_EXIT_CODE)))
+}
+
+/// Enrols and starts an agent on `host`, and runs it until it is stopped.
+async fn run_agent(
+    mut loaded: LoadedConfig,
+    sources: &ConfigSources,
+    host: &dyn Host,
+    mut signals: AgentSignals,
+) -> Result<ExitCode, ServerError> {
+    // Start watching before readiness is reported, so that a file changed right afterwards is not
+    // missed.
+    let config = &loaded.config;
+    let config_watcher =
+        config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone(), &config.tls));
+    let starting = async {
+        if enrolment::enrol_at_first_start(&loaded.config, host.network()).await? {
+            loaded = load_config(sources)?;
+        }
+        start::start(loaded, sources.clone(), host).await
+    };
+    let running = tokio::select! {
+        // A stop signal aborts startup, which can be slow if the Raft log is long. Aborting is
+        // safe, because the data on disk must survive a kill at any moment anyway.
+        biased;
+        () = signals.wait_for_stop_signal() => return Ok(ExitCode::FAILURE),
+        running = Box::pin(starting) => running?,
+    };
+    Ok(Box::pin(running.run_until_stopped(signals, config_watcher)).await)
+}
+
+fn load_config(sources: &ConfigSources) -> Result<LoadedConfig, ServerError> {
+    Ok(lictor_config::load(sources)?.reject_disabled_script_checks()?)
 }
 
 /// The exit code of a Rust program whose main thread panicked.

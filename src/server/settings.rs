@@ -14,9 +14,10 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::node::{SEGMENT_META_KEY, VERSION_META_KEY};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
-use lictor_base::tls::{AgentTls, ServerCertNames};
+use lictor_base::tls::ServerCertNames;
 use lictor_cluster::leader::RAFT_ID_TAG;
 use lictor_cluster::raft::{DataDir, RaftOptions};
+use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::acl::DefaultPolicy;
 use lictor_state::acl::stored::SecretHash;
@@ -78,7 +79,7 @@ pub(in crate::server) fn build_agent_options(
     config: &Config,
     identity: &AgentIdentity,
     checks_running: CheckConcurrency,
-    tls: &AgentTls,
+    dialer: &TcpDialer,
     seed: u64,
 ) -> AgentOptions {
     let scripts =
@@ -95,7 +96,8 @@ pub(in crate::server) fn build_agent_options(
         script_policy: scripts,
         docker_host: std::env::var("DOCKER_HOST").unwrap_or_default(),
         containers: ContainerFeed::default(),
-        tls: tls.clone(),
+        tls: dialer.tls.clone(),
+        network: dialer.network.clone(),
         check_output_bytes_max: config.check_output_max_size,
         discard_check_output: config.settings.discard_check_output,
         check_update_interval: config.settings.check_update_interval,

@@ -1,6 +1,7 @@
 //! Starts an agent from its configuration, in the order documented in the `server` module.
 
 use std::error::Error as _;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -8,10 +9,11 @@ use lictor_agent::{Agent, AgentOptions, ContainerFeed};
 use lictor_api::ApiServices;
 use lictor_api::router::HttpService;
 use lictor_base::accept::ConnectionLimiter;
-use lictor_base::model::name::NodeName;
+use lictor_base::supervise::process::new_rng;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::{DataDir, RaftNode};
+use lictor_cluster::rpc::TcpDialer;
 use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
 use lictor_state::acl::TokenResolver;
 use lictor_state::cluster::Proposer;
@@ -21,14 +23,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::api_backend::{MainLoopRequest, RunningAgentHandle};
-use crate::server::banner::{self, Banner};
+use crate::server::banner::Banner;
 use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::server::coordinates::CoordinateReporter;
 use crate::server::dns::DnsServer;
-use crate::server::dns::responder::DnsResponder;
 use crate::server::enrolment::{self, CertificateRenewer};
+use crate::server::host::{Host, ProcessResources};
 use crate::server::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
 use crate::server::leading::LeaderLoop;
 use crate::server::open_files::OpenFileBudget;
@@ -37,57 +39,66 @@ use crate::server::readiness::wait_until_ready;
 use crate::server::relay::RelayHandler;
 use crate::server::running::{RunningAgent, ShutdownTokens};
 use crate::server::settings::{self, AgentIdentity};
-use crate::server::sockets::{InheritedSockets, ServerSockets};
+use crate::server::sockets::ServerSockets;
 use crate::server::takeover::ConsulTakeover;
 use crate::server::telemetry::catalog_log::CatalogChangeLogger;
-use crate::server::telemetry::log::{self, LogHandle};
+use crate::server::telemetry::log::LogHandle;
 use crate::server::telemetry::metrics::MetricsRecorder;
 use crate::server::telemetry::{gauges, statsd};
 use crate::server::watches::WatchSet;
-use crate::server::{ServerError, certificates, debug_config, identity, memory};
+use crate::server::{ServerError, certificates, debug_config, identity};
 
 /// Starts an agent and reports that it is ready.
 pub(in crate::server) async fn start(
     LoadedConfig { config, outline, warnings, .. }: LoadedConfig,
     sources: ConfigSources,
-    inherited: InheritedSockets,
+    host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
     let (data_dir, identity) = lock_data_dir_and_load_identity(&config)?;
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
     config.dns_signing.check_keys()?;
-    let sockets = ServerSockets::bind(&config, &tls, inherited)?;
-    let http_addresses = sockets.http_addresses();
+    let sockets = host.bind_sockets(&config, &tls)?;
+    let (http, cluster) = (sockets.http_addresses(), sockets.cluster.addresses.clone());
     let identity = AgentIdentity { dns: sockets.dns_addresses(), ..identity };
-    print_startup_banner(&config, &identity, &http_addresses, &sockets);
-    let warnings = [warnings, sockets.warnings.clone()].concat();
-    let log_level = init_logging(&config, &warnings, sockets.cluster_bind_error.as_ref())?;
-    let ui = config.ui.clone();
-    let starting =
-        start_components(config, (sources, outline), identity, data_dir, (sockets, tls), log_level);
-    let running = Box::pin(starting).await?;
-    banner::print_ready_line(&http_addresses, &running.identity.dns, &ui);
+    let process =
+        host.set_up_process(&config, &build_banner(&config, &identity, &http, &cluster))?;
+    log_startup_warnings(&warnings, &sockets);
+    let prepared =
+        PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process };
+    let running = Box::pin(start_components(prepared, host)).await?;
+    let RunningAgent { config, identity, .. } = &running;
+    host.report_ready(config, &build_banner(config, identity, &http, &cluster));
     Ok(running)
+}
+
+/// An agent that has its configuration and resources, but no running components.
+struct PreparedAgent {
+    config: Config,
+    sources: ConfigSources,
+    outline: ConfigOutline,
+    identity: AgentIdentity,
+    data_dir: Option<DataDir>,
+    sockets: ServerSockets,
+    tls: AgentTls,
+    process: ProcessResources,
 }
 
 /// Starts all components on the bound sockets, then waits until the agent is registered in the
 /// catalog.
 async fn start_components(
-    config: Config,
-    (sources, outline): (ConfigSources, ConfigOutline),
-    identity: AgentIdentity,
-    data_dir: Option<DataDir>,
-    (sockets, tls): (ServerSockets, AgentTls),
-    log_level: LogHandle,
+    PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process }: PreparedAgent,
+    host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
-    let files = OpenFileBudget::raise_and_divide_open_file_limit();
-    let metrics = MetricsRecorder::install(config.metric_names.clone());
+    let ProcessResources { log: log_level, metrics, files } = process;
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let mut rng = create_root_rng();
+    let mut rng = new_rng();
     let credentials = enrolment::load_certificate(&config, &tls)?;
-    let rpc = RpcEndpoint::new(&config, identity.advertised, &sockets.cluster, tls.clone());
-    let (shutdown, seed) = (ShutdownTokens::default(), rng.u64(..));
+    let dialer =
+        TcpDialer { tls: tls.clone(), bind_addr: Some(config.bind_addr), network: host.network() };
+    let rpc = RpcEndpoint::new(dialer, identity.advertised, &sockets.cluster);
+    let shutdown = ShutdownTokens::default();
     let catalog =
-        CatalogAccess::open(&config, &identity, data_dir, &rpc, seed, &shutdown.http).await?;
+        CatalogAccess::open(&config, &identity, data_dir, &rpc, host, &shutdown.http).await?;
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     let identity = recover_node_id(identity, &config, &reader)?;
     let tokens = catalog.build_token_resolver(&config, &identity.node);
@@ -102,7 +113,7 @@ async fn start_components(
     )
     .await?;
     let options =
-        settings::build_agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
+        settings::build_agent_options(&config, &identity, files.checks, &rpc.dialer, rng.u64(..));
     let agent = start_agent(options, &config, &reader, &proposer, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =
@@ -117,10 +128,10 @@ async fn start_components(
     let mut tasks = spawn_maintenance_tasks(&handle, &backend, &tls, &shutdown.http);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
-        tasks.spawn(renewer.run_until_stopped(shutdown.http.clone()));
+        tasks.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
     }
     statsd::spawn_statsd_senders(&config.statsd, &handle, &shutdown.http, &mut tasks);
-    let services = handle.build_api_services(
+    let services = Arc::clone(&handle).build_api_services(
         &rules,
         catalog.build_http_relay(&config, &shutdown.http),
         &shutdown.http,
@@ -128,17 +139,9 @@ async fn start_components(
     let api = build_api_and_enable_relay(&config, &identity, services, &cluster.relay_handler);
     let http_limiter =
         start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
-    let (members, stop) = (&cluster.lan_pool, &shutdown.leader);
-    spawn_catalog_tasks(
-        &config,
-        &identity.node,
-        &catalog,
-        members,
-        &dns.responder,
-        stop,
-        &mut tasks,
-    );
-    wait_until_ready(&config, &agent, &catalog, &identity.node, members).await;
+    spawn_catalog_tasks(context, &cluster.lan_pool, &shutdown.leader, &mut tasks);
+    host.attach(&handle, &backend, &shutdown.http, &mut tasks);
+    wait_until_ready(&config, &agent, &catalog, &identity.node, &cluster.lan_pool).await;
     Ok(RunningAgent {
         watches: WatchSet::start(api, &config.watches),
         sources,
@@ -192,8 +195,7 @@ fn build_agent_handle(
     })
 }
 
-/// Spawns the background tasks for metrics, user events, member history, memory release and
-/// certificate expiry.
+/// Spawns the background tasks for metrics, user events, member history and certificate expiry.
 fn spawn_maintenance_tasks(
     handle: &RunningAgentHandle,
     backend: &CatalogBackend,
@@ -201,10 +203,6 @@ fn spawn_maintenance_tasks(
     stop: &CancellationToken,
 ) -> JoinSet<()> {
     let (mut tasks, metrics, tls) = (JoinSet::new(), handle.metrics.clone(), tls.clone());
-    let dumped = metrics.clone();
-    spawn_with_restart_on_panic("dump of metrics", stop, &mut tasks, move |stop| {
-        dumped.clone().dump_on_signal(stop)
-    });
     gauges::spawn_log_age_sampler(backend, stop, &mut tasks);
     handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
     spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| {
@@ -215,7 +213,6 @@ fn spawn_maintenance_tasks(
     spawn_with_restart_on_panic("history of members", stop, &mut tasks, move |stop| {
         Arc::clone(&diagnostics).record_member_changes(node.clone(), members.clone(), stop)
     });
-    spawn_with_restart_on_panic("memory", stop, &mut tasks, memory::release_memory_periodically);
     spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
         certificates::monitor_certificate_expiry(tls.clone(), stop)
     });
@@ -224,15 +221,13 @@ fn spawn_maintenance_tasks(
 
 /// Spawns the background tasks that read or write the catalog, such as the leader loop. The local
 /// agent's service sync and the HTTP API are started separately.
-pub(in crate::server) fn spawn_catalog_tasks(
-    config: &Config,
-    node: &NodeName,
-    catalog: &CatalogAccess,
+fn spawn_catalog_tasks(
+    ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
     members: &PoolHandle,
-    responder: &Arc<DnsResponder>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
+    let (node, responder) = (&identity.node, &dns.responder);
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     if !config.settings.disable_coordinates {
         let reporter = CoordinateReporter {
@@ -316,19 +311,13 @@ fn build_leader_loop(
     }
 }
 
-/// Creates the RNG that seeds all other RNGs in the process.
-#[expect(clippy::disallowed_methods, reason = "this is the root source of randomness")]
-fn create_root_rng() -> fastrand::Rng {
-    fastrand::Rng::new()
-}
-
-fn print_startup_banner(
-    config: &Config,
-    identity: &AgentIdentity,
-    http: &[String],
-    sockets: &ServerSockets,
-) {
-    banner::print_banner(&Banner {
+fn build_banner<'a>(
+    config: &'a Config,
+    identity: &'a AgentIdentity,
+    http: &'a [String],
+    cluster: &'a [SocketAddr],
+) -> Banner<'a> {
+    Banner {
         node: &identity.node,
         node_id: &identity.id,
         datacenter: &config.datacenter,
@@ -337,8 +326,8 @@ fn print_startup_banner(
         advertised: identity.advertised,
         http,
         dns: &identity.dns,
-        cluster: &sockets.cluster.addresses,
-    });
+        cluster,
+    }
 }
 
 /// Builds the API router and starts serving the requests that other agents relay to it.
@@ -371,30 +360,25 @@ fn start_http(
     ));
     let context = HttpServerContext::new(api, &http_limiter, config.http.header_bytes_max, stop);
     for listener in listeners {
-        tasks.spawn(listener.serve(context.clone(), dns.dns_over_https_service()));
+        tasks.spawn(in_current_sim_process(
+            listener.serve(context.clone(), dns.dns_over_https_service()),
+        ));
     }
     http_limiter
 }
 
-/// Initializes logging, then logs the configuration warnings and any failure to bind the cluster
-/// ports.
-fn init_logging(
-    config: &Config,
-    warnings: &[String],
-    cluster_error: Option<&ServerError>,
-) -> Result<LogHandle, ServerError> {
-    let handle = log::start(&config.log).map_err(ServerError::File)?;
-    for warning in warnings {
+/// Logs the configuration's warnings, and the sockets that could not be bound.
+fn log_startup_warnings(config_warnings: &[String], sockets: &ServerSockets) {
+    for warning in config_warnings.iter().chain(&sockets.warnings) {
         tracing::warn!("{warning}");
     }
-    if let Some(error) = cluster_error {
+    if let Some(error) = &sockets.cluster_bind_error {
         let reason = error.source().map(ToString::to_string);
         tracing::warn!(
             reason,
             "{error}: this server runs standalone, and no other agent can join it"
         );
     }
-    Ok(handle)
 }
 
 /// Locks the data directory, then determines the node's name, ID and address. Locking first ensures

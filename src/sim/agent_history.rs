@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::FIRST_EXCERPT_TIMEOUT;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
@@ -90,12 +89,8 @@ impl AgentHistory {
                 by_instance[&write.instance].iter().any(|other| other.may_apply_after(write));
             // An agent must see its own write once it has acknowledged it. There are two
             // exceptions: an earlier write with an unknown outcome may have overwritten it, or a
-            // client agent that lost its servers stopped waiting after `FIRST_EXCERPT_TIMEOUT`.
-            if is_acknowledged
-                && !write.is_visible
-                && !is_covered
-                && elapsed < FIRST_EXCERPT_TIMEOUT
-            {
+            // server that lost the leader stopped waiting after `LEADER_HOLD`.
+            if is_acknowledged && !write.is_visible && !is_covered && elapsed < LEADER_HOLD {
                 violations.push(format!("an agent does not see its own write: {write}"));
             }
         }

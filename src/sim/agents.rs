@@ -2,21 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
-use lictor_base::model::name::NodeName;
-use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::remote::{CatalogCache, ServerRoute};
 use lictor_state::cluster::Proposer;
 use tempfile::TempDir;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
-use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
-use crate::sim::network::SimHost;
-use crate::sim::servers::{SimServers, agent_config, create_temp_dir};
+use crate::sim::process::{AgentHandle, AgentProcess, Machine, ProcessControl};
+use crate::sim::servers::{SimServers, create_temp_dir};
+use crate::sim::site::Identity;
 
 /// The simulated client agents `a1`, `a2`, …. Clones share the same state.
 #[derive(Clone)]
@@ -27,46 +24,32 @@ pub(super) struct SimAgents {
 }
 
 struct SimAgentsState {
-    started: BTreeMap<u8, StartedAgent>,
-    tasks: JoinSet<()>,
+    /// The latest process of each agent.
+    processes: BTreeMap<u8, AgentProcess>,
     /// The third octet of the IP address of each agent that was moved to a new address.
     subnets: BTreeMap<u8, u8>,
+    /// How often each agent has lost its data directory.
+    wipes: BTreeMap<u8, u64>,
     rng: Rng,
-    /// Contains the agents' data directories, which store their caches and known peers.
+    /// Contains the agents' data directories.
     dir: TempDir,
-}
-
-/// A client agent that is starting or running.
-struct StartedAgent {
-    process: SimProcess,
-    host: SimHost,
-    ended: CancellationToken,
-    /// `None` until startup completes.
-    agent: Option<SimAgent>,
 }
 
 /// A handle to a running client agent.
 #[derive(Clone)]
 pub(super) struct SimAgent {
-    pub(super) running: FixtureAgent,
+    pub(super) handle: AgentHandle,
     pub(super) cache: CatalogCache,
     /// Selects the server that receives the agent's RPCs.
     pub(super) route: ServerRoute,
     pub(super) proposer: Arc<dyn Proposer>,
-    pub(super) process: SimProcess,
-    /// Cancelled when a graceful shutdown is requested.
-    stopping: CancellationToken,
-    /// Cancelled when the agent has exited.
-    ended: CancellationToken,
 }
 
-impl SimAgent {
-    /// Runs `work` in the agent's process. Returns `None` if the agent exits first.
-    pub(super) async fn run_in_process<T>(
-        &self,
-        work: impl Future<Output = T> + Send,
-    ) -> Option<T> {
-        self.ended.run_until_cancelled(self.process.run(work)).await
+impl Deref for SimAgent {
+    type Target = AgentHandle;
+
+    fn deref(&self) -> &AgentHandle {
+        &self.handle
     }
 }
 
@@ -74,9 +57,9 @@ impl SimAgents {
     /// Creates `count` client agents without starting them.
     pub(super) fn new(servers: &SimServers, count: u8, seed: u64) -> Self {
         let state = SimAgentsState {
-            started: BTreeMap::new(),
-            tasks: JoinSet::new(),
+            processes: BTreeMap::new(),
             subnets: BTreeMap::new(),
+            wipes: BTreeMap::new(),
             rng: Rng::with_seed(seed),
             dir: create_temp_dir(),
         };
@@ -93,93 +76,55 @@ impl SimAgents {
 
     /// Returns the agent, or `None` if it is not running.
     pub(super) fn agent(&self, number: u8) -> Option<SimAgent> {
-        lock(&self.state).started.get(&number)?.agent.clone()
+        let handle = lock(&self.state).processes.get(&number)?.handle()?;
+        let (cache, route) = handle.agent.remote_catalog()?;
+        let (cache, route, proposer) = (cache.clone(), route.clone(), handle.agent.proposer());
+        Some(SimAgent { handle, cache, route, proposer })
     }
 
-    /// Starts an agent from its existing data directory. Does nothing if it is already running.
-    pub(super) fn start(&self, number: u8) {
+    /// Returns the agent's process, unless it has ended.
+    pub(super) fn process(&self, number: u8) -> Option<Arc<ProcessControl>> {
+        lock(&self.state).process(number)
+    }
+
+    /// Starts an agent from its existing data directory. Returns `None` if it is already running.
+    pub(super) fn start(&self, number: u8) -> Option<Arc<ProcessControl>> {
         let state = &mut *lock(&self.state);
-        if state.started.contains_key(&number) {
-            return;
+        if state.process(number).is_some() {
+            return None;
         }
-        let node = agent_node_name(number);
-        let process = SimProcess::new(node.as_str(), state.rng.u64(..), self.servers.start_time);
-        let (host, ended) =
-            (self.servers.net.attach_process(state.ip(number)), CancellationToken::new());
-        let data_dir = state.dir.path().join(node.as_str());
-        fs_err::create_dir_all(&data_dir).unwrap();
-        let mut config = agent_config(node, format!("a{number:07}-0000-4000-8000-000000000000"));
-        config.data_dir = Some(data_dir);
-        config.dns_primary.zones = self.servers.primary_config().zones;
-        config.join.retry_join = self.servers.retry_join_addresses();
-        let seed = state.rng.u64(..);
-        let machine = FixtureOptions { config, host: host.clone(), disk: None, seed };
-        let starting = process.run(fixture::start(machine));
-        let (agents, until) = (self.clone(), ended.clone());
-        state.started.insert(number, StartedAgent { process, host, ended, agent: None });
-        state.tasks.spawn(async move {
-            if let Some(running) = until.run_until_cancelled(starting).await {
-                agents.record_startup_complete(number, running.unwrap());
-            }
-        });
-    }
-
-    fn record_startup_complete(&self, number: u8, running: FixtureAgent) {
-        let mut state = lock(&self.state);
-        let Some(started) = state.started.get_mut(&number) else { return };
-        let (cache, route) =
-            running.remote_catalog().map(|(cache, route)| (cache.clone(), route.clone())).unwrap();
-        started.agent = Some(SimAgent {
-            cache,
-            route,
-            proposer: running.proposer(),
-            running,
-            process: started.process.clone(),
-            stopping: CancellationToken::new(),
-            ended: started.ended.clone(),
-        });
-    }
-
-    /// Shuts down a running agent gracefully, so that it persists its cache.
-    pub(super) fn stop(&self, number: u8) {
-        let Some(agent) = self.agent(number).filter(|agent| !agent.stopping.is_cancelled()) else {
-            return;
-        };
-        agent.stopping.cancel();
-        let agents = self.clone();
-        lock(&self.state).tasks.spawn(async move {
-            if agent.run_in_process(agent.running.stop()).await.is_some() {
-                agents.kill(number);
-            }
-        });
-    }
-
-    /// Ensures that an agent is running: resumes it if it is suspended, and restarts it if it has
-    /// exited or is shutting down.
-    pub(super) async fn ensure_running(&self, number: u8) {
-        while let Some(agent) = self.agent(number) {
-            agent.process.resume();
-            if !agent.stopping.is_cancelled() {
-                return;
-            }
-            agent.ended.cancelled().await;
-        }
-        self.start(number);
+        let (name, ip) = (format!("a{number}"), state.ip(number));
+        let data_dir_id = state.wipes.get(&number).unwrap_or(&0) * 100 + u64::from(number);
+        let data_dir = state.dir.path().join(data_dir_id.to_string());
+        let identity =
+            Identity { name: &name, is_server: false, ip, data_dir: &data_dir, data_dir_id };
+        let service = format!(r#"service {{ name = "{}" }}"#, file_service_name(number));
+        let config = self.servers.site().config(&identity) + &service;
+        let host = self.servers.net.attach_process(ip);
+        let machine = Machine { name, host, data_dir, disk: None, config };
+        let process = AgentProcess::start(machine, state.rng.u64(..), self.servers.start_time);
+        state.processes.insert(number, process);
+        state.process(number)
     }
 
     /// Kills an agent immediately, if it is running.
     pub(super) fn kill(&self, number: u8) {
-        let started = lock(&self.state).started.remove(&number);
-        let Some(StartedAgent { process, host, ended, .. }) = started else { return };
-        process.kill();
-        host.close_all_sockets();
-        ended.cancel();
+        let process = lock(&self.state).processes.remove(&number);
+        process.inspect(|process| process.control().kill());
+    }
+
+    /// Erases a stopped agent's data directory. Does nothing if it is running.
+    pub(super) fn wipe_disk(&self, number: u8) {
+        let mut state = lock(&self.state);
+        if state.process(number).is_none() {
+            *state.wipes.entry(number).or_default() += 1;
+        }
     }
 
     /// Assigns a new IP address to a stopped agent. Does nothing if it is running.
     pub(super) fn assign_new_ip(&self, number: u8) {
         let mut state = lock(&self.state);
-        if !state.started.contains_key(&number) {
+        if state.process(number).is_none() {
             self.servers.net.remove_host(state.ip(number));
             *state.subnets.entry(number).or_default() += 1;
         }
@@ -191,8 +136,13 @@ impl SimAgentsState {
         let subnet = self.subnets.get(&number).copied().unwrap_or_default();
         IpAddr::from([10, 1, subnet, number])
     }
+
+    fn process(&self, number: u8) -> Option<Arc<ProcessControl>> {
+        self.processes.get(&number).map(AgentProcess::control).filter(|it| !it.has_ended()).cloned()
+    }
 }
 
-pub(super) fn agent_node_name(number: u8) -> NodeName {
-    NodeName::new(&format!("a{number}")).unwrap()
+/// Returns the name of the service in a client agent's configuration. It has no checks.
+pub(super) fn file_service_name(agent: u8) -> String {
+    format!("on-a{agent}")
 }

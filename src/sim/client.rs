@@ -175,7 +175,7 @@ impl KvClient {
         let operation = ClientOperation {
             client: self.number,
             server: number,
-            server_started: server.started.saturating_duration_since(self.recorder.started),
+            server_started: server.control.started.saturating_duration_since(self.recorder.started),
             started,
             ended,
             kind,

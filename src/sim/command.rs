@@ -1,10 +1,11 @@
 //! Implements the `cargo sim` command: runs seeds or a script file, and reports the results.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::ops::Range;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{available_parallelism, scope};
 use std::time::Duration;
 
@@ -34,11 +35,14 @@ Runs servers and agents with faults on virtual time, and checks what their clien
     cargo sim                     runs 25 seeds
     cargo sim -- --seeds 10000    runs this many seeds
     cargo sim -- --seeds 100..200 runs this range, excluding its end
+    cargo sim -- --seeds 99 --first  stops at the first failure, without shrinking its script
+    cargo sim -- --seeds 99 --all    prints one line for each failure, and continues
+    cargo sim -- --shrink 17      prints a shorter script that fails like this seed
     cargo sim -- --seed 17        runs one seed, and prints its script
     cargo sim -- FILE             runs a script, and prints what the clients did
     cargo sim -- FILE --log       also prints the logs of servers and agents
 
-An optimised build is ten times as fast: CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim -- --seeds 10000
+An optimized build is several times as fast: cargo sim-release -- --seeds 10000
 ";
 
 /// Runs the simulator with the given command-line arguments and returns its report.
@@ -47,11 +51,11 @@ An optimised build is ten times as fast: CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim
 /// Returns a description of the failure and how to reproduce it.
 pub(super) fn run_command(arguments: &[&str]) -> Result<String, String> {
     match arguments {
-        [] => run_seeds(0..scaled(SHORT_SEED_COUNT, DEFAULT_SEED_COUNT)),
-        ["--seeds", seeds] => {
-            let (first, end) = seeds.split_once("..").unwrap_or(("0", seeds));
-            run_seeds(parse_number(first)?..parse_number(end)?)
-        }
+        [] => run_seeds(0..scaled(SHORT_SEED_COUNT, DEFAULT_SEED_COUNT), OnFailure::Shrink),
+        ["--seeds", seeds] => run_seeds(parse_seeds(seeds)?, OnFailure::Shrink),
+        ["--seeds", seeds, "--first"] => run_seeds(parse_seeds(seeds)?, OnFailure::Stop),
+        ["--seeds", seeds, "--all"] => run_seeds(parse_seeds(seeds)?, OnFailure::Continue),
+        ["--shrink", seed] => Err(describe_shrunk_script(&generate_script(parse_number(seed)?))),
         ["--seed", seed] => {
             let script = generate_script(parse_number(seed)?);
             let with_script = |result| format!("{script}\n{result}");
@@ -71,6 +75,11 @@ pub(super) fn run_command(arguments: &[&str]) -> Result<String, String> {
         }
         _ => Err(HELP.to_owned()),
     }
+}
+
+fn parse_seeds(seeds: &str) -> Result<Range<u64>, String> {
+    let (first, end) = seeds.split_once("..").unwrap_or(("0", seeds));
+    Ok(parse_number(first)?..parse_number(end)?)
 }
 
 fn parse_number(number: &str) -> Result<u64, String> {
@@ -97,6 +106,7 @@ struct RunTotals {
     acknowledged: usize,
     agents: usize,
     agent_answers: usize,
+    api_operations: usize,
     claimed_names: usize,
     dns_answers: usize,
     terms: u64,
@@ -113,6 +123,7 @@ impl RunTotals {
         self.acknowledged += results.filter(|result| written(result)).count();
         self.agents += usize::from(script.agents);
         self.agent_answers += report.agent_history.reads.len();
+        self.api_operations += report.api_operations.len();
         self.claimed_names += report.claims.0.len();
         self.dns_answers += report.dns_answers;
         self.terms += report.terms;
@@ -131,6 +142,9 @@ impl RunTotals {
         let _ = write!(text, "; {} DNS answers checked", self.dns_answers);
         if 0 < self.agents {
             let _ = write!(text, "; {} agents gave {} answers", self.agents, self.agent_answers);
+        }
+        if 0 < self.api_operations {
+            let _ = write!(text, "; {} operations of applications", self.api_operations);
         }
         if 0 < self.claimed_names {
             let _ = write!(text, "; updates claimed {} names", self.claimed_names);
@@ -161,27 +175,37 @@ fn run_script(script: &SimScript) -> Result<String, String> {
     Err(format!("{text}\n{}\n", report.violations.join("\n")))
 }
 
-/// Runs seeds in parallel on all CPUs, stopping at the first failure.
-fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
-    let started = Instant::now();
-    let (next, has_failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
-    let (totals, failed) = (Mutex::new(RunTotals::default()), Mutex::new(Ok(())));
+/// What `run_seeds` does after a seed has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnFailure {
+    /// Stops, and searches for a shorter script that also fails.
+    Shrink,
+    Stop,
+    Continue,
+}
+
+/// Runs seeds in parallel on all CPUs.
+fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String> {
+    let (started, next) = (Instant::now(), AtomicU64::new(seeds.start));
+    let (totals, failures) = (Mutex::new(RunTotals::default()), Mutex::new(BTreeMap::new()));
+    // Progress output is only informational, so write errors are ignored.
+    let print_progress = |text: String| drop(std::io::stderr().write_all(text.as_bytes()));
     let work = || {
-        while !has_failed.load(Ordering::Relaxed) {
+        while on_failure == OnFailure::Continue || lock(&failures).is_empty() {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seeds.end <= seed {
                 return;
             }
             let script = generate_script(seed);
             let report = run_catching_panics(&script);
-            if !report.violations.is_empty() && !has_failed.swap(true, Ordering::Relaxed) {
-                *lock(&failed) = Err(describe_failure(&script, &report));
+            if let Some(violation) = report.violations.first() {
+                print_progress(format!("seed {seed}: {violation}\n"));
+                lock(&failures).insert(seed, report.violations.join("\n"));
             }
             let mut totals = lock(&totals);
             totals.add(&script, &report);
             if totals.runs % PROGRESS_EVERY == 0 {
-                // Progress output is only informational, so write errors are ignored.
-                let _ = write!(std::io::stderr(), "{}", totals.summary(started.elapsed()));
+                print_progress(totals.summary(started.elapsed()));
             }
         }
     };
@@ -190,22 +214,23 @@ fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
             threads.spawn(work);
         }
     });
-    let totals = lock(&totals).summary(started.elapsed());
-    let failed = std::mem::replace(&mut *lock(&failed), Ok(()));
-    failed.map(|()| totals.clone()).map_err(|error| format!("{totals}\n{error}"))
+    let (totals, failures) = (lock(&totals).summary(started.elapsed()), lock(&failures));
+    let Some((seed, violations)) = failures.first_key_value() else { return Ok(totals) };
+    let details = match on_failure {
+        OnFailure::Shrink => describe_shrunk_script(&generate_script(*seed)),
+        OnFailure::Stop => String::new(),
+        OnFailure::Continue => format!("{} seeds fail in all\n", failures.len()),
+    };
+    Err(format!("{totals}\nseed {seed} fails:\n{violations}\n\n{details}"))
 }
 
-/// Describes a failed run, including a minimized version of its fault script that still fails.
-fn describe_failure(script: &SimScript, report: &RunReport) -> String {
+/// Returns a minimized version of a failing script, with its violations.
+fn describe_shrunk_script(script: &SimScript) -> String {
     let shortest = minimize_failing_script(script, |script| {
         !run_catching_panics(script).violations.is_empty()
     });
-    let violations = report.violations.join("\n");
-    let shrunk_violations = run_catching_panics(&shortest).violations.join("\n");
-    format!(
-        "seed {} fails:\n{violations}\n\nThis script fails too; `cargo sim -- FILE` runs it:\n\n{shortest}\n{shrunk_violations}\n",
-        script.seed
-    )
+    let violations = run_catching_panics(&shortest).violations.join("\n");
+    format!("This script fails too; `cargo sim -- FILE` runs it:\n\n{shortest}\n{violations}\n")
 }
 
 /// Number of runs between progress lines.

@@ -2,24 +2,21 @@
 //! fault.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::RData;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::name::KvKey;
-use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
-use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::remote::PrefetchState;
-use lictor_state::catalog::command::KvSet;
-use lictor_state::catalog::{Command, View};
+use lictor_state::catalog::View;
+use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::server::fixture::FixtureAgent;
 use crate::sim::agent_history::find_cache_differences;
 use crate::sim::client::{CHECKER_CLIENT, KvRequestKind};
+use crate::sim::process::AgentHandle;
 use crate::sim::simulation::{Simulation, current_leader};
 use crate::sim::updater::NameClaims;
 
@@ -44,11 +41,12 @@ impl Simulation {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        for (name, agent, process) in self.running_agents() {
-            let (servers, key) = (agent.proposer(), KvKey::new("whole").unwrap());
-            let set = KvSet { key, value: name.clone().into(), flags: 0, cas: None };
-            let write = || servers.propose(&Principal::Agent, Command::KvSet(set.clone()));
-            while !matches!(timeout_at(deadline, process.run(write())).await, Ok(Ok(_))) {
+        for agent in self.agents.numbers().filter_map(|number| self.agents.agent(number)) {
+            let name = agent.name();
+            while !matches!(
+                timeout_at(deadline, agent.put("/v1/kv/whole", &json!(name))).await,
+                Ok(Some(_))
+            ) {
                 if deadline <= Instant::now() {
                     return Err(timeout_message(&format!("no write through {name}")));
                 }
@@ -121,14 +119,16 @@ impl Simulation {
         services: &[&str],
         deadline: Instant,
     ) -> Result<(), String> {
-        for (name, agent, process) in self.running_agents() {
+        for handle in self.hosts().running() {
+            let name = handle.name();
             for service in services {
                 loop {
-                    let query = process.run(query_srv_targets(&agent, service));
-                    let actual = timeout_at(deadline, query).await;
-                    let expected = current_leader(&self.servers)
-                        .map(|leader| healthy_nodes(&self.servers.reader(leader).load(), service));
-                    if actual.as_ref().ok() == expected.as_ref() {
+                    let query = resolve_addresses(&handle, service);
+                    let actual = timeout_at(deadline, query).await.ok().flatten();
+                    let expected = current_leader(&self.servers).map(|leader| {
+                        healthy_addresses(&self.servers.reader(leader).load(), service)
+                    });
+                    if actual.is_some() && actual == expected {
                         break;
                     }
                     if deadline <= Instant::now() {
@@ -151,9 +151,12 @@ impl Simulation {
         claims: &NameClaims,
         deadline: Instant,
     ) -> Result<(), String> {
-        for (name, agent, process) in self.running_agents() {
-            while let Some(difference) =
-                process.run(claims.find_name_with_wrong_address(&agent)).await
+        for handle in self.hosts().running() {
+            let name = handle.name();
+            while let Some(difference) = handle
+                .run_in_process(claims.find_name_with_wrong_address(&handle.agent))
+                .await
+                .flatten()
             {
                 if deadline <= Instant::now() {
                     return Err(timeout_message(&format!(
@@ -166,31 +169,16 @@ impl Simulation {
         Ok(())
     }
 
-    /// Returns all running servers and client agents, with their names and processes.
-    fn running_agents(&self) -> Vec<(String, FixtureAgent, SimProcess)> {
-        let servers = self.server_numbers.iter().filter_map(|number| {
-            let server = self.servers.server(*number)?;
-            Some((format!("n{number}"), server.agent, server.process))
-        });
-        let agents = self.agents.numbers().filter_map(|number| {
-            let agent = self.agents.agent(number)?;
-            Some((format!("a{number}"), agent.running, agent.process))
-        });
-        servers.chain(agents).collect()
-    }
-
     /// Describes an agent that is not running or that another agent does not see as alive, if any.
     fn find_member_not_alive(&self) -> Option<String> {
-        let agents = self.running_agents();
-        let expected = self.server_numbers.iter().map(|number| format!("n{number}"));
-        let expected = expected.chain(self.agents.numbers().map(|number| format!("a{number}")));
-        let expected: BTreeSet<String> = expected.collect();
+        let agents = self.hosts().running();
+        let expected: BTreeSet<String> = self.all_hosts().iter().map(ToString::to_string).collect();
         if agents.len() < expected.len() {
             return Some("not all agents are running".to_owned());
         }
         let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
-        agents.iter().find_map(|(name, agent, _)| {
-            let members = agent.members();
+        agents.iter().find_map(|handle| {
+            let (name, members) = (handle.name(), handle.agent.members());
             let alive = members.iter().filter(is_alive).map(|member| member.name.to_string());
             let missing: Vec<String> = expected.difference(&alive.collect()).cloned().collect();
             (!missing.is_empty()).then(|| format!("{name} does not see {}", missing.join(", ")))
@@ -198,30 +186,24 @@ impl Simulation {
     }
 }
 
-/// Returns the names of the nodes that have a healthy instance of `service` in the catalog.
-fn healthy_nodes(view: &View, service: &str) -> BTreeSet<String> {
+/// Returns the addresses of the healthy instances of `service` in the catalog.
+fn healthy_addresses(view: &View, service: &str) -> BTreeSet<IpAddr> {
     let instances = view.service(service).map(|entry| entry.instances.values());
     let healthy =
         instances.into_iter().flatten().filter(|one| one.status() == HealthStatus::Passing);
-    healthy.map(|one| one.node.name.to_string()).collect()
+    healthy.filter_map(|one| one.node.address.ip()).collect()
 }
 
-/// Sends an SRV query for `service` to the agent and returns the node names in the answer.
-async fn query_srv_targets(agent: &FixtureAgent, service: &str) -> BTreeSet<String> {
-    let Some(reply) = agent.query_dns(&format!("{service}.service.consul"), "SRV").await else {
-        return BTreeSet::new();
-    };
+/// Sends an A query for `service` to an agent. Returns `None` if the query fails.
+pub(super) async fn resolve_addresses(
+    handle: &AgentHandle,
+    service: &str,
+) -> Option<BTreeSet<IpAddr>> {
+    let name = format!("{service}.service.consul");
+    let reply = handle.run_in_process(handle.agent.query_dns(&name, "A")).await??;
     let message = Message::from_vec(&reply).unwrap();
-    if message.metadata.response_code != ResponseCode::NoError {
-        return BTreeSet::new();
-    }
-    let node = |data: &RData| match data {
-        RData::SRV(srv) => {
-            srv.target.iter().next().map(|label| String::from_utf8_lossy(label).into_owned())
-        }
-        _ => None,
-    };
-    message.answers.iter().filter_map(|record| node(&record.data)).collect()
+    matches!(message.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
+        .then(|| message.answers.iter().filter_map(|record| record.data.ip_addr()).collect())
 }
 
 fn timeout_message(problem: &str) -> String {

@@ -4,7 +4,7 @@
 //! The monitor registers its own services, which never change:
 //! - `fixed`, which is queried constantly, and `cold-N`, which are queried in turn, so that their
 //!   first lookup may coincide with a fault. Their node has no agent, so they are always healthy.
-//! - `on-aN` on the node of each client agent. It is considered healthy until the script injects a
+//! - `on-aN` in the configuration of each client agent. It is considered healthy until the script injects a
 //!   fault into that agent or the network.
 //!
 //! An agent is required to resolve a service once it has returned that service in an answer or has
@@ -17,19 +17,17 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::lock::lock;
-use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
 use lictor_cluster::remote::PrefetchState;
-use lictor_state::catalog::Reply;
-use lictor_state::cluster::Proposer as _;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::sim::agents::{SimAgent, SimAgents, agent_node_name};
+use crate::sim::agents::{SimAgent, SimAgents, file_service_name};
+use crate::sim::process::AgentHandle;
 use crate::sim::script::{NodeSelector, ScriptAction};
 use crate::sim::servers::{SimServer, SimServers};
-use crate::sim::simulation::current_leader;
+use crate::sim::site::{APP_TOKEN, put_until_accepted};
 
 /// Checks DNS availability during a run. Clones share the same state.
 #[derive(Clone)]
@@ -70,33 +68,13 @@ impl DnsMonitor {
 
     /// Registers the services that are always healthy. The service named `fixed` is registered
     /// last, so an agent that resolves it has also received all the others.
-    pub(super) async fn register_services(&self) {
+    pub(super) async fn register_services(&self, server: &AgentHandle) {
         for name in
             (0..COLD_SERVICES).map(rarely_queried_service_name).chain([FIXED_SERVICE.to_owned()])
         {
-            let service = json!({"id": name, "name": name});
-            let machine = json!({"address": "10.3.0.1"});
-            self.register_until_success(
-                json!({"op": "register", "node": "m0", "machine": machine, "service": service}),
-            )
-            .await;
-        }
-    }
-
-    /// Retries a registration until it succeeds.
-    async fn register_until_success(&self, command: Value) {
-        loop {
-            if let Some(server) =
-                current_leader(&self.servers).and_then(|it| self.servers.server(it))
-            {
-                let command = serde_json::from_value(command.clone()).unwrap();
-                let reply =
-                    server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
-                if matches!(reply, Some(Ok(Reply::Done(_)))) {
-                    return;
-                }
-            }
-            sleep(ROUND_INTERVAL).await;
+            let body =
+                json!({"Node": EXTERNAL_NODE, "Address": "10.3.0.1", "Service": {"Service": name}});
+            put_until_accepted(server, APP_TOKEN, "/v1/catalog/register", body).await;
         }
     }
 
@@ -104,7 +82,9 @@ impl DnsMonitor {
     /// resolve them is not an error. Call this before applying `action`.
     pub(super) fn exempt_services_affected_by(&self, action: &ScriptAction) {
         let is_disturbed = |number: &u8| match action {
-            ScriptAction::Partition(_) | ScriptAction::Outage(_) => true,
+            ScriptAction::Partition(_)
+            | ScriptAction::Outage(_)
+            | ScriptAction::RestoreSnapshot => true,
             ScriptAction::NodeAction(_, selectors) => {
                 selectors.contains(&NodeSelector::Agent(*number))
             }
@@ -112,7 +92,7 @@ impl DnsMonitor {
         };
         lock(&self.state)
             .disturbed
-            .extend(self.agents.numbers().filter(is_disturbed).map(agent_service_name));
+            .extend(self.agents.numbers().filter(is_disturbed).map(file_service_name));
     }
 
     pub(super) fn take_report(&self) -> DnsReport {
@@ -121,16 +101,6 @@ impl DnsMonitor {
 
     /// Starts querying each agent process as soon as it is running. Never returns.
     pub(super) async fn run(self) {
-        let mut registrations = JoinSet::new();
-        for number in self.agents.numbers() {
-            // This registration is rejected until the leader has registered the agent's node.
-            let service =
-                json!({"id": agent_service_name(number), "name": agent_service_name(number)});
-            let command =
-                json!({"op": "register", "node": agent_node_name(number), "service": service});
-            let monitor = self.clone();
-            registrations.spawn(async move { monitor.register_until_success(command).await });
-        }
         let (mut monitored, mut tasks) = (BTreeSet::new(), JoinSet::new());
         loop {
             while let Some(ended) = tasks.try_join_next() {
@@ -145,7 +115,7 @@ impl DnsMonitor {
         }
     }
 
-    /// Returns the running servers and client agents with their host names. A server's name
+    /// Returns the running servers and client agents with their host names. A name
     /// includes its disk ID, so that after a wipe it is not expected to have its earlier data.
     fn running_processes(&self) -> Vec<(String, MonitoredProcess)> {
         let servers = self.servers.running_numbers().into_iter().filter_map(|number| {
@@ -153,7 +123,9 @@ impl DnsMonitor {
             Some((machine, MonitoredProcess::Server(self.servers.server(number)?)))
         });
         let clients = self.agents.numbers().filter_map(|number| {
-            Some((format!("a{number}"), MonitoredProcess::Client(self.agents.agent(number)?)))
+            let agent = self.agents.agent(number)?;
+            let disk = agent.control.machine.data_dir.file_name()?.display().to_string();
+            Some((format!("a{number} (disk {disk})"), MonitoredProcess::Client(agent)))
         });
         servers.chain(clients).collect()
     }
@@ -168,7 +140,7 @@ impl DnsMonitor {
         loop {
             let elapsed = self.servers.start_time.elapsed();
             let cold = rarely_queried_service_name(elapsed.as_secs() % COLD_SERVICES);
-            let hosted = self.agents.numbers().map(agent_service_name);
+            let hosted = self.agents.numbers().map(file_service_name);
             for service in [FIXED_SERVICE.to_owned(), cold].into_iter().chain(hosted) {
                 let must_answer = self.is_expected_to_resolve(&machine, &service);
                 let started = Instant::now();
@@ -232,14 +204,11 @@ impl MonitoredProcess {
     /// process has exited.
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");
-        let reply = match self {
-            Self::Server(server) => {
-                server.run_in_process(server.agent.query_dns(&name, "A")).await?
-            }
-            Self::Client(agent) => {
-                agent.run_in_process(agent.running.query_dns(&name, "A")).await?
-            }
+        let handle = match self {
+            Self::Server(server) => &server.handle,
+            Self::Client(agent) => &agent.handle,
         };
+        let reply = handle.run_in_process(handle.agent.query_dns(&name, "A")).await?;
         let Some(reply) = reply else { return Some(Err("nothing".to_owned())) };
         let message = Message::from_vec(&reply).unwrap();
         Some(match message.metadata.response_code {
@@ -256,9 +225,8 @@ fn rarely_queried_service_name(number: u64) -> String {
     format!("cold-{number}")
 }
 
-fn agent_service_name(agent: u8) -> String {
-    format!("on-a{agent}")
-}
+/// The node without an agent or checks that has the services which are always healthy.
+pub(super) const EXTERNAL_NODE: &str = "m0";
 
 const FIXED_SERVICE: &str = "fixed";
 

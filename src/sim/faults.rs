@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
-use tokio::time::sleep;
+use lictor_base::model::time::Now;
 
+use crate::sim::hosts::HostId;
 use crate::sim::membership::MembershipRequest;
+use crate::sim::operator::OperatorRequest;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction};
 use crate::sim::simulation::{Simulation, current_leader};
 
@@ -19,107 +21,82 @@ impl Simulation {
             ScriptAction::Heal => self.servers.net.heal(),
             ScriptAction::Outage(time) => self.servers.net.start_outage(*time),
             ScriptAction::Delay(time) => self.servers.net.set_delay_max(*time),
+            ScriptAction::SaveSnapshot => self.ask_operator(OperatorRequest::SaveSnapshot),
+            ScriptAction::RestoreSnapshot => self.ask_operator(OperatorRequest::RestoreSnapshot),
             ScriptAction::ExpectWrite(_) => {}
             ScriptAction::NodeAction(node_action, selectors) => {
-                for number in self.resolve_servers(selectors) {
-                    self.apply_to_server(*node_action, number);
+                for host in self.resolve_hosts(selectors) {
+                    self.apply_to_host(*node_action, host);
                 }
-                for number in self.resolve_agents(selectors) {
-                    self.apply_to_agent(*node_action, number);
+            }
+        }
+    }
+
+    fn apply_to_host(&mut self, node_action: NodeAction, host: HostId) {
+        let hosts = self.hosts();
+        let process = hosts.process(host);
+        match (node_action, process) {
+            (NodeAction::Start, _) => self.start(host),
+            (NodeAction::Kill, _) => hosts.kill(host),
+            (NodeAction::Move, _) => {
+                hosts.kill(host);
+                hosts.assign_new_ip(host);
+                self.start(host);
+            }
+            (NodeAction::WipeDisk, _) => hosts.wipe_disk(host),
+            (NodeAction::Stop, Some(process)) => process.terminate.cancel(),
+            (NodeAction::Pause(time), Some(process)) => drop(self.tasks.spawn(process.pause(time))),
+            (NodeAction::SkewClock(time), Some(control)) => {
+                control.process.set_clock(|now| now.after(time));
+            }
+            (NodeAction::RewindClock(time), Some(control)) => {
+                control.process.set_clock(|now| Now(0).after(now.since(Now(0).after(time))));
+            }
+            (
+                NodeAction::Stop
+                | NodeAction::Pause(_)
+                | NodeAction::SkewClock(_)
+                | NodeAction::RewindClock(_),
+                None,
+            ) => {}
+            (NodeAction::DropOutbound | NodeAction::DropInbound, _) => {
+                self.drop_inbound_or_outbound_traffic(node_action, hosts.ip(host));
+            }
+            (NodeAction::BlockUdp, _) => self.servers.net.block_udp(hosts.ip(host)),
+            (NodeAction::ForceLeave, _) => self.ask_operator(OperatorRequest::ForceLeave(host)),
+            (NodeAction::Deregister, _) => self.ask_operator(OperatorRequest::Deregister(host)),
+            // The script parser rejects all other actions for client agents.
+            (node_action, _) => {
+                if let HostId::Server(number) = host {
+                    self.apply_to_server(node_action, number);
                 }
             }
         }
     }
 
     fn apply_to_server(&mut self, node_action: NodeAction, number: u8) {
-        let server = self.servers.server(number);
-        let disk = self.servers.disk(number);
-        match (node_action, server, disk) {
-            (NodeAction::Start, ..) => {
-                self.server_numbers.insert(number);
-                self.start_server(number);
+        match (node_action, self.servers.disk(number)) {
+            (NodeAction::StartEmpty, _) => {
+                self.servers.configure_replacement_servers(number..=number, self.agents.ip(1));
+                self.start(HostId::Server(number));
             }
-            (NodeAction::Kill, ..) => {
-                self.servers.kill(number);
-                self.failed_disks.remove(&number);
+            (NodeAction::FailDisk, Some(disk)) => {
+                if let Some(process) = self.servers.process(number) {
+                    disk.fail_writes();
+                    self.failed_disks.push(process);
+                }
             }
-            (NodeAction::Move, ..) => {
-                self.servers.kill(number);
-                self.failed_disks.remove(&number);
-                self.servers.assign_new_ip(number);
-                self.start_server(number);
+            (NodeAction::SlowDisk(time), Some(disk)) => disk.set_sync_latency(time),
+            (NodeAction::HangDisk(time), Some(disk)) => disk.hang_for(time),
+            (NodeAction::FailDisk | NodeAction::SlowDisk(_) | NodeAction::HangDisk(_), None) => {}
+            (change, _) => {
+                self.membership_requests.send(MembershipRequest { change, number }).unwrap();
             }
-            (NodeAction::WipeDisk, ..) => self.servers.wipe_disk(number),
-            (NodeAction::FailDisk, Some(_), Some(disk)) => {
-                disk.fail_writes();
-                self.failed_disks.insert(number);
-            }
-            (NodeAction::SlowDisk(time), _, Some(disk)) => disk.set_sync_latency(time),
-            (NodeAction::HangDisk(time), _, Some(disk)) => disk.hang_for(time),
-            (NodeAction::Pause(time), Some(server), _) => {
-                server.process.suspend();
-                self.tasks.spawn(async move {
-                    sleep(time).await;
-                    server.process.resume();
-                });
-            }
-            (NodeAction::SkewClock(time), Some(server), _) => {
-                server.process.set_clock(|now| now.after(time));
-            }
-            (NodeAction::DropOutbound | NodeAction::DropInbound, ..) => {
-                self.drop_inbound_or_outbound_traffic(node_action, self.servers.ip(number));
-            }
-            (NodeAction::BlockUdp, ..) => self.servers.net.block_udp(self.servers.ip(number)),
-            (
-                NodeAction::Add
-                | NodeAction::Promote
-                | NodeAction::Demote
-                | NodeAction::Remove
-                | NodeAction::TransferLeadership,
-                ..,
-            ) => {
-                // Sending cannot fail, because the receiving task lives as long as the simulation.
-                let _ = self
-                    .membership_requests
-                    .send(MembershipRequest { change: node_action, number });
-            }
-            (
-                NodeAction::FailDisk
-                | NodeAction::SlowDisk(_)
-                | NodeAction::HangDisk(_)
-                | NodeAction::Pause(_)
-                | NodeAction::SkewClock(_)
-                | NodeAction::Stop,
-                ..,
-            ) => {}
         }
     }
 
-    fn apply_to_agent(&mut self, node_action: NodeAction, number: u8) {
-        match node_action {
-            NodeAction::Start => self.agents.start(number),
-            NodeAction::Stop => self.agents.stop(number),
-            NodeAction::Kill => self.agents.kill(number),
-            NodeAction::Move => {
-                self.agents.kill(number);
-                self.agents.assign_new_ip(number);
-                self.agents.start(number);
-            }
-            NodeAction::Pause(time) => {
-                let Some(agent) = self.agents.agent(number) else { return };
-                agent.process.suspend();
-                self.tasks.spawn(async move {
-                    sleep(time).await;
-                    agent.process.resume();
-                });
-            }
-            NodeAction::DropOutbound | NodeAction::DropInbound => {
-                self.drop_inbound_or_outbound_traffic(node_action, self.agents.ip(number));
-            }
-            NodeAction::BlockUdp => self.servers.net.block_udp(self.agents.ip(number)),
-            // The script parser rejects all other actions for client agents.
-            _ => {}
-        }
+    fn ask_operator(&self, request: OperatorRequest) {
+        self.operator_requests.send(request).unwrap();
     }
 
     /// Drops all outbound or all inbound traffic of the host at `ip`.
@@ -145,44 +122,30 @@ impl Simulation {
     }
 
     fn all_addresses(&self) -> Vec<IpAddr> {
-        let servers = self.server_numbers.iter().map(|number| self.servers.ip(*number));
-        servers.chain(self.agents.numbers().map(|number| self.agents.ip(number))).collect()
+        self.all_hosts().into_iter().map(|host| self.hosts().ip(host)).collect()
     }
 
     fn resolve_addresses(&self, selectors: &[NodeSelector]) -> Vec<IpAddr> {
-        let servers =
-            self.resolve_servers(selectors).into_iter().map(|number| self.servers.ip(number));
-        let agents = self.resolve_agents(selectors).map(|number| self.agents.ip(number));
-        servers.chain(agents).collect()
+        self.resolve_hosts(selectors).into_iter().map(|host| self.hosts().ip(host)).collect()
     }
 
-    /// Resolves selectors to server numbers, ignoring client agents.
-    fn resolve_servers(&self, selectors: &[NodeSelector]) -> Vec<u8> {
+    fn resolve_hosts(&self, selectors: &[NodeSelector]) -> Vec<HostId> {
         let first = self.server_numbers.first().copied().unwrap_or(1);
         let leader = current_leader(&self.servers).unwrap_or(first);
         let after =
             self.server_numbers.range(leader + 1..).chain(self.server_numbers.range(..leader));
-        let after: Vec<u8> = after.copied().collect();
-        let resolve = |selector: &NodeSelector| match selector {
-            NodeSelector::Server(number) => vec![*number],
-            NodeSelector::Leader => vec![leader],
+        let after: Vec<HostId> = after.copied().map(HostId::Server).collect();
+        let resolve = |selector: &NodeSelector| match *selector {
+            NodeSelector::Server(number) => vec![HostId::Server(number)],
+            NodeSelector::Leader => vec![HostId::Server(leader)],
             NodeSelector::Follower(number) => {
-                after.get(usize::from(*number - 1)).copied().into_iter().collect()
+                after.get(usize::from(number - 1)).copied().into_iter().collect()
             }
-            NodeSelector::All => self.server_numbers.iter().copied().collect(),
-            NodeSelector::Agent(_) => Vec::new(),
+            NodeSelector::All => self.server_numbers.iter().copied().map(HostId::Server).collect(),
+            NodeSelector::Agent(number) => {
+                self.agents.numbers().filter(|it| *it == number).map(HostId::Agent).collect()
+            }
         };
         selectors.iter().flat_map(resolve).collect()
-    }
-
-    /// Resolves selectors to client agent numbers, ignoring servers.
-    fn resolve_agents(&self, selectors: &[NodeSelector]) -> impl Iterator<Item = u8> + use<> {
-        let count = self.agents.numbers().count();
-        let number_of = |selector: &NodeSelector| match selector {
-            NodeSelector::Agent(number) => Some(*number),
-            _ => None,
-        };
-        let numbers: Vec<u8> = selectors.iter().filter_map(number_of).collect();
-        numbers.into_iter().filter(move |number| usize::from(*number) <= count)
     }
 }

@@ -4,22 +4,14 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use crate::sim::events::add_applications;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
 
 pub(super) fn generate_script(seed: u64) -> SimScript {
     let mut rng = Rng::with_seed(seed);
     let servers = *rng.choice(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5]).unwrap();
     let clients = rng.u8(2..=6);
-    let script = SimScript {
-        servers,
-        clients,
-        request_kinds: Vec::new(),
-        agents: 0,
-        seed,
-        purges_logs_early: false,
-        has_updates: false,
-        steps: Vec::new(),
-    };
+    let script = SimScript { servers, clients, seed, ..SimScript::default() };
     // The cluster cannot recover if a majority of the voters lose their disks. Removing voters
     // could turn a wiped minority into a majority, so a script either wipes disks or removes
     // voters, never both.
@@ -51,6 +43,9 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
     if rng.u8(0..8) == 0 {
         add_udp_block_step(&mut builder.script, &mut rng);
     }
+    if rng.bool() {
+        add_applications(&mut builder.script, &mut rng);
+    }
     builder.script
 }
 
@@ -71,7 +66,7 @@ fn add_udp_block_step(script: &mut SimScript, rng: &mut Rng) {
 
 /// Adds client agents to a script, assigns them to random sides of its partitions, and injects
 /// faults into them.
-fn add_agents(script: &mut SimScript, rng: &mut Rng) {
+pub(super) fn add_agents(script: &mut SimScript, rng: &mut Rng) {
     script.agents = rng.u8(1..=3);
     for step in &mut script.steps {
         let ScriptAction::Partition(groups) = &mut step.action else { continue };

@@ -1,5 +1,5 @@
-//! Registers, updates and deregisters service instances during faults, and queries client agents
-//! for them.
+//! Registers, updates and deregisters external service instances through the catalog API of random
+//! agents, and queries client agents for them.
 //!
 //! Each instance has a single writer, which waits for every reply. The last acknowledged write
 //! therefore determines the expected final state.
@@ -11,11 +11,9 @@ use fastrand::Rng;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
-use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::SubscribeOutcome;
+use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::state::Instance;
-use lictor_state::catalog::{Command, ExcerptKey, Reply};
-use lictor_state::cluster::{ProposeError, Proposer as _};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -24,31 +22,21 @@ use tokio_util::sync::CancellationToken;
 use crate::sim::agent_history::{
     AgentHistory, AgentRead, InstanceState, InstanceWrite, STEADY_SERVICE, instance_state,
 };
-use crate::sim::agents::{SimAgents, agent_node_name};
 use crate::sim::client::HistoryRecorder;
 use crate::sim::history::OperationResult;
-use crate::sim::servers::SimServers;
+use crate::sim::hosts::Hosts;
 
 /// A workload that registers service instances and queries client agents for them.
 pub(super) struct InstanceWorkload {
-    pub(super) servers: SimServers,
-    pub(super) agents: SimAgents,
+    pub(super) hosts: Hosts,
     pub(super) recorder: HistoryRecorder,
     pub(super) history: Arc<Mutex<AgentHistory>>,
     pub(super) rng: Rng,
 }
 
-/// A node on which the workload registers instances.
-#[derive(Clone)]
-struct WorkloadNode {
-    name: NodeName,
-    /// The client agent that sends this node's writes. If `None`, they are sent to a random server.
-    agent: Option<u8>,
-}
-
 #[derive(Clone)]
 struct WorkloadInstance {
-    node: WorkloadNode,
+    node: NodeName,
     id: ServiceId,
     service: &'static str,
 }
@@ -56,7 +44,7 @@ struct WorkloadInstance {
 impl InstanceWorkload {
     /// Registers the service that always has a healthy instance.
     pub(super) async fn register_always_healthy_service(&mut self) {
-        let first = self.first_always_healthy_instance();
+        let first = Self::first_always_healthy_instance();
         let is_acknowledged = self
             .write_until_acknowledged(
                 &first,
@@ -69,10 +57,10 @@ impl InstanceWorkload {
 
     /// Spawns the workload's writers and readers, which run until `stop` is cancelled.
     pub(super) fn start(mut self, stop: &CancellationToken, tasks: &mut JoinSet<()>) {
-        for node in self.nodes() {
+        for node in nodes() {
             tasks.spawn(self.clone_with_forked_rng().change_instances_randomly(node, stop.clone()));
         }
-        for number in self.agents.numbers() {
+        for number in self.hosts.agents.numbers() {
             tasks.spawn(self.clone_with_forked_rng().query_agent(number, stop.clone()));
         }
         tasks.spawn(self.keep_moving_always_healthy_service(stop.clone()));
@@ -80,8 +68,7 @@ impl InstanceWorkload {
 
     fn clone_with_forked_rng(&mut self) -> Self {
         Self {
-            servers: self.servers.clone(),
-            agents: self.agents.clone(),
+            hosts: self.hosts.clone(),
             recorder: self.recorder.clone(),
             history: Arc::clone(&self.history),
             rng: self.rng.fork(),
@@ -90,18 +77,8 @@ impl InstanceWorkload {
 
     /// Returns the initial instance of `STEADY_SERVICE`, the service that always has a healthy
     /// instance.
-    fn first_always_healthy_instance(&self) -> WorkloadInstance {
-        WorkloadInstance::for_always_healthy_service(&self.nodes()[0], 0)
-    }
-
-    /// Returns all nodes, starting with those that have no agent.
-    fn nodes(&self) -> Vec<WorkloadNode> {
-        let others = ["m1", "m2"].map(|name| NodeName::new(name).unwrap());
-        let others = others.into_iter().map(|node| WorkloadNode { name: node, agent: None });
-        let own = self.agents.numbers();
-        let own =
-            own.map(|number| WorkloadNode { name: agent_node_name(number), agent: Some(number) });
-        others.chain(own).collect()
+    fn first_always_healthy_instance() -> WorkloadInstance {
+        WorkloadInstance::for_always_healthy_service(&nodes()[0], 0)
     }
 
     async fn sleep_randomly(&mut self) {
@@ -109,7 +86,7 @@ impl InstanceWorkload {
     }
 
     /// Randomly registers, updates and deregisters instances on one node.
-    async fn change_instances_randomly(mut self, node: WorkloadNode, stop: CancellationToken) {
+    async fn change_instances_randomly(mut self, node: NodeName, stop: CancellationToken) {
         while !stop.is_cancelled() {
             self.sleep_randomly().await;
             let service = CHURNED_SERVICES[self.rng.usize(0..CHURNED_SERVICES.len())];
@@ -127,7 +104,7 @@ impl InstanceWorkload {
     /// Moves `STEADY_SERVICE` between nodes. Each new instance is registered before the old one is
     /// deregistered, so the service always has a healthy instance.
     async fn keep_moving_always_healthy_service(mut self, stop: CancellationToken) {
-        let (nodes, mut old) = (self.nodes(), self.first_always_healthy_instance());
+        let (nodes, mut old) = (nodes(), Self::first_always_healthy_instance());
         for number in 1.. {
             self.sleep_randomly().await;
             let new = WorkloadInstance::for_always_healthy_service(
@@ -162,27 +139,22 @@ impl InstanceWorkload {
 
     /// Sends one write and records its result. Returns whether it was acknowledged.
     async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
-        let WorkloadInstance { node: WorkloadNode { name: node, agent }, id, .. } = instance;
+        let Some(handle) = self.hosts.random_agent(&mut self.rng) else { return false };
         let state = state.with_write_number(lock(&self.history).next_write_number());
-        let (started, command) = (self.recorder.now(), instance.to_command(state, self.rng.bool()));
-        let instance_key = (node.clone(), id.clone());
-        let (via, result, is_visible) = if let Some(number) = *agent {
-            let Some(agent) = self.agents.agent(number) else { return false };
-            let proposed = agent.run_in_process(async {
-                let result = agent.proposer.propose(&Principal::Agent, command).await;
-                (result, instance_state(&agent.cache.reader().load(), &instance_key) == state)
-            });
-            let (result, is_visible) = proposed.await.unzip();
-            (format!("a{number}"), classify_write(result.as_ref()), is_visible.unwrap_or_default())
-        } else {
-            let Some(number) = self.rng.choice(self.servers.running_numbers()) else {
-                return false;
-            };
-            let Some(server) = self.servers.server(number) else { return false };
-            let result =
-                server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
-            (format!("n{number}"), classify_write(result.as_ref()), true)
+        let (started, (request, body)) =
+            (self.recorder.now(), instance.to_request(state, self.rng.bool()));
+        let instance_key = (instance.node.clone(), instance.id.clone());
+        let response = handle.send(request, &body).await;
+        let view = handle.agent.reader().load_full();
+        let result = match response.map(|it| it.status) {
+            Some(200) => OperationResult::Written(view.revision()),
+            Some(400..500) => OperationResult::NotApplied,
+            _ => OperationResult::Unknown,
         };
+        // A client agent only relays the request, so its cache may not have the write yet.
+        let is_visible =
+            handle.agent.raft().is_none() || instance_state(&view, &instance_key) == state;
+        let via = handle.name().to_owned();
         let ended = self.recorder.now();
         let write = InstanceWrite {
             instance: instance_key,
@@ -206,7 +178,7 @@ impl InstanceWorkload {
             } else {
                 CHURNED_SERVICES[self.rng.usize(0..CHURNED_SERVICES.len())]
             };
-            let Some(agent) = self.agents.agent(number) else { continue };
+            let Some(agent) = self.hosts.agents.agent(number) else { continue };
             let started = self.recorder.now();
             let query = agent.run_in_process(async {
                 let key = ExcerptKey::Service(ServiceName::new(service).unwrap());
@@ -239,45 +211,31 @@ impl InstanceWorkload {
 impl WorkloadInstance {
     /// Creates an instance of `STEADY_SERVICE`, the service that must always be healthy. Each gets
     /// a new ID, so that a delayed deregistration of an earlier instance cannot remove it.
-    fn for_always_healthy_service(node: &WorkloadNode, number: u32) -> Self {
+    fn for_always_healthy_service(node: &NodeName, number: u32) -> Self {
         let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
         Self { node: node.clone(), id, service: STEADY_SERVICE }
     }
 
-    /// Builds the command that puts the instance in `state`. With `is_check_only`, it only updates
+    /// Builds the request that puts the instance in `state`. With `is_check_only`, it only updates
     /// the check and fails if the instance does not exist.
-    fn to_command(&self, state: InstanceState, is_check_only: bool) -> Command {
-        let Self { node: WorkloadNode { name: node, .. }, id, service } = self;
-        let command: Value = match state {
-            InstanceState::Absent => {
-                json!({"op": "deregister", "node": node, "target": {"service": id}})
-            }
-            InstanceState::Present { number, status } => {
-                let name = number.to_string();
-                let check = json!({"id": id, "name": name, "status": status, "service_id": id});
-                let mut registration = json!({"op": "register", "node": node, "checks": [check]});
-                if !is_check_only {
-                    registration["machine"] = json!({"address": "10.2.0.1"});
-                    registration["service"] = json!({"id": id, "name": service});
-                }
-                registration
-            }
+    fn to_request(&self, state: InstanceState, is_check_only: bool) -> (&'static str, Value) {
+        let Self { node, id, service } = self;
+        let InstanceState::Present { number, status } = state else {
+            return ("PUT /v1/catalog/deregister", json!({"Node": node, "ServiceID": id}));
         };
-        serde_json::from_value(command).unwrap()
+        let check =
+            json!({"CheckID": id, "Name": number.to_string(), "Status": status, "ServiceID": id});
+        let address = format!("10.2.0.{}", &node.as_str()[1..]);
+        let mut registration = json!({"Node": node, "Address": address, "Check": check});
+        if !is_check_only {
+            registration["Service"] = json!({"ID": id, "Service": service});
+        }
+        ("PUT /v1/catalog/register", registration)
     }
 }
 
-/// Classifies the result of a write. `None` means that the agent or server exited before replying.
-fn classify_write(result: Option<&Result<Reply, ProposeError>>) -> OperationResult {
-    match result {
-        Some(Ok(Reply::Done(revision))) => OperationResult::Written(*revision),
-        Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
-            OperationResult::Unknown
-        }
-        // Any other reply means that nothing was written, for example because a check update
-        // referred to an instance that does not exist.
-        Some(Ok(_) | Err(_)) => OperationResult::NotApplied,
-    }
+fn nodes() -> [NodeName; 3] {
+    ["m1", "m2", "m3"].map(|name| NodeName::new(name).unwrap())
 }
 
 /// Services whose instances are randomly registered and deregistered.

@@ -39,6 +39,13 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
         return false;
     };
     let Some(peer) = servers.raft_peer(number) else { return false };
+    // A server that is still waiting to enrol would need the quorum of which it became a part.
+    if change == NodeAction::Add
+        && servers.process(number).is_some()
+        && servers.server(number).is_none()
+    {
+        return false;
+    }
     let old = leader_server
         .node
         .cluster_status()

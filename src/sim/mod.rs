@@ -1,26 +1,36 @@
 //! Simulates a cluster on virtual time, injects faults from a script or a seed, and checks for
 //! violations.
 //!
-//! The simulator runs the production code, assembled by `server/fixture.rs`: Raft, the data
-//! directory, the catalog, RPC, gossip, the leader's background tasks and DNS. Only the I/O is
-//! simulated: datagrams and streams ([`network`]), fsync latency and power loss
-//! (`raft/fixture/disk.rs`), and clocks and processes (`supervise/process`). The real
-//! implementations of these are not tested here. A run depends only on its script, so failures are
-//! reproducible.
+//! Every agent starts from a configuration file through `run_agent`, as `lictor agent` does. Only
+//! its host is simulated (`server/fixture.rs`): datagrams and streams ([`network`]), fsync latency
+//! and power loss (`raft/fixture/disk.rs`), and clocks, signals and processes (`supervise/process`).
+//! DNS messages go directly to the responder, without a listener. The real implementations of these
+//! are not tested here.
+//!
+//! A run depends only on its script, so failures are reproducible. The exceptions are keys, which
+//! stay random, and the threads that encode and decode snapshot files. Both can reorder the events of
+//! one instant.
 //!
 //! For usage, run `cargo sim -- --help`. [`script`] describes the steps of a run. The checks are
 //! in:
 //! - [`oracle`]: the main safety checks;
-//! - [`agent_history`]: client agents;
+//! - [`api`]: services, checks, locks and blocking queries, through the HTTP API;
+//! - [`agent_history`]: external services, and the caches of client agents;
 //! - [`updater`]: dynamic zones;
 //! - [`dns_monitor`]: DNS availability during faults;
 //! - [`convergence`]: full recovery within seconds of the last fault.
 
 mod network;
 
+mod process;
+
+mod site;
+
 mod servers;
 
 mod agents;
+
+mod hosts;
 
 mod script;
 
@@ -36,7 +46,11 @@ mod instance_workload;
 
 mod updater;
 
+mod api;
+
 mod membership;
+
+mod operator;
 
 mod history;
 
@@ -50,11 +64,13 @@ mod panics;
 
 mod generate;
 
+mod events;
+
 mod shrink;
 
 mod command;
 
 mod tests;
 
-pub(crate) use self::network::SimHost;
+pub(crate) use self::network::{SimHost, SimListener};
 pub(crate) use self::servers::SimServers;

@@ -19,11 +19,13 @@
 //! - `seed`: the seed of the random number generator.
 //! - `forgetful`: Raft logs are purged early, so servers that were away receive snapshots.
 //! - `updates`: two clients compete for the names of a dynamic zone.
+//! - `api`: applications on every machine use services, checks, locks and blocking queries.
+//! - `acl`: the cluster has ACLs. `enrolled`: it also has join tokens and certificates of 10 s.
 //!
 //! Every other line is a [`ScriptStep`]. Steps are in chronological order, and their times are
 //! relative to the election of the first leader. Servers are `n1`, `n2`, …; `leader` is the leader
 //! at that time, and `f1`, `f2`, … are the servers numbered after it. Client agents are `a1`, `a2`,
-//! …; they support `start`, `stop`, `kill`, `move`, `pause`, `mute`, `deafen` and `block-udp`.
+//! …; they support all actions that concern neither Raft nor its disk.
 
 use std::fmt;
 use std::str::FromStr;
@@ -32,9 +34,10 @@ use std::time::Duration;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::sim::client::KvRequestKind;
+use crate::sim::site::Protection;
 
 /// The configuration and fault timeline of one simulation run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SimScript {
     pub(super) servers: u8,
     pub(super) clients: u8,
@@ -48,6 +51,9 @@ pub(super) struct SimScript {
     pub(super) purges_logs_early: bool,
     /// Whether the run includes clients that send dynamic DNS updates (RFC 2136).
     pub(super) has_updates: bool,
+    /// Whether the run includes the applications of [`crate::sim::api`].
+    pub(super) has_applications: bool,
+    pub(super) protection: Protection,
     pub(super) steps: Vec<ScriptStep>,
 }
 
@@ -69,6 +75,11 @@ pub(super) enum ScriptAction {
     Outage(Duration),
     /// `delay 50ms`: sets the maximum network latency.
     Delay(Duration),
+    /// `save`: saves a snapshot.
+    SaveSnapshot,
+    /// `restore`: restores the latest snapshot. That undoes writes, so the run does not check for
+    /// lost writes.
+    RestoreSnapshot,
     /// `expect write 5s`: asserts that a write sent after this step is acknowledged within this
     /// time.
     ExpectWrite(Duration),
@@ -81,13 +92,16 @@ pub(super) enum ScriptAction {
 pub(super) enum NodeAction {
     /// Starts the node from its existing data. A new server is not yet a cluster member.
     Start,
-    /// Shuts down a client agent gracefully, so that it persists its cache.
+    /// `start-empty n11 n12 n13`: starts new servers that are configured to bootstrap a cluster, and
+    /// to join only `a1`.
+    StartEmpty,
+    /// Shuts down the node gracefully, without leaving the cluster.
     Stop,
     /// Kills the node, losing any data that was not fsynced.
     Kill,
     /// Restarts the node with a new IP address.
     Move,
-    /// Erases the server's disk. The server must be stopped.
+    /// Erases the node's disk. The node must be stopped.
     WipeDisk,
     /// Makes the server's disk writes fail until it is restarted.
     FailDisk,
@@ -97,8 +111,14 @@ pub(super) enum NodeAction {
     HangDisk(Duration),
     /// `pause n1 2s`: suspends the process for this long.
     Pause(Duration),
-    /// `clock n1 1h`: moves the server's clock forward by this much.
+    /// `clock n1 1h`: moves the node's clock forward by this much, until it restarts.
     SkewClock(Duration),
+    /// `rewind n1 1h`: moves the node's clock back by this much, until it restarts.
+    RewindClock(Duration),
+    /// `force-leave a1`: makes the node leave, if it has failed.
+    ForceLeave,
+    /// `deregister a1`: deletes the node and its services through the catalog API.
+    Deregister,
     /// Drops all packets that the node sends.
     DropOutbound,
     /// Drops all packets sent to the node.
@@ -133,6 +153,9 @@ pub(super) enum NodeSelector {
 /// Keywords of the actions that take no duration.
 const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("start", NodeAction::Start),
+    ("start-empty", NodeAction::StartEmpty),
+    ("force-leave", NodeAction::ForceLeave),
+    ("deregister", NodeAction::Deregister),
     ("stop", NodeAction::Stop),
     ("kill", NodeAction::Kill),
     ("move", NodeAction::Move),
@@ -156,22 +179,14 @@ const TIMED_ACTIONS: &[TimedAction] = &[
     ("hang", NodeAction::HangDisk),
     ("pause", NodeAction::Pause),
     ("clock", NodeAction::SkewClock),
+    ("rewind", NodeAction::RewindClock),
 ];
 
 impl FromStr for SimScript {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut script = Self {
-            servers: 3,
-            clients: 4,
-            request_kinds: Vec::new(),
-            agents: 0,
-            seed: 0,
-            purges_logs_early: false,
-            has_updates: false,
-            steps: Vec::new(),
-        };
+        let mut script = Self { servers: 3, clients: 4, ..Self::default() };
         for (number, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default().trim();
             let result = if line.is_empty() { Ok(()) } else { script.parse_line(line) };
@@ -182,6 +197,10 @@ impl FromStr for SimScript {
 }
 
 impl SimScript {
+    pub(super) fn has_restore(&self) -> bool {
+        self.steps.iter().any(|step| step.action == ScriptAction::RestoreSnapshot)
+    }
+
     fn parse_line(&mut self, line: &str) -> Result<(), String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match *words.as_slice() {
@@ -195,6 +214,9 @@ impl SimScript {
             ["seed", seed] => self.seed = seed.parse().map_err(|_| "the seed must be a number")?,
             ["forgetful"] => self.purges_logs_early = true,
             ["updates"] => self.has_updates = true,
+            ["api"] => self.has_applications = true,
+            ["acl"] => self.protection = Protection::Acl,
+            ["enrolled"] => self.protection = Protection::Enrolled,
             [at, ref action @ ..] => {
                 let at = parse_time(at)?;
                 if self.steps.last().is_some_and(|last| at < last.at) {
@@ -216,6 +238,8 @@ fn parse_action(words: &[&str]) -> Result<ScriptAction, String> {
             Ok(ScriptAction::Partition(groups.collect::<Result<_, _>>()?))
         }
         ("heal", []) => Ok(ScriptAction::Heal),
+        ("save", []) => Ok(ScriptAction::SaveSnapshot),
+        ("restore", []) => Ok(ScriptAction::RestoreSnapshot),
         ("off", [time]) => Ok(ScriptAction::Outage(parse_time(time)?)),
         ("delay", [time]) => Ok(ScriptAction::Delay(parse_time(time)?)),
         ("expect", ["write", time]) => Ok(ScriptAction::ExpectWrite(parse_time(time)?)),
@@ -241,9 +265,13 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         | NodeAction::Pause(_)
         | NodeAction::DropOutbound
         | NodeAction::DropInbound
-        | NodeAction::BlockUdp => {}
-        NodeAction::Stop if selectors.iter().all(is_agent) => {}
-        NodeAction::Stop => return Err("only agents can be stopped".to_owned()),
+        | NodeAction::BlockUdp
+        | NodeAction::Stop
+        | NodeAction::WipeDisk
+        | NodeAction::SkewClock(_)
+        | NodeAction::RewindClock(_)
+        | NodeAction::ForceLeave
+        | NodeAction::Deregister => {}
         _ if selectors.iter().any(is_agent) => return Err("only servers can do that".to_owned()),
         _ => {}
     }
@@ -290,6 +318,8 @@ impl fmt::Display for SimScript {
             seed,
             purges_logs_early,
             has_updates,
+            has_applications,
+            protection,
             steps,
         } = self;
         write!(out, "servers {servers}\nclients {clients}")?;
@@ -298,11 +328,16 @@ impl fmt::Display for SimScript {
             write!(out, "\nagents {agents}")?;
         }
         writeln!(out, "\nseed {seed}")?;
-        if *purges_logs_early {
-            writeln!(out, "forgetful")?;
-        }
-        if *has_updates {
-            writeln!(out, "updates")?;
+        for (is_set, keyword) in [
+            (*purges_logs_early, "forgetful"),
+            (*has_updates, "updates"),
+            (*has_applications, "api"),
+            (*protection == Protection::Acl, "acl"),
+            (*protection == Protection::Enrolled, "enrolled"),
+        ] {
+            if is_set {
+                writeln!(out, "{keyword}")?;
+            }
         }
         steps.iter().try_for_each(|step| writeln!(out, "{step}"))
     }
@@ -313,6 +348,8 @@ impl fmt::Display for ScriptStep {
         write!(out, "{} ", GoDuration(self.at))?;
         match &self.action {
             ScriptAction::Heal => write!(out, "heal"),
+            ScriptAction::SaveSnapshot => write!(out, "save"),
+            ScriptAction::RestoreSnapshot => write!(out, "restore"),
             ScriptAction::Outage(time) => write!(out, "off {}", GoDuration(*time)),
             ScriptAction::Delay(time) => write!(out, "delay {}", GoDuration(*time)),
             ScriptAction::ExpectWrite(time) => write!(out, "expect write {}", GoDuration(*time)),
@@ -331,7 +368,8 @@ impl fmt::Display for ScriptStep {
                 let (NodeAction::SlowDisk(time)
                 | NodeAction::HangDisk(time)
                 | NodeAction::Pause(time)
-                | NodeAction::SkewClock(time)) = node_action
+                | NodeAction::SkewClock(time)
+                | NodeAction::RewindClock(time)) = node_action
                 else {
                     unreachable!("{node_action:?} has no keyword")
                 };

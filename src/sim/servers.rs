@@ -2,31 +2,28 @@
 //!
 //! A killed server loses any data that was not fsynced, and can be restarted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{KvKey, NodeName};
-use lictor_base::model::primary_config::PrimaryConfig;
 use lictor_base::model::principal::Principal;
-use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::SimDisk;
-use lictor_config::{Config, SeedAddress};
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, Proposer as _, RaftPeer};
 use lictor_state::publish::ViewReader;
 use tempfile::TempDir;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
-use crate::sim::network::{SimHost, SimNetwork};
+use crate::sim::network::SimNetwork;
+use crate::sim::process::{AgentHandle, AgentProcess, Machine, ProcessControl};
+use crate::sim::site::{Identity, Protection, Site};
 
 /// The simulated servers `n1`, `n2`, … and their network. Clones share the same state.
 #[derive(Clone)]
@@ -44,15 +41,13 @@ struct SimServersState {
     /// The numbers of the servers, if any, that are started with empty disks in place of the
     /// original cluster. Instead of the original servers, their `retry_join` lists only the host
     /// name `seed`.
-    replacements: Option<RangeInclusive<u8>>,
+    replacements: BTreeSet<u8>,
     /// Whether servers purge applied Raft log entries early, so that lagging servers receive
     /// snapshots.
     purges_logs_early: bool,
-    /// Overrides the default of the `bootstrap_wait` setting.
-    bootstrap_wait: Option<Duration>,
-    /// The dynamic zones and TSIG keys of all servers and client agents.
-    primary: PrimaryConfig,
-    started: BTreeMap<u8, StartedServer>,
+    site: Site,
+    /// The latest process of each server.
+    processes: BTreeMap<u8, AgentProcess>,
     disks: BTreeMap<u8, SimDisk>,
     /// Number of data directories created so far.
     data_dirs: u64,
@@ -63,33 +58,19 @@ struct SimServersState {
     rng: Rng,
 }
 
-/// A server that is starting or running.
-struct StartedServer {
-    process: SimProcess,
-    host: SimHost,
-    ended: CancellationToken,
-    /// `None` until startup completes.
-    server: Option<SimServer>,
-}
-
+/// A handle to a running server.
 #[derive(Clone)]
 pub(crate) struct SimServer {
-    pub(crate) agent: FixtureAgent,
+    pub(crate) handle: AgentHandle,
     pub(crate) node: RaftNode,
     pub(crate) reader: ViewReader,
-    pub(crate) process: SimProcess,
-    pub(crate) started: Instant,
-    /// Cancelled when the server is killed.
-    pub(crate) ended: CancellationToken,
 }
 
-impl SimServer {
-    /// Runs `work` in the server's process. Returns `None` if the server is killed first.
-    pub(crate) async fn run_in_process<T>(
-        &self,
-        work: impl Future<Output = T> + Send,
-    ) -> Option<T> {
-        self.ended.run_until_cancelled(self.process.run(work)).await
+impl Deref for SimServer {
+    type Target = AgentHandle;
+
+    fn deref(&self) -> &AgentHandle {
+        &self.handle
     }
 }
 
@@ -107,11 +88,13 @@ impl SimServers {
         let net = SimNetwork::new(rng.u64(..));
         let state = SimServersState {
             bootstrap_expect,
-            replacements: None,
+            replacements: BTreeSet::new(),
             purges_logs_early: false,
-            bootstrap_wait: None,
-            primary: PrimaryConfig::default(),
-            started: BTreeMap::new(),
+            site: Site {
+                seeds: (1..=bootstrap_expect).map(|it| server_node_name(it).to_string()).collect(),
+                ..Site::default()
+            },
+            processes: BTreeMap::new(),
             disks: BTreeMap::new(),
             data_dirs: 0,
             dir: create_temp_dir(),
@@ -134,21 +117,16 @@ impl SimServers {
     /// the same `bootstrap_expect`, but their `retry_join` lists only the address `seed`.
     pub(super) fn configure_replacement_servers(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
-        lock(&self.state).replacements = Some(numbers);
+        lock(&self.state).replacements.extend(numbers);
     }
 
-    /// Sets `bootstrap_wait` for servers started from now on. `None` selects the default.
-    pub(super) fn set_bootstrap_wait(&self, wait: Option<Duration>) {
-        lock(&self.state).bootstrap_wait = wait;
+    pub(super) fn site(&self) -> Site {
+        lock(&self.state).site.clone()
     }
 
-    /// Sets the dynamic zones and TSIG keys for servers and client agents started from now on.
-    pub(super) fn set_primary_config(&self, primary: PrimaryConfig) {
-        lock(&self.state).primary = primary;
-    }
-
-    pub(super) fn primary_config(&self) -> PrimaryConfig {
-        lock(&self.state).primary.clone()
+    /// Sets the configuration of the servers and client agents that start from now on.
+    pub(super) fn set_site(&self, site: Site) {
+        lock(&self.state).site = site;
     }
 
     /// Starts `count` servers, bootstraps a cluster and waits for a leader.
@@ -166,63 +144,58 @@ impl SimServers {
     pub(crate) async fn bootstrap(&self, numbers: &[u8]) {
         let peers: Vec<_> = numbers.iter().filter_map(|number| self.raft_peer(*number)).collect();
         for number in numbers {
-            let SimServer { node, process, .. } = self.server(*number).unwrap();
-            process.run(node.bootstrap_cluster(peers.clone())).await.unwrap();
+            let server = self.server(*number).unwrap();
+            let bootstrap = server.node.bootstrap_cluster(peers.clone());
+            server.run_in_process(bootstrap).await.unwrap().unwrap();
         }
     }
 
-    /// Starts a server from its existing disk, unless it is already running. The server may be
-    /// killed before this returns.
+    /// Starts a server, and waits until it serves requests or is killed.
     pub(crate) async fn start(&self, number: u8) {
-        let process =
-            SimProcess::new(server_node_name(number).as_str(), self.random_seed(), self.start_time);
-        let ended = CancellationToken::new();
-        let machine = {
-            let state = &mut *lock(&self.state);
-            if state.started.contains_key(&number) {
-                return;
-            }
-            let disk = state.disks.entry(number).or_insert_with(|| {
-                state.data_dirs += 1;
-                let data_dir = state.dir.path().join(state.data_dirs.to_string());
-                SimDisk::new(state.data_dirs, &data_dir, state.rng.u64(..), state.purges_logs_early)
-            });
-            let disk = disk.clone();
-            let config = state.config(number, disk.id);
-            let host = self.net.attach_process(state.ip(number));
-            let (process, ended) = (process.clone(), ended.clone());
-            let started = StartedServer { process, host: host.clone(), ended, server: None };
-            state.started.insert(number, started);
-            FixtureOptions { config, host, disk: Some(disk), seed: state.rng.u64(..) }
-        };
-        let starting = process.run(fixture::start(machine));
-        let Some(agent) = ended.run_until_cancelled(starting).await else { return };
-        let agent = agent.unwrap();
-        let (node, reader) = (agent.raft().unwrap().clone(), agent.reader());
-        let server = SimServer { agent, node, reader, process, started: Instant::now(), ended };
-        if let Some(started) = lock(&self.state).started.get_mut(&number)
-            && !server.ended.is_cancelled()
-        {
-            started.server = Some(server);
+        if let Some(process) = self.launch(number) {
+            process.wait_for_startup().await;
         }
+    }
+
+    /// Starts a server from its existing disk. Returns `None` if it is already running.
+    pub(super) fn launch(&self, number: u8) -> Option<Arc<ProcessControl>> {
+        let state = &mut *lock(&self.state);
+        if state.process(number).is_some() {
+            return None;
+        }
+        let disk = state.disks.entry(number).or_insert_with(|| {
+            state.data_dirs += 1;
+            let data_dir = state.dir.path().join(state.data_dirs.to_string());
+            SimDisk::new(state.data_dirs, &data_dir, state.rng.u64(..), state.purges_logs_early)
+        });
+        let disk = disk.clone();
+        let machine = Machine {
+            name: server_node_name(number).to_string(),
+            host: self.net.attach_process(state.ip(number)),
+            data_dir: disk.data_dir().to_owned(),
+            config: state.config(number, &disk),
+            disk: Some(disk),
+        };
+        let process = AgentProcess::start(machine, state.rng.u64(..), self.start_time);
+        state.processes.insert(number, process);
+        state.process(number)
+    }
+
+    /// Returns the server's process, unless it has ended.
+    pub(super) fn process(&self, number: u8) -> Option<Arc<ProcessControl>> {
+        lock(&self.state).process(number)
     }
 
     /// Kills a server immediately, if it is running, and discards its unsynced writes.
     pub(crate) fn kill(&self, number: u8) {
-        let state = &mut *lock(&self.state);
-        let Some(StartedServer { process, host, ended, .. }) = state.started.remove(&number) else {
-            return;
-        };
-        process.kill();
-        host.close_all_sockets();
-        ended.cancel();
-        state.disks[&number].simulate_power_loss();
+        let process = lock(&self.state).processes.remove(&number);
+        process.inspect(|process| process.control().kill());
     }
 
     /// Erases a stopped server's disk. Does nothing if it is running.
     pub(crate) fn wipe_disk(&self, number: u8) {
         let mut state = lock(&self.state);
-        if !state.started.contains_key(&number) {
+        if state.process(number).is_none() {
             state.disks.remove(&number);
         }
     }
@@ -230,7 +203,7 @@ impl SimServers {
     /// Assigns a new IP address to a stopped server. Does nothing if it is running.
     pub(crate) fn assign_new_ip(&self, number: u8) {
         let mut state = lock(&self.state);
-        if !state.started.contains_key(&number) {
+        if state.process(number).is_none() {
             self.net.remove_host(state.ip(number));
             *state.subnets.entry(number).or_default() += 1;
             self.net.set_hostname(server_node_name(number).to_string(), state.ip(number));
@@ -258,13 +231,15 @@ impl SimServers {
     /// Returns the numbers of the running servers.
     pub(crate) fn running_numbers(&self) -> Vec<u8> {
         let state = lock(&self.state);
-        let running = state.started.iter().filter(|(_, started)| started.server.is_some());
+        let running = state.processes.iter().filter(|(_, process)| process.handle().is_some());
         running.map(|(number, _)| *number).collect()
     }
 
     /// Returns the server, or `None` if it is not running.
     pub(crate) fn server(&self, number: u8) -> Option<SimServer> {
-        lock(&self.state).started.get(&number)?.server.clone()
+        let handle = lock(&self.state).processes.get(&number)?.handle()?;
+        let (node, reader) = (handle.agent.raft()?.clone(), handle.agent.reader());
+        Some(SimServer { handle, node, reader })
     }
 
     pub(crate) fn raft_node(&self, number: u8) -> RaftNode {
@@ -327,15 +302,6 @@ impl SimServers {
         lock(&self.state).ip(number)
     }
 
-    /// Returns the `retry_join` addresses for newly started agents.
-    pub(crate) fn retry_join_addresses(&self) -> Vec<SeedAddress> {
-        lock(&self.state).retry_join_addresses()
-    }
-
-    fn random_seed(&self) -> u64 {
-        lock(&self.state).rng.u64(..)
-    }
-
     pub(crate) async fn stop(self) {
         for number in self.running_numbers() {
             self.raft_node(number).shutdown().await.unwrap();
@@ -349,32 +315,30 @@ impl SimServersState {
         IpAddr::from([10, 0, subnet, number])
     }
 
-    fn retry_join_addresses(&self) -> Vec<SeedAddress> {
-        let hosts = (1..=self.bootstrap_expect).map(|number| server_node_name(number).to_string());
-        hosts.map(|host| SeedAddress { host, port: None }).collect()
+    fn process(&self, number: u8) -> Option<Arc<ProcessControl>> {
+        self.processes.get(&number).map(AgentProcess::control).filter(|it| !it.has_ended()).cloned()
     }
 
-    /// Builds the configuration of a server.
-    fn config(&self, number: u8, disk: u64) -> Config {
-        let mut config = agent_config(
-            server_node_name(number),
-            format!("{disk:08}-0000-4000-8000-000000000000"),
-        );
-        (config.server, config.dns_primary) = (true, self.primary.clone());
-        config.data_dir = Some(self.dir.path().join(disk.to_string()));
-        config.join.retry_join = self.retry_join_addresses();
-        if let Some(wait) = self.bootstrap_wait {
-            config.settings.bootstrap_wait = wait;
+    /// Returns a server's configuration in HCL.
+    fn config(&self, number: u8, disk: &SimDisk) -> String {
+        let (mut site, expect) = (self.site.clone(), self.bootstrap_expect);
+        let is_replacement = self.replacements.contains(&number);
+        if is_replacement {
+            site.seeds = vec!["seed".to_owned()];
         }
-        if self.bootstrap_expect == 0 {
-            config.ports.serf_lan = None;
-        } else if number <= self.bootstrap_expect {
-            config.bootstrap_expect = self.bootstrap_expect.into();
-        } else if self.replacements.as_ref().is_some_and(|it| it.contains(&number)) {
-            config.bootstrap_expect = self.bootstrap_expect.into();
-            config.join.retry_join = vec![SeedAddress { host: "seed".to_owned(), port: None }];
-        }
-        config
+        let membership = if expect == 0 {
+            "ports { serf_lan = -1 }".to_owned()
+        } else if site.protection == Protection::Enrolled {
+            // The first server creates the cluster, and the others join it.
+            String::new()
+        } else if number <= expect || is_replacement {
+            format!("bootstrap_expect = {expect}")
+        } else {
+            String::new()
+        };
+        let (name, ip, data_dir) = (server_node_name(number), self.ip(number), disk.data_dir());
+        let (name, data_dir_id) = (name.as_str(), disk.id);
+        site.config(&Identity { name, is_server: true, ip, data_dir, data_dir_id }) + &membership
     }
 }
 
@@ -382,15 +346,6 @@ impl SimServersState {
 /// fsyncs.
 pub(super) fn create_temp_dir() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
-}
-
-/// Returns the configuration shared by all simulated agents.
-pub(super) fn agent_config(node: NodeName, id: String) -> Config {
-    let mut config = Config::new(false);
-    (config.node_name, config.node_id) = (Some(node), Some(id));
-    config.settings.disable_coordinates = true;
-    config.ports.serf_wan = None;
-    config
 }
 
 fn server_node_name(number: u8) -> NodeName {

@@ -7,25 +7,31 @@ use std::time::Duration;
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
+use lictor_base::supervise::process::SIM_START_TIME;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer as _;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::sim::agent_history::{AgentHistory, STEADY_SERVICE};
 use crate::sim::agents::SimAgents;
+use crate::sim::api::ApiWorkload;
 use crate::sim::client::{CHECKER_CLIENT, HistoryRecorder, KvClient, KvRequestKind, REQUEST_KINDS};
 use crate::sim::convergence::{CACHE_LAG_MAX, RECOVERY_DEADLINE};
 use crate::sim::dns_monitor::DnsMonitor;
 use crate::sim::history::{ClientOperation, find_windows_without_successful_write};
+use crate::sim::hosts::{HostId, Hosts};
 use crate::sim::instance_workload::{CHURNED_SERVICES, InstanceWorkload};
 use crate::sim::membership::{MembershipRequest, apply_membership_changes};
+use crate::sim::operator::{OperatorRequest, send_operator_requests};
 use crate::sim::oracle::find_violations;
+use crate::sim::process::ProcessControl;
 use crate::sim::script::{ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
+use crate::sim::site::{Protection, Site};
 use crate::sim::updater::{NameClaims, UpdateClient};
 
 #[derive(Debug, Default)]
@@ -33,6 +39,8 @@ pub(super) struct RunReport {
     pub(super) history: Vec<ClientOperation>,
     pub(super) agent_history: AgentHistory,
     pub(super) claims: NameClaims,
+    /// The operations of the applications, each with the sequence number of its completion.
+    pub(super) api_operations: Vec<(u64, String)>,
     /// Number of DNS answers checked during the run.
     pub(super) dns_answers: usize,
     /// Descriptions of incorrect behaviour. Empty if the run passed.
@@ -47,6 +55,7 @@ impl RunReport {
     pub(super) fn format_history(&self) -> String {
         let operations = self.history.iter().map(|one| (one.ended.sequence, one.to_string()));
         let mut lines: Vec<_> = operations.chain(self.agent_history.format_operations()).collect();
+        lines.extend(self.api_operations.iter().cloned());
         lines.sort_unstable();
         lines.into_iter().flat_map(|(_, line)| [line, "\n".to_owned()]).collect()
     }
@@ -82,8 +91,11 @@ pub(super) struct Simulation {
     dns: DnsMonitor,
     /// Every server that has been part of the run, including stopped ones.
     pub(super) server_numbers: BTreeSet<u8>,
-    /// Servers whose disk writes currently fail.
-    pub(super) failed_disks: BTreeSet<u8>,
+    /// The server processes whose disk writes fail.
+    pub(super) failed_disks: Vec<Arc<ProcessControl>>,
+    pub(super) operator_requests: UnboundedSender<OperatorRequest>,
+    /// The task that sends the operator's requests.
+    operator: AbortHandle,
     pub(super) membership_requests: UnboundedSender<MembershipRequest>,
     pub(super) tasks: JoinSet<()>,
     rng: Rng,
@@ -96,20 +108,26 @@ impl Simulation {
         if script.purges_logs_early {
             servers.enable_early_raft_log_purge();
         }
+        let mut site = Site { protection: script.protection, ..servers.site() };
         if script.has_updates {
-            servers.set_primary_config(UpdateClient::primary_config());
+            UpdateClient::configure(&mut site);
         }
+        servers.set_site(site);
         let agents = SimAgents::new(&servers, script.agents, !script.seed);
         let (membership_requests, receiver) = unbounded_channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(apply_membership_changes(servers.clone(), receiver));
+        let (operator_requests, receiver) = unbounded_channel();
+        let operator = tasks.spawn(send_operator_requests(servers.clone(), receiver));
         Self {
             dns: DnsMonitor::new(&servers, &agents),
             servers,
             agents,
             recorder: HistoryRecorder::new(),
             server_numbers: (1..=script.servers).collect(),
-            failed_disks: BTreeSet::new(),
+            failed_disks: Vec::new(),
+            operator_requests,
+            operator,
             membership_requests,
             tasks,
             rng,
@@ -123,70 +141,116 @@ impl Simulation {
         script: &SimScript,
         report: &mut RunReport,
     ) -> Result<(), String> {
-        let server_numbers: Vec<u8> = self.server_numbers.iter().copied().collect();
-        for number in &server_numbers {
-            self.start_server(*number);
-        }
-        self.wait_until("the servers are running", |servers| {
-            servers.running_numbers() == server_numbers
-        })
-        .await?;
-        self.wait_until("there is a first leader", |servers| current_leader(servers).is_some())
-            .await?;
-        let stop = CancellationToken::new();
-        let claims = Arc::default();
-        self.dns.register_services().await;
+        self.create_cluster(script).await?;
+        let (stop, claims, agent_history) =
+            (CancellationToken::new(), Arc::default(), Arc::default());
         let mut clients = self.start_clients(script, &claims, &stop);
-        let agent_history = Arc::default();
         if 0 < script.agents {
             self.start_agents(&agent_history, &stop, &mut clients).await?;
         }
-        let (started, offset) = (Instant::now(), self.recorder.now().time);
-        let mut expected = Vec::new();
-        for step in &script.steps {
-            sleep_until(started + step.at).await;
-            self.dns.exempt_services_affected_by(&step.action);
-            match &step.action {
-                ScriptAction::ExpectWrite(within) => expected.push((offset + step.at, *within)),
-                action => self.apply(action),
-            }
-        }
-        let last = expected.iter().map(|(at, within)| (*at + *within).saturating_sub(offset)).max();
-        let outage_ends = script.steps.iter().filter_map(|step| match step.action {
-            ScriptAction::Outage(time) => Some(step.at + time),
-            _ => None,
+        let applications = script.has_applications.then(|| {
+            ApiWorkload::start(&self.hosts(), &self.all_hosts(), &self.recorder, self.rng.fork())
         });
-        sleep_until(started + outage_ends.chain(last).max().unwrap_or_default()).await;
-        sleep(SETTLE_TIME).await;
-        self.heal_all_faults().await?;
+        let expected = self.apply_steps(script, applications.as_ref()).await;
+        applications.iter().for_each(ApiWorkload::stop_changes);
+        self.heal_all_faults(script).await?;
         let recovery_deadline = Instant::now() + RECOVERY_DEADLINE;
         let recovered = self.await_recovery(recovery_deadline).await;
         stop.cancel();
+        if let Some(applications) = applications {
+            sleep_until(recovery_deadline).await;
+            let leader = current_leader(&self.servers).unwrap_or(1);
+            let catalog = self.servers.reader(leader).load_full();
+            let result = applications.finish(&catalog, script.has_restore()).await;
+            report.api_operations = result.operations;
+            report.violations.extend(result.violations);
+        }
         let stopped = timeout_at(Instant::now() + RECOVERY_MAX, clients.join_all()).await;
+        report.agent_history = std::mem::take(&mut *lock(&agent_history));
         if recovered.is_ok() && stopped.is_ok() {
-            let catalog = self.check_server_catalogs_match(report).await;
-            report.agent_history = std::mem::take(&mut *lock(&agent_history));
-            report.violations.extend(report.agent_history.find_violations(&catalog));
-            report.violations.extend(self.await_cache_convergence().await.err());
-            let deadline = recovery_deadline.max(Instant::now() + CACHE_LAG_MAX);
-            if 0 < script.agents {
-                let services = [&[STEADY_SERVICE], &CHURNED_SERVICES[..]].concat();
-                report
-                    .violations
-                    .extend(self.await_dns_convergence(&services, deadline).await.err());
-            }
             report.claims = std::mem::take(&mut *lock(&claims));
-            report
-                .violations
-                .extend(self.await_dynamic_zone_convergence(&report.claims, deadline).await.err());
+            self.check_final_state(script, recovery_deadline, report).await;
         }
         report.history = self.recorder.take_operations();
-        report.violations.extend(find_violations(&report.history));
+        if !script.has_restore() {
+            report.violations.extend(find_violations(&report.history));
+        }
         report.violations.extend(find_windows_without_successful_write(&report.history, &expected));
         recovered?;
         stopped.map_err(|_elapsed| "a client never got an answer".to_owned())?;
         self.servers.clone().stop().await;
         Ok(())
+    }
+
+    /// Starts the servers, and creates the tokens and the services that never change.
+    async fn create_cluster(&mut self, script: &SimScript) -> Result<(), String> {
+        // Only the first server of an enrolled cluster needs no join token.
+        let founders = if script.protection == Protection::Enrolled { 1 } else { script.servers };
+        (1..=founders).for_each(|number| self.start(HostId::Server(number)));
+        self.wait_until("there is a first leader", |servers| current_leader(servers).is_some())
+            .await?;
+        let leader = current_leader(&self.servers).and_then(|it| self.servers.server(it)).unwrap();
+        let agents: Vec<_> =
+            self.agents.numbers().map(|it| HostId::Agent(it).to_string()).collect();
+        let mut site = self.servers.site();
+        site.create_tokens(&leader, &agents).await;
+        self.servers.set_site(site);
+        (1..=script.servers).for_each(|number| self.start(HostId::Server(number)));
+        self.wait_until("all servers are voters", |_| {
+            let peers = leader.node.cluster_status().peers;
+            peers.iter().filter(|peer| peer.is_voter).count() == usize::from(script.servers)
+        })
+        .await?;
+        self.dns.register_services(&leader).await;
+        Ok(())
+    }
+
+    /// Applies the script's steps, and waits until its outages are over. Returns the start and the
+    /// length of each period in which the script expects a write.
+    async fn apply_steps(
+        &mut self,
+        script: &SimScript,
+        applications: Option<&ApiWorkload>,
+    ) -> Vec<(Duration, Duration)> {
+        let (started, offset) = (Instant::now(), self.recorder.now().time);
+        let (mut expected, mut end) = (Vec::new(), Duration::ZERO);
+        for step in &script.steps {
+            sleep_until(started + step.at).await;
+            self.dns.exempt_services_affected_by(&step.action);
+            applications.inspect(|it| it.record_fault(&step.action));
+            self.apply(&step.action);
+            if let ScriptAction::ExpectWrite(within) = step.action {
+                expected.push((offset + step.at, within));
+            }
+            if let ScriptAction::ExpectWrite(time) | ScriptAction::Outage(time) = step.action {
+                end = end.max(step.at + time);
+            }
+        }
+        sleep_until(started + end).await;
+        sleep(SETTLE_TIME).await;
+        expected
+    }
+
+    /// Checks that the replicas, the caches and DNS agree with each other and with the clients.
+    async fn check_final_state(
+        &mut self,
+        script: &SimScript,
+        deadline: Instant,
+        report: &mut RunReport,
+    ) {
+        let catalog = self.check_server_catalogs_match(report).await;
+        let violations = &mut report.violations;
+        violations.extend(self.await_cache_convergence().await.err());
+        let deadline = deadline.max(Instant::now() + CACHE_LAG_MAX);
+        if 0 < script.agents {
+            let services = [&[STEADY_SERVICE], &CHURNED_SERVICES[..]].concat();
+            violations.extend(self.await_dns_convergence(&services, deadline).await.err());
+        }
+        if !script.has_restore() {
+            violations.extend(report.agent_history.find_violations(&catalog));
+            violations
+                .extend(self.await_dynamic_zone_convergence(&report.claims, deadline).await.err());
+        }
     }
 
     fn start_clients(
@@ -203,9 +267,9 @@ impl Simulation {
             clients.spawn(client.run(stop.clone()));
         }
         for number in (1..=2).filter(|_| script.has_updates) {
-            let (servers, agents) = (self.servers.clone(), self.agents.clone());
             let (address, claims) = ([192, 0, 2, number].into(), Arc::clone(claims));
-            let updater = UpdateClient { address, servers, agents, claims, rng: self.rng.fork() };
+            let updater =
+                UpdateClient { address, hosts: self.hosts(), claims, rng: self.rng.fork() };
             clients.spawn(updater.run(stop.clone()));
         }
         clients
@@ -219,8 +283,7 @@ impl Simulation {
         tasks: &mut JoinSet<()>,
     ) -> Result<(), String> {
         let mut workload = InstanceWorkload {
-            servers: self.servers.clone(),
-            agents: self.agents.clone(),
+            hosts: self.hosts(),
             recorder: self.recorder.clone(),
             history: Arc::clone(history),
             rng: self.rng.fork(),
@@ -233,7 +296,7 @@ impl Simulation {
                 .all(|number| servers.reader(*number).load().service(STEADY_SERVICE).is_some())
         };
         self.wait_until("all servers have the first service", is_replicated).await?;
-        self.agents.numbers().for_each(|number| self.agents.start(number));
+        self.agents.numbers().for_each(|number| self.start(HostId::Agent(number)));
         workload.start(stop, tasks);
         Ok(())
     }
@@ -248,45 +311,50 @@ impl Simulation {
         KvClient { number, servers, recorder, kinds, rng: self.rng.fork() }
     }
 
-    /// Starts a server and restarts it after each fatal error.
-    pub(super) fn start_server(&mut self, number: u8) {
-        let servers = self.servers.clone();
-        self.tasks.spawn(async move {
-            loop {
-                servers.start(number).await;
-                let Some(server) = servers.server(number) else { return };
-                if server.run_in_process(server.node.wait_for_fatal_error()).await.is_none() {
-                    return;
-                }
-                servers.kill(number);
-                sleep(RESTART_DELAY).await;
-            }
-        });
+    pub(super) fn hosts(&self) -> Hosts {
+        Hosts { servers: self.servers.clone(), agents: self.agents.clone() }
     }
 
-    async fn heal_all_faults(&mut self) -> Result<(), String> {
+    /// Returns every machine that has been part of the run.
+    pub(super) fn all_hosts(&self) -> Vec<HostId> {
+        let servers = self.server_numbers.iter().copied().map(HostId::Server);
+        servers.chain(self.agents.numbers().map(HostId::Agent)).collect()
+    }
+
+    /// Starts an agent, and restarts it after each fatal error.
+    pub(super) fn start(&mut self, host: HostId) {
+        if let HostId::Server(number) = host {
+            self.server_numbers.insert(number);
+        }
+        self.tasks.spawn(self.hosts().start(host));
+    }
+
+    async fn heal_all_faults(&mut self, script: &SimScript) -> Result<(), String> {
+        self.operator.abort();
         self.servers.net.heal();
         self.servers.net.set_delay_max(Duration::ZERO);
-        for number in std::mem::take(&mut self.failed_disks) {
-            self.servers.kill(number);
+        self.failed_disks.drain(..).for_each(|process| process.kill());
+        for disk in self.server_numbers.iter().filter_map(|number| self.servers.disk(*number)) {
+            disk.set_sync_latency(Duration::ZERO);
         }
-        for number in self.server_numbers.clone() {
-            if let Some(disk) = self.servers.disk(number) {
-                disk.set_sync_latency(Duration::ZERO);
+        let (hosts, all) = (self.hosts(), self.all_hosts());
+        let processes: Vec<_> = all.iter().filter_map(|host| hosts.process(*host)).collect();
+        for control in &processes {
+            control.process.resume();
+            // Certificates need correct clocks. Any other cluster must recover without them.
+            if script.protection == Protection::Enrolled {
+                control
+                    .process
+                    .set_clock(|_| SIM_START_TIME.after(self.servers.start_time.elapsed()));
             }
-            match self.servers.server(number) {
-                Some(server) => server.process.resume(),
-                None => self.start_server(number),
-            }
         }
-        for number in self.agents.numbers() {
-            self.agents.ensure_running(number).await;
+        all.iter().for_each(|host| self.start(*host));
+        for stopping in processes.iter().filter(|it| it.terminate.is_cancelled()) {
+            stopping.wait_for_exit().await;
         }
-        let server_numbers: Vec<u8> = self.server_numbers.iter().copied().collect();
-        self.wait_until("all servers are running again", |servers| {
-            servers.running_numbers() == server_numbers
-        })
-        .await
+        all.iter().for_each(|host| self.start(*host));
+        self.wait_until("all agents are running again", |_| hosts.running().len() == all.len())
+            .await
     }
 
     /// Returns whether the leader lists the server as a cluster member.
@@ -391,8 +459,5 @@ const SETTLE_TIME: Duration = Duration::from_millis(300);
 
 /// Maximum time for a cluster without faults to become operational.
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
-
-/// Delay before a server is restarted after a fatal error.
-const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

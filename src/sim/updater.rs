@@ -10,27 +10,27 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use data_encoding::BASE64;
 use fastrand::Rng;
 use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use lictor_base::model::lock::lock;
 use lictor_base::model::primary_config::{
-    PrimaryConfig, TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
+    TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
 use lictor_base::supervise::process::SIM_START_TIME;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::fixture::{FixtureAgent, sign_request};
-use crate::sim::agents::SimAgents;
-use crate::sim::servers::SimServers;
+use crate::sim::hosts::Hosts;
+use crate::sim::site::Site;
 
 /// A simulated client that tries to create names in a dynamic zone with DNS updates, competing with
 /// another client for each name.
 pub(super) struct UpdateClient {
     pub(super) address: Ipv4Addr,
-    pub(super) servers: SimServers,
-    pub(super) agents: SimAgents,
+    pub(super) hosts: Hosts,
     pub(super) claims: Arc<Mutex<NameClaims>>,
     pub(super) rng: Rng,
 }
@@ -41,10 +41,12 @@ pub(super) struct UpdateClient {
 pub(super) struct NameClaims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
 
 impl UpdateClient {
-    /// Returns the configuration with the dynamic zone and the clients' TSIG key.
-    pub(super) fn primary_config() -> PrimaryConfig {
-        let (keys, zones) = ([(KEY_NAME.to_owned(), tsig_key())].into(), [ZONE.to_owned()].into());
-        PrimaryConfig { keys, zones, ..PrimaryConfig::default() }
+    /// Adds the dynamic zone and the clients' TSIG key to the agents' configuration.
+    pub(super) fn configure(site: &mut Site) {
+        let secret = BASE64.encode(&tsig_key().secret.0);
+        site.common_config = format!(r#"dns_zones "{ZONE}" {{}}"#);
+        site.server_config =
+            format!(r#"dns_keys "{KEY_NAME}" {{ secret = "{secret}"  update "{ZONE}" {{}} }}"#);
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
@@ -80,14 +82,8 @@ impl UpdateClient {
     }
 
     async fn send_to_random_agent(&mut self, message: Vec<u8>) -> Option<Vec<u8>> {
-        if let Some(number) = self.rng.choice(self.agents.numbers().collect::<Vec<_>>())
-            && self.rng.bool()
-        {
-            let agent = self.agents.agent(number)?;
-            return agent.run_in_process(agent.running.exchange_dns(message)).await?;
-        }
-        let server = self.servers.server(self.rng.choice(self.servers.running_numbers())?)?;
-        server.run_in_process(server.agent.exchange_dns(message)).await?
+        let handle = self.hosts.random_agent(&mut self.rng)?;
+        handle.run_in_process(handle.agent.exchange_dns(message)).await?
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use lictor_base::model::definition::ProbeTls;
+use lictor_base::network::Network;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -26,6 +27,7 @@ pub(super) struct ProbeConnector {
     pub(super) resolver: ProbeResolver,
     /// The agent's TLS configuration, which reflects certificate reloads.
     pub(super) agent_tls: lictor_base::tls::AgentTls,
+    pub(super) network: Network,
 }
 
 /// A failure to connect, either in TCP or in the TLS handshake.
@@ -46,8 +48,9 @@ impl ProbeConnector {
         tls: Option<&ProbeTls>,
         alpn: &[&[u8]],
     ) -> Result<Box<dyn ProbeStream>, ConnectError> {
-        let stream =
-            connect_with_happy_eyeballs(self.resolver.resolve_address(address).await?).await?;
+        let addresses = self.resolver.resolve_address(address).await?;
+        let first = *addresses.first().ok_or(io::Error::from(io::ErrorKind::AddrNotAvailable))?;
+        let stream = self.network.connect(first, connect_with_happy_eyeballs(addresses)).await?;
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
         let (host, _) = resolver::split_host_port(address)?;
         // Strip the zone ID of a link-local IPv6 address, since certificates do not include it.

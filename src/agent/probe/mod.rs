@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTls};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::network::Network;
 
 use self::connect::ProbeConnector;
 use self::docker::{DockerClient, DockerExec};
@@ -88,11 +89,15 @@ struct ProbeClients {
 
 impl NetworkProber {
     /// Creates a prober. If `docker_host` is empty, Docker checks use the default socket.
-    pub(crate) fn new(docker_host: &str, agent_tls: lictor_base::tls::AgentTls) -> Self {
+    pub(crate) fn new(
+        docker_host: &str,
+        agent_tls: lictor_base::tls::AgentTls,
+        network: Network,
+    ) -> Self {
         Self::with_connector(
             docker_host,
             "systemctl",
-            ProbeConnector { resolver: ProbeResolver::default(), agent_tls },
+            ProbeConnector { resolver: ProbeResolver::default(), agent_tls, network },
         )
     }
 
@@ -103,6 +108,7 @@ impl NetworkProber {
             anonymous_connector: ProbeConnector {
                 resolver: connector.resolver.clone(),
                 agent_tls: lictor_base::tls::AgentTls::default(),
+                network: connector.network.clone(),
             },
             connector,
         };

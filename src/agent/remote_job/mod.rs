@@ -21,6 +21,7 @@ use std::sync::Arc;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::limits::REMOTE_JOBS_RUNNING_MAX;
 use lictor_base::model::remote_job::{RemoteJob, RemoteJobEvent};
+use lictor_base::supervise::in_current_sim_process;
 use lictor_state::cluster::Proposer;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -76,11 +77,11 @@ impl RemoteJobRunner {
             return;
         };
         let jobs = self.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(in_current_sim_process(async move {
             // Cancellation drops the future, which kills the program.
             jobs.stop.run_until_cancelled(jobs.run(&call)).await;
             drop(permit);
-        });
+        }));
     }
 
     /// Acknowledges a `lictor exec` job in the KV store, runs its program, and writes the exit code

@@ -77,7 +77,8 @@ async fn run_checks_for_initial_status(
     files: &FileDefinitions,
     imported: &[CheckDefinition],
 ) -> BTreeMap<CheckId, PersistedCheckState> {
-    let prober = NetworkProber::new(&options.docker_host, options.tls.clone());
+    let prober =
+        NetworkProber::new(&options.docker_host, options.tls.clone(), options.network.clone());
     let file_checks =
         files.services.iter().flat_map(|service| &service.checks).chain(&files.checks);
     let all = imported
@@ -90,13 +91,16 @@ async fn run_checks_for_initial_status(
     // A file definition overrides an API registration with the same ID, because it comes later in
     // the iterator.
     let checks: BTreeMap<_, _> = allowed.map(|(check, _)| (&check.id, check)).collect();
-    let runs = checks.into_values().map(async |check| {
+    let prober = &prober;
+    let runs = checks.into_values().map(|check| async move {
         let bytes_max = check.output_bytes_max.unwrap_or(options.check_output_bytes_max);
         let ProbeResult { status, output } = prober.run(Arc::new(check.clone()), bytes_max).await?;
         let output = if options.discard_check_output { String::new() } else { output };
         let state = PersistedCheckState { status, output, until: None, has_passed_before: false };
         Some((check.id.clone(), state))
     });
+    // The compiler cannot prove that a future which holds the closure is `Send`.
+    let runs: Vec<_> = runs.collect();
     let results = stream::iter(runs).buffer_unordered(options.check_concurrency.scripts_max.max(1));
     results
         .take_until(tokio::time::sleep(INITIAL_RUN_TIMEOUT))

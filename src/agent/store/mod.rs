@@ -24,6 +24,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
+use lictor_base::supervise::spawn_blocking;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -251,7 +252,7 @@ pub(crate) async fn apply_writes(writes: Vec<FileWrite>) -> Result<(), AgentErro
     if writes.is_empty() {
         return Ok(());
     }
-    let done = tokio::task::spawn_blocking(move || disk::write_and_sync_files(&writes)).await;
+    let done = spawn_blocking(move || disk::write_and_sync_files(&writes)).await;
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
 }
 
@@ -278,7 +279,7 @@ pub(crate) async fn write_check_states(
             bytes: Some(encode_versioned_json(persisted)?),
         }])
     };
-    let done = tokio::task::spawn_blocking(write).await;
+    let done = spawn_blocking(write).await;
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
 }
 

@@ -22,6 +22,7 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
@@ -259,7 +260,7 @@ impl AgentTask {
             let running =
                 catch_probe_panic(due.id.clone(), self.prober.run(definition, output_bytes_max));
             let sender = sender.clone();
-            self.tasks.spawn(async move {
+            self.tasks.spawn(in_current_sim_process(async move {
                 let result = tokio::select! {
                     biased;
                     () = cancel.cancelled() => None,
@@ -267,7 +268,7 @@ impl AgentTask {
                 };
                 // Sending fails only if the agent task has exited, which happens at shutdown.
                 let _ = sender.send(FinishedRun { due, result }).await;
-            });
+            }));
         }
     }
 
@@ -328,7 +329,7 @@ impl AgentTask {
         self.states_due = None;
         let Some(path) = self.store.check_states_path() else { return };
         let (local, expiries) = (self.local.clone(), self.ttl_expiry_times());
-        self.states_write = Some(self.tasks.spawn(async move {
+        self.states_write = Some(self.tasks.spawn(in_current_sim_process(async move {
             let result = store::write_check_states(path, local, expiries).await;
             if let Err(error) = &result {
                 tracing::error!(
@@ -336,7 +337,7 @@ impl AgentTask {
                 );
             }
             result
-        }));
+        })));
     }
 
     /// Persists the check states at shutdown.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::reply::Topic;
 
-use crate::clock::AgentClock;
 use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
 use crate::sync::task::Generation;
@@ -108,7 +108,7 @@ impl AgentTask {
     /// Resumes TTL checks after a restart. A check that expired while the agent was down starts as
     /// critical, because the application that updates it may have exited.
     pub(super) fn resume_ttl_checks(&mut self, states: &BTreeMap<CheckId, PersistedCheckState>) {
-        let (now, wall) = (self.clock.now(), AgentClock::wall_time());
+        let (now, wall) = (self.clock.now(), wall_time());
         for (id, state) in states {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
@@ -132,7 +132,7 @@ impl AgentTask {
 
     /// Returns the wall-clock expiry time of each unexpired TTL check, for persisting.
     pub(super) fn ttl_expiry_times(&self) -> BTreeMap<CheckId, Now> {
-        let (now, wall) = (self.clock.now(), AgentClock::wall_time());
+        let (now, wall) = (self.clock.now(), wall_time());
         let deadlines = self.tracker.ttl_deadlines();
         deadlines.map(|(at, id)| (id.clone(), wall.after(at.since(now)))).collect()
     }
@@ -203,7 +203,7 @@ impl AgentTask {
         match target {
             PublishTo::Readers => None,
             PublishTo::Catalog => {
-                let (node, now) = (&self.options.node, AgentClock::wall_time());
+                let (node, now) = (&self.options.node, wall_time());
                 self.history.extend(history::build_status_change_entries(
                     node,
                     &before,

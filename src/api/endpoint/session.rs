@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::session::{Session, SessionId, SessionIdError};
+use lictor_base::supervise::process::SimProcess;
 use lictor_state::catalog::command::SessionDestroy;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
@@ -35,7 +36,11 @@ pub(crate) fn routes() -> Routes {
 async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json_body_bytes(body).await?;
     call.require_local_datacenter(&api.options)?;
-    let id = SessionId::from_bits(Uuid::new_v4().as_u128());
+    let id = SessionId::from_bits(match SimProcess::current() {
+        // Sessions are ordered by ID, so a reproducible run needs reproducible IDs.
+        Some(process) => process.random_u64().into(),
+        None => Uuid::new_v4().as_u128(),
+    });
     let node = call.origin_agent_node(&api.options);
     let session = parse_session(&body, id, node, api.options.session_ttl_min)?;
     deny_unless(call.acl.can_write_session(&session.node))?;

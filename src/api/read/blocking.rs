@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use lictor_base::model::number::Revision;
+use lictor_base::supervise::process::new_rng;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::{ProposeError, ReadConsistency};
@@ -314,12 +315,8 @@ pub(crate) async fn wait_for_change(
 }
 
 /// Lengthens a wait by up to 1/16, so that clients that started together do not return together.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the jitter only spreads out clients; no response depends on it"
-)]
 fn add_jitter(wait: Duration) -> Duration {
-    wait + (wait / JITTER_FRACTION).mul_f64(fastrand::f64())
+    wait + (wait / JITTER_FRACTION).mul_f64(new_rng().f64())
 }
 
 /// Jitter adds at most the wait divided by this value (Consul's `JitterFraction`).

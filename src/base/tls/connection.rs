@@ -20,19 +20,20 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::model::enrolment::{Digest, ENROLMENT_SERVER_NAME};
 use crate::model::tls_config::{Issuance, TlsFiles};
+use crate::network::TcpConnection;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::TlsContexts;
 use crate::tls::{AgentTls, ServerCertNames, issued};
 
 /// A connection between two agents.
 pub enum AgentConnection {
-    Plaintext(TcpStream),
+    Plaintext(TcpConnection),
     Encrypted(Box<EncryptedStream>),
 }
 
 /// A TLS stream between two agents. An outgoing one fails once the server's key is revoked.
 pub struct EncryptedStream {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<TcpConnection>,
     server: Option<RevocableKey>,
 }
 
@@ -138,9 +139,10 @@ impl ServerTrust<'_> {
     /// Returns an error if the handshake fails or the server cannot be authenticated.
     pub async fn connect_anonymously(
         self,
-        stream: TcpStream,
+        stream: impl Into<TcpConnection>,
         to: SocketAddr,
     ) -> io::Result<AgentConnection> {
+        let stream = stream.into();
         match self {
             Self::CaHash(hash) => {
                 let verifier = Arc::new(ClusterVerifier::for_hash(hash));
@@ -168,13 +170,11 @@ impl AgentTls {
     /// Returns an error if the handshake fails or the peer cannot be authenticated.
     pub async fn accept_rpc(
         &self,
-        stream: TcpStream,
+        stream: impl Into<TcpConnection>,
     ) -> io::Result<(AgentConnection, PeerRestriction)> {
-        let contexts = self.0.contexts.load_full();
-        let mut first = [0];
-        stream.peek(&mut first).await?;
-        let Some(config) = contexts.incoming.as_ref().filter(|_| first == [HANDSHAKE_RECORD_TYPE])
-        else {
+        let (contexts, stream) = (self.0.contexts.load_full(), stream.into());
+        let is_handshake = stream.peek().await? == Some(HANDSHAKE_RECORD_TYPE);
+        let Some(config) = contexts.incoming.as_ref().filter(|_| is_handshake) else {
             let all = contexts.verifies_incoming.then_some(PLAINTEXT_REFUSAL);
             let restriction = PeerRestriction { all, ..PeerRestriction::default() };
             return Ok((AgentConnection::Plaintext(stream), restriction));
@@ -203,7 +203,7 @@ impl AgentTls {
         if self.0.revoked_keys.borrow().contains(&key) {
             return PeerRestriction { all: Some(REVOKED_REFUSAL), may_enrol: false, ..restriction };
         }
-        let verified_at = UnixTime::now();
+        let verified_at = issued::unix_time();
         let owned = chain.iter().map(|it| it.clone().into_owned()).collect();
         restriction.peer = Some(VerifiedPeer { tls: self.clone(), key, chain: owned, verified_at });
         if contexts.issuance() != Some(&Issuance::Enrolled)
@@ -221,10 +221,10 @@ impl AgentTls {
     /// Returns an error if the handshake fails or the server cannot be authenticated.
     pub async fn connect_rpc(
         &self,
-        stream: TcpStream,
+        stream: impl Into<TcpConnection>,
         to: SocketAddr,
     ) -> io::Result<AgentConnection> {
-        let contexts = self.0.contexts.load_full();
+        let (contexts, stream) = (self.0.contexts.load_full(), stream.into());
         let Some(config) = &contexts.outgoing else {
             return Ok(AgentConnection::Plaintext(stream));
         };
@@ -235,7 +235,7 @@ impl AgentTls {
         &self,
         contexts: &TlsContexts,
         config: &Arc<ClientConfig>,
-        stream: TcpStream,
+        stream: TcpConnection,
         to: SocketAddr,
     ) -> io::Result<AgentConnection> {
         let name = match &contexts.names {
@@ -339,7 +339,7 @@ const AUTO_ENCRYPT_REFUSAL: &str = "a certificate from `auto_encrypt` does not i
 const PLAINTEXT_REFUSAL: &str = "this agent accepts only encrypted connections (`verify_incoming`); set `verify_outgoing` on yours";
 
 impl AgentConnection {
-    fn encrypted(stream: TlsStream<TcpStream>, server: Option<RevocableKey>) -> Self {
+    fn encrypted(stream: TlsStream<TcpConnection>, server: Option<RevocableKey>) -> Self {
         Self::Encrypted(Box::new(EncryptedStream { stream, server }))
     }
 

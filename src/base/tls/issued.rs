@@ -14,16 +14,20 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::ring;
+use rustls::pki_types::UnixTime;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 
 use crate::model::enrolment::{Digest, IssuedCertificate, PrivateKeyPem, TrustedRoot};
 use crate::model::lock::lock;
+use crate::model::time::Now;
 use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
+use crate::supervise::process::wall_time;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::{self, TlsContexts, crypto_provider, protocol_versions};
 use crate::tls::{AgentTls, TlsError, files, trust};
@@ -187,6 +191,7 @@ pub(in crate::tls) fn client_config(
         .with_custom_certificate_verifier(verifier)
         .with_client_cert_resolver(Arc::new(OptionalIdentity(identity)));
     config.resumption = Resumption::disabled();
+    config.time_provider = Arc::new(ProcessClock);
     Ok(Arc::new(config))
 }
 
@@ -203,7 +208,22 @@ fn server_config(
         .with_cert_resolver(Arc::new(OptionalIdentity(identity)));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
+    config.time_provider = Arc::new(ProcessClock);
     Ok(config)
+}
+
+/// Verifies certificates by the clock with which they are issued, which the simulator replaces.
+#[derive(Debug)]
+struct ProcessClock;
+
+impl TimeProvider for ProcessClock {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(unix_time())
+    }
+}
+
+pub(in crate::tls) fn unix_time() -> UnixTime {
+    UnixTime::since_unix_epoch(wall_time().since(Now(0)))
 }
 
 /// Presents the agent's certificate, if it has one.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use lictor_base::model::limits::{EXCERPT_IDLE_MAX, SUBSCRIPTION_WAIT_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
+use lictor_base::supervise::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -167,10 +168,8 @@ impl CatalogCache {
         let (now, servers) = (self.now(), self.shared.route.servers());
         let unwritten =
             lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
-        let written = tokio::task::spawn_blocking(move || {
-            lock(&file).write_snapshot_or_log_entry(&unwritten)
-        })
-        .await;
+        let written =
+            spawn_blocking(move || lock(&file).write_snapshot_or_log_entry(&unwritten)).await;
         written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

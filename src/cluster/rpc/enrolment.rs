@@ -19,8 +19,7 @@ use lictor_state::cluster::RpcLane;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 
-use crate::outbound;
-use crate::rpc::client::configure_socket;
+use crate::rpc::client::{Dialer as _, TcpDialer};
 use crate::rpc::handshake::{HandshakeError, RpcHello};
 
 /// Answers requests for certificates. The peer is not authenticated.
@@ -43,19 +42,19 @@ pub enum EnrolmentCallError {
 }
 
 /// Sends one request to a server, after verifying the server as `trust` specifies. Never presents a
-/// client certificate. `bind` is the preferred source address.
+/// client certificate.
 ///
 /// # Errors
 /// Returns an error if the server cannot be reached or verified, refuses the connection, or does
 /// not respond in time.
 pub async fn call_enrolment(
     to: SocketAddr,
-    bind: Option<IpAddr>,
+    dialer: &TcpDialer,
     trust: ServerTrust<'_>,
     request: &[u8],
 ) -> Result<Bytes, EnrolmentCallError> {
     let failed = |reason: &str| EnrolmentCallError::Failed(reason.to_owned());
-    let mut stream = match timeout(RPC_HANDSHAKE_TIMEOUT, connect(to, bind, trust)).await {
+    let mut stream = match timeout(RPC_HANDSHAKE_TIMEOUT, connect(to, dialer, trust)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(HandshakeError::Io(error)))
             if matches!(trust, ServerTrust::CaHash(_)) && tls::is_unknown_issuer(&error) =>
@@ -77,12 +76,10 @@ pub async fn call_enrolment(
 
 async fn connect(
     to: SocketAddr,
-    bind: Option<IpAddr>,
+    dialer: &TcpDialer,
     trust: ServerTrust<'_>,
 ) -> Result<AgentConnection, HandshakeError> {
-    let stream = outbound::connect(bind, to).await?;
-    configure_socket(&stream)?;
-    let mut stream = trust.connect_anonymously(stream, to).await?;
+    let mut stream = trust.connect_anonymously(dialer.dial(to).await?, to).await?;
     RpcHello::new(RpcLane::Enrolment, None).client_handshake(&mut stream).await?;
     Ok(stream)
 }

@@ -1,21 +1,9 @@
 //! Provides the `server` module's only access to the clock.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use lictor_base::model::time::Now;
-#[cfg(test)]
-use lictor_base::supervise::process::SimProcess;
-
-/// Returns the current wall-clock time.
-#[expect(clippy::disallowed_methods, reason = "this function wraps the system clock")]
-pub(in crate::server) fn now() -> Now {
-    #[cfg(test)]
-    if SimProcess::current().is_some() {
-        return SimProcess::now();
-    }
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
-}
+pub(in crate::server) use lictor_base::supervise::process::wall_time as now;
 
 /// Reads the monotonic clock, for measuring durations.
 pub(in crate::server) fn monotonic() -> Instant {

@@ -88,6 +88,7 @@ impl PoolJoiner {
                 loop {
                     self.join_until_server_found(&mut discovery).await;
                     tokio::select! {
+                        biased;
                         () = pool.wait_until_no_other_servers() => {}
                         () = self.join_missing_seeds_periodically(&mut discovery) => {}
                     }
@@ -212,6 +213,7 @@ pub(super) async fn join_local_servers_to_wan(
         let next = async {
             joining.await;
             tokio::select! {
+                biased;
                 () = lan.changed() => {}
                 () = sleep(WAN_JOIN_INTERVAL) => {}
             }

@@ -39,11 +39,11 @@ use std::sync::Arc;
 
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::principal::Principal;
-use lictor_base::tls::AgentTls;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_cluster::leader::ClusterTag;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{
-    self, Dialer, RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer,
+    self, RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer,
 };
 use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer as _, RpcHandler, RpcTransport};
@@ -70,7 +70,7 @@ use crate::server::relay::RelayHandler;
 use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_with_restart_on_panic;
 
-/// This agent's RPC client, its own RPC address and its TLS configuration. They are needed to
+/// This agent's RPC client, its own RPC address and its dialer. They are needed to
 /// create the Raft node, so they exist before the rest of the cluster service.
 pub(in crate::server) struct RpcEndpoint {
     /// The address at which other servers reach this one. The port is 0 if there is no RPC
@@ -78,35 +78,19 @@ pub(in crate::server) struct RpcEndpoint {
     pub(in crate::server) local_addr: SocketAddr,
     pub(in crate::server) transport: Arc<dyn RpcTransport>,
     relay_handler: Arc<RelayHandler>,
-    pub(in crate::server) tls: AgentTls,
+    pub(in crate::server) dialer: TcpDialer,
     on_disconnect: DisconnectCallback,
     disconnects: DisconnectReceiver,
 }
 
 impl RpcEndpoint {
-    /// Creates an endpoint that uses TCP, and advertises `address` with the ports of `sockets`.
+    /// Creates an endpoint that advertises `address` with the ports of `sockets`.
     pub(in crate::server) fn new(
-        config: &Config,
+        dialer: TcpDialer,
         address: IpAddr,
         sockets: &ClusterSockets,
-        tls: AgentTls,
     ) -> Self {
-        let ports = (sockets.rpc_port(), sockets.lan_port());
-        Self::with_dialer(
-            TcpDialer { tls: tls.clone(), bind_addr: Some(config.bind_addr) },
-            address,
-            ports,
-            tls,
-        )
-    }
-
-    /// Creates an endpoint with a custom dialer, for an agent with the given RPC and gossip ports.
-    pub(in crate::server) fn with_dialer(
-        dialer: impl Dialer,
-        address: IpAddr,
-        (port, pool_port): (Option<u16>, Option<u16>),
-        tls: AgentTls,
-    ) -> Self {
+        let (port, pool_port) = (sockets.rpc_port(), sockets.lan_port());
         let (on_disconnect, disconnects) = disconnects::disconnect_channel();
         // This agent sends this address to its RPC peers, so that they know which agent to probe if
         // the connection breaks. A client agent has no RPC port and sends its gossip port instead.
@@ -116,8 +100,8 @@ impl RpcEndpoint {
         let context = SocketAddr::new(address, port.unwrap_or(0));
         Self {
             local_addr: context,
-            transport: Arc::new(RpcClient::with_dialer(dialer, options)),
-            tls,
+            transport: Arc::new(RpcClient::with_dialer(dialer.clone(), options)),
+            dialer,
             relay_handler: Arc::default(),
             on_disconnect,
             disconnects,
@@ -125,7 +109,7 @@ impl RpcEndpoint {
     }
 
     /// Builds the handler and the options for the RPC server.
-    pub(in crate::server) fn build_rpc_server_handler(
+    fn build_rpc_server_handler(
         &self,
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         raft: &RaftNode,
@@ -239,7 +223,8 @@ impl ClusterService {
             let (handler, mut options) =
                 endpoint.build_rpc_server_handler(context, raft, files, &stop);
             options.enrolment = CertificateIssuer::new(context, &lan_pool).map(|it| it as _);
-            tasks.spawn(rpc::serve(listener, endpoint.tls, handler, options, stop.clone()));
+            let serving = rpc::serve(listener, endpoint.dialer.tls, handler, options, stop.clone());
+            tasks.spawn(in_current_sim_process(serving));
         }
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup().await.map_err(ServerError::Join)?;

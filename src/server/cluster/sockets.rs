@@ -1,8 +1,10 @@
 //! Binds the RPC and gossip sockets.
 
+use std::io;
 use std::net::SocketAddr;
 
-use lictor_base::accept::TcpListeners;
+use lictor_base::accept::{Accept, TcpListeners};
+use lictor_base::network::TcpConnection;
 use lictor_cluster::gossip::PoolSockets;
 use lictor_config::Config;
 use tokio::net::{TcpListener, UdpSocket};
@@ -15,7 +17,7 @@ use crate::server::sockets::{
 /// The sockets that other agents connect to. Each is `None` if its port is disabled.
 #[derive(Default)]
 pub(in crate::server) struct ClusterSockets {
-    pub(in crate::server) rpc: Option<TcpListeners>,
+    pub(in crate::server) rpc: Option<RpcListener>,
     pub(in crate::server) lan: Option<PoolSockets>,
     pub(in crate::server) wan: Option<PoolSockets>,
     /// The error if the WAN sockets are configured but could not be bound.
@@ -56,11 +58,15 @@ impl ClusterSockets {
             Ok(sockets) => (sockets, None),
             Err(error) => (None, Some(error)),
         };
-        Ok(Self { rpc, lan, wan, wan_error, addresses })
+        Ok(Self { rpc: rpc.map(RpcListener::Tcp), lan, wan, wan_error, addresses })
     }
 
     pub(in crate::server) fn rpc_port(&self) -> Option<u16> {
-        self.rpc.as_ref()?.port()
+        match self.rpc.as_ref()? {
+            RpcListener::Tcp(listeners) => listeners.port(),
+            #[cfg(test)]
+            RpcListener::Simulated(_, port) => Some(*port),
+        }
     }
 
     pub(in crate::server) fn lan_port(&self) -> Option<u16> {
@@ -69,6 +75,29 @@ impl ClusterSockets {
 
     pub(in crate::server) fn wan_port(&self) -> Option<u16> {
         self.wan.as_ref()?.port()
+    }
+}
+
+pub(in crate::server) enum RpcListener {
+    Tcp(TcpListeners),
+    /// A listener on the simulated network, and its port.
+    #[cfg(test)]
+    Simulated(crate::sim::SimListener, u16),
+}
+
+impl Accept for RpcListener {
+    type Stream = TcpConnection;
+    type Peer = SocketAddr;
+
+    async fn accept_connection(&self) -> io::Result<(TcpConnection, SocketAddr)> {
+        match self {
+            Self::Tcp(listeners) => {
+                let (stream, peer) = listeners.accept_connection().await?;
+                Ok((stream.into(), peer))
+            }
+            #[cfg(test)]
+            Self::Simulated(listener, _) => Ok(listener.accept_tcp().await),
+        }
     }
 }
 

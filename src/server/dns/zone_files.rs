@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
+use lictor_base::supervise::spawn_blocking;
 use lictor_config::{Config, ConfigChange, ConfigOutline, LoadedZones, SignedZones, SigningConfig};
 use lictor_dns::signer::{SIGNATURE_VALIDITY, SignedZone};
 use lictor_dns::zone::{StaticZone, ZoneSet};
@@ -160,7 +161,7 @@ impl ZoneFiles {
         update: impl FnOnce(&Self) -> Self + Send + 'static,
     ) -> Self {
         let previous = self.clone();
-        let updated = tokio::task::spawn_blocking(move || {
+        let updated = spawn_blocking(move || {
             let updated = update(&previous);
             log_signed_zones(&updated.signed, &previous.signed);
             updated

@@ -11,11 +11,12 @@ use lictor_base::model::gossip_key::GossipKey;
 use lictor_base::model::invitation::Invitation;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
+use lictor_base::network::Network;
+use lictor_base::tls::AgentTls;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_cluster::raft::DataDir;
-use lictor_cluster::rpc::ServerTrust;
+use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, SeedAddress};
-use tokio::net::lookup_host;
 
 use crate::server::cluster::discovery::SeedDiscovery;
 use crate::server::enrolment::{
@@ -26,7 +27,10 @@ use crate::server::{ServerError, clock, identity, settings};
 
 /// Enrols this agent if the configuration requests it and the data directory has no identity.
 /// Returns whether it did, in which case the caller must load the configuration again.
-pub(in crate::server) async fn enrol_at_first_start(config: &Config) -> Result<bool, ServerError> {
+pub(in crate::server) async fn enrol_at_first_start(
+    config: &Config,
+    network: Network,
+) -> Result<bool, ServerError> {
     let settings = &config.enrolment;
     let is_requested = !settings.is_enrolled && (settings.init || settings.join_token.is_some());
     let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(false) };
@@ -51,7 +55,9 @@ pub(in crate::server) async fn enrol_at_first_start(config: &Config) -> Result<b
                 signing_request: authority::signing_request(&credentials.key)?,
                 proof: RequestProof::Join { secret, node_id, is_server },
             };
-            let joined = join_cluster(config, &invitation, &request).await;
+            let dialer =
+                TcpDialer { tls: AgentTls::default(), bind_addr: Some(config.bind_addr), network };
+            let joined = join_cluster(config, &dialer, &invitation, &request).await;
             joined.map_err(|error| ServerError::Enrolment(error.to_string()))?
         }
         None => {
@@ -125,6 +131,7 @@ fn create_cluster(
 /// often start before their servers. Every server must prove the token's CA to receive the secret.
 async fn join_cluster(
     config: &Config,
+    dialer: &TcpDialer,
     invitation: &Invitation,
     request: &CertificateRequest,
 ) -> Result<CertificateGrant, CertificateError> {
@@ -134,7 +141,7 @@ async fn join_cluster(
     loop {
         let mut reasons = Vec::new();
         for server in &invitation.servers {
-            match request_certificate(*server, config.bind_addr, trust, request).await {
+            match request_certificate(*server, dialer, trust, request).await {
                 Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
                 // Another cluster may have taken over just one of the addresses.
                 Err(CertificateError::OtherCluster) => {}
@@ -147,8 +154,8 @@ async fn join_cluster(
         let mut seeds = config.join.retry_join.clone();
         seeds.extend(discovery.discover(DISCOVERY_INTERVAL).await);
         reasons.extend(discovery.errors());
-        for server in resolve_fallback_servers(&seeds, &invitation.servers).await {
-            match request_certificate(server, config.bind_addr, trust, request).await {
+        for server in resolve_fallback_servers(&dialer.network, &seeds, &invitation.servers).await {
+            match request_certificate(server, dialer, trust, request).await {
                 Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
                 Err(CertificateError::OtherCluster) => {}
                 decided => return decided,
@@ -167,13 +174,14 @@ async fn join_cluster(
 /// Returns the RPC addresses of `seeds` that are not among the token's `servers`. A seed's port is
 /// for gossip, so the RPC port comes from the token. A name that does not resolve is skipped.
 async fn resolve_fallback_servers(
+    network: &Network,
     seeds: &[SeedAddress],
     servers: &[SocketAddr],
 ) -> Vec<SocketAddr> {
     let Some(port) = servers.first().map(SocketAddr::port) else { return Vec::new() };
     let mut addresses = Vec::new();
     for seed in seeds {
-        addresses.extend(lookup_host((seed.host.as_str(), port)).await.into_iter().flatten());
+        addresses.extend(network.resolve(&seed.host, port).await.into_iter().flatten());
     }
     addresses.retain(|address| !servers.contains(address));
     addresses.sort_unstable();
@@ -211,7 +219,12 @@ mod tests {
     async fn fallback_servers_use_the_rpc_port_of_the_token() {
         let seeds = ["127.0.0.2:8301", "127.0.0.1", "127.0.0.2"];
         let seeds = seeds.map(|text| SeedAddress::parse(text).unwrap());
-        let found = resolve_fallback_servers(&seeds, &["127.0.0.1:9300".parse().unwrap()]).await;
+        let found = resolve_fallback_servers(
+            &Network::System,
+            &seeds,
+            &["127.0.0.1:9300".parse().unwrap()],
+        )
+        .await;
         assert_eq!(found, ["127.0.0.2:9300".parse::<SocketAddr>().unwrap()]);
     }
 }

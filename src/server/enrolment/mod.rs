@@ -34,7 +34,7 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::rpc::{EnrolmentCallError, ServerTrust, call_enrolment};
+use lictor_cluster::rpc::{EnrolmentCallError, ServerTrust, TcpDialer, call_enrolment};
 use lictor_state::acl::stored::{AclIdentities, AclToken, NodeIdentity};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -96,13 +96,13 @@ enum CertificateError {
 
 async fn request_certificate(
     server: SocketAddr,
-    bind: IpAddr,
+    dialer: &TcpDialer,
     trust: ServerTrust<'_>,
     request: &CertificateRequest,
 ) -> Result<CertificateGrant, CertificateError> {
     let unavailable = |reason: String| CertificateError::Unavailable(format!("{server}: {reason}"));
     let request = serde_json::to_vec(request).map_err(|error| unavailable(error.to_string()))?;
-    match call_enrolment(server, Some(bind), trust, &request).await {
+    match call_enrolment(server, dialer, trust, &request).await {
         // The error of serde_json could quote a secret.
         Ok(response) => serde_json::from_slice(&response)
             .map_err(|_| unavailable("its response is invalid".to_owned()))?,

@@ -1,6 +1,6 @@
 //! Keeps this agent's certificate and its trust in the cluster CA current.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::tls_config::Issuance;
 use lictor_base::supervise::TaskSupervisor;
+use lictor_base::supervise::process::new_rng;
 use lictor_base::tls::{AgentTls, authority};
 use lictor_cluster::rpc::{LogThrottle, ServerTrust};
 use lictor_config::Config;
@@ -56,7 +57,6 @@ pub(in crate::server) struct CertificateRenewer {
     issuance: Issuance,
     node: NodeName,
     node_id: String,
-    bind: IpAddr,
     data_dir: Option<PathBuf>,
     catalog: CatalogAccess,
     members: PoolHandle,
@@ -79,7 +79,6 @@ impl CertificateRenewer {
             issuance: config.tls.issuance.clone(),
             node: identity.node.clone(),
             node_id: identity.id.clone(),
-            bind: config.bind_addr,
             data_dir: config.data_dir.clone(),
             catalog: catalog.clone(),
             members: members.clone(),
@@ -119,6 +118,7 @@ impl CertificateRenewer {
             }
             let is_founding = self.credentials.as_ref().is_some_and(|it| it.founding.is_some());
             tokio::select! {
+                biased;
                 () = changed.changed() => {}
                 () = sleep(if is_founding { TICK / 20 } else { TICK }) => {}
             }
@@ -243,7 +243,7 @@ impl CertificateRenewer {
             if self.issuance == Issuance::Enrolled { self.generation() } else { 0 };
         for server in self.other_servers() {
             let trust = ServerTrust::Configured(&self.tls);
-            match request_certificate(server, self.bind, trust, &request).await {
+            match request_certificate(server, &self.catalog.dialer, trust, &request).await {
                 Ok(grant) if generation_min <= grant.certificate.generation => {
                     return self.install(grant.certificate);
                 }
@@ -279,7 +279,7 @@ impl CertificateRenewer {
             let stored = self.credentials.iter().filter_map(|it| it.membership.as_ref());
             servers.extend(stored.flat_map(|membership| &membership.servers));
         }
-        let first = usize::from(rand::random::<u8>()) % servers.len().max(1);
+        let first = new_rng().usize(..servers.len().max(1));
         servers.rotate_left(first);
         servers.iter().map(|server| SocketAddr::new(server.ip, server.rpc_port)).collect()
     }

@@ -243,7 +243,9 @@ impl TokenResolver for WriterTokenOnly {
 
 async fn first_start(data_dir: &Path, hcl: &str) -> Result<bool, String> {
     let config = load_config(data_dir, hcl);
-    Box::pin(enrol_at_first_start(&config)).await.map_err(|error| error.to_string())
+    Box::pin(enrol_at_first_start(&config, lictor_base::network::Network::System))
+        .await
+        .map_err(|error| error.to_string())
 }
 
 fn load_config(data_dir: &Path, hcl: &str) -> Config {

@@ -27,6 +27,7 @@ use lictor_base::accept::{
     Accept, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
     shutdown_and_discard_input, wait_for_connections_to_close,
 };
+use lictor_base::supervise::in_current_sim_process;
 use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -73,6 +74,8 @@ pub(in crate::server) enum HttpListener {
     /// An HTTPS listener with its handshake timeout.
     Https(TcpListener, AgentTls, Duration),
     Unix(UnixSocketListener),
+    #[cfg(test)]
+    Simulated(crate::server::fixture::LoopbackListener),
 }
 
 impl HttpListener {
@@ -85,6 +88,8 @@ impl HttpListener {
             Self::Tcp(listener) => address(listener),
             Self::Https(listener, ..) => format!("https://{}", address(listener)),
             Self::Unix(listener) => format!("unix://{}", listener.path().display()),
+            #[cfg(test)]
+            Self::Simulated(_) => "simulated".to_owned(),
         }
     }
 
@@ -100,6 +105,8 @@ impl HttpListener {
                 https::serve(listener, tls, handshake_timeout, dns, server).await;
             }
             Self::Unix(listener) => serve(listener, server).await,
+            #[cfg(test)]
+            Self::Simulated(listener) => serve(listener, server).await,
         }
     }
 }
@@ -186,15 +193,20 @@ where
             let peer_address = peer.peer_address();
             let Some(permit) = server.limiter.try_acquire(peer_address) else {
                 if let Some(reject_permit) = server.limiter.try_acquire_error_response_permit() {
-                    connections.spawn(reject_connection_with_429(
+                    connections.spawn(in_current_sim_process(reject_connection_with_429(
                         stream,
                         reject_permit,
                         server.stop.clone(),
-                    ));
+                    )));
                 }
                 return;
             };
-            connections.spawn(serve_connection(stream, peer_address, permit, server.clone()));
+            connections.spawn(in_current_sim_process(serve_connection(
+                stream,
+                peer_address,
+                permit,
+                server.clone(),
+            )));
         },
     )
     .await;

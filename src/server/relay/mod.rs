@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use hyper::rt::Executor;
 use lictor_base::model::lock::lock;
+use lictor_base::supervise::in_current_sim_process;
 use tokio::task::JoinSet;
 
 pub(in crate::server) use self::forward::ServerRelay;
@@ -51,7 +52,7 @@ impl ConnectionTasks {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = lock(&self.0);
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(task);
+        tasks.spawn(in_current_sim_process(task));
     }
 }
 

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use lictor_agent::Agent;
 use lictor_api::{HttpRules, OutlineSource, ReloadReport};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
 use lictor_config::{Config, ConfigChange, ConfigOutline, ConfigSources};
 use serde_json::Value;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -70,11 +71,9 @@ pub(in crate::server) struct ShutdownTokens {
 
 /// The Unix signals that the agent handles.
 pub(in crate::server) struct AgentSignals {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Signal,
-    /// Keeps a SIGXFSZ handler installed. The stream is never polled.
-    _file_size: Signal,
+    pub(in crate::server) interrupt: BoxStream<'static, ()>,
+    pub(in crate::server) terminate: BoxStream<'static, ()>,
+    pub(in crate::server) hangup: BoxStream<'static, ()>,
 }
 
 impl AgentSignals {
@@ -82,21 +81,24 @@ impl AgentSignals {
     pub(in crate::server) async fn wait_for_stop_signal(&mut self) {
         tokio::select! {
             biased;
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
+            _ = self.interrupt.next() => {}
+            _ = self.terminate.next() => {}
         }
     }
 
     /// Installs the signal handlers.
     pub(in crate::server) fn install() -> std::io::Result<Self> {
+        // By default, SIGXFSZ kills the process when a file exceeds `RLIMIT_FSIZE`. With a handler,
+        // which Tokio never uninstalls, the write fails with `EFBIG` instead (write(2)). That is
+        // treated like any other disk failure, so reads keep working.
+        drop(signal(SignalKind::from_raw(nix::libc::SIGXFSZ))?);
+        let listen = |kind| {
+            signal(kind).map(|mut it| stream::poll_fn(move |context| it.poll_recv(context)).boxed())
+        };
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: signal(SignalKind::hangup())?,
-            // By default, SIGXFSZ kills the process when a file exceeds `RLIMIT_FSIZE`. With a
-            // handler, the write fails with `EFBIG` instead (write(2)). That is treated like any
-            // other disk failure, so reads keep working.
-            _file_size: signal(SignalKind::from_raw(nix::libc::SIGXFSZ))?,
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            hangup: listen(SignalKind::hangup())?,
         })
     }
 }
@@ -187,14 +189,14 @@ impl RunningAgent {
         tokio::select! {
             // Priority order: shutdown, reloads, API requests, then signatures.
             biased;
-            _ = signals.interrupt.recv() => {
+            _ = signals.interrupt.next() => {
                 MainLoopEvent::Stop { is_leave: !self.config.skip_leave_on_interrupt, left: None }
             }
-            _ = signals.terminate.recv() => {
+            _ = signals.terminate.next() => {
                 MainLoopEvent::Stop { is_leave: self.config.leave_on_terminate, left: None }
             }
             reason = self.backend.wait_for_fatal_raft_error() => MainLoopEvent::RaftFailed(reason),
-            _ = signals.hangup.recv() => {
+            _ = signals.hangup.next() => {
                 tracing::info!(signal = "hangup", "Caught");
                 MainLoopEvent::Reload(ReloadReport::Nothing, None)
             }

@@ -7,6 +7,7 @@ use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
 use lictor_api::{OutlineSource, ReloadReport};
 use lictor_base::supervise::catch_panic_async;
+use lictor_base::supervise::spawn_blocking;
 use lictor_base::tls::AgentTls;
 use lictor_config::{
     Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,
@@ -45,7 +46,7 @@ impl RunningAgent {
             changes.extend(new_zones.rejections());
             changes
         };
-        tokio::task::spawn_blocking(diff).await.map_err(|error| error.to_string())
+        spawn_blocking(diff).await.map_err(|error| error.to_string())
     }
 
     /// Reloads the configuration, applying either all changes or none. Returns the summary of the
@@ -94,7 +95,7 @@ impl RunningAgent {
             }
             OutlineSource::Files => summarize_config_files(&sources, &running),
         };
-        tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+        spawn_blocking(work).await.map_err(|error| error.to_string())?
     }
 }
 

@@ -3,7 +3,7 @@ use std::process::Command;
 use lictor_config::FlagSetting;
 
 use super::*;
-use crate::server::sockets::InheritedSockets;
+use crate::server::host::SystemHost;
 use crate::server::{install_panic_hook, start};
 
 /// Runs `test` in a subprocess and returns its exit code and log.
@@ -50,7 +50,7 @@ fn run_agent_until_raft_panics() {
         let running = Box::pin(start::start(
             lictor_config::load(&sources).unwrap(),
             sources,
-            InheritedSockets::default(),
+            &SystemHost::default(),
         ))
         .await
         .unwrap();

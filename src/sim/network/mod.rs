@@ -9,6 +9,7 @@ mod stream;
 mod sockets;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
@@ -20,6 +21,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
+pub(crate) use self::sockets::SimListener;
 use crate::sim::network::stream::{SimConnection, SimStream};
 
 /// A handle to the simulated network. Clones share the same state.
@@ -171,6 +173,12 @@ pub(crate) struct SimHost {
     shared: Arc<SharedNetwork>,
     pub(crate) ip: IpAddr,
     process: u64,
+}
+
+impl fmt::Debug for SimHost {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.ip.fmt(out)
+    }
 }
 
 impl SimHost {

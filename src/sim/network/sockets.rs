@@ -1,4 +1,4 @@
-//! Implements the socket traits of gossip and RPC on top of the simulated network.
+//! Implements the socket traits of gossip and of TCP connections on top of the simulated network.
 
 use std::collections::VecDeque;
 use std::future::ready;
@@ -9,12 +9,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use lictor_base::accept::Accept;
-use lictor_base::tls::PeerRestriction;
+use lictor_base::network::{SimulatedNetwork, SimulatedStream, TcpConnection};
 use lictor_cluster::gossip::{
     DatagramSocket, GossipStream, IoFuture, PoolSockets, StreamDialer, StreamListener,
 };
-use lictor_cluster::rpc::{Dialer, IncomingStream};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -40,7 +38,7 @@ impl SimHost {
     }
 
     /// Opens a connection, retrying with exponential backoff while the host is unreachable.
-    async fn connect(&self, to: SocketAddr) -> io::Result<SimStream> {
+    async fn open_stream(&self, to: SocketAddr) -> io::Result<SimStream> {
         let mut backoff = SYN_RETRY_TIMEOUT;
         while !self.ping(to.ip()).await {
             sleep(backoff).await;
@@ -64,13 +62,10 @@ impl SimHost {
 
 pub(crate) struct SimListener(Mutex<mpsc::UnboundedReceiver<(SimStream, SocketAddr)>>);
 
-impl Accept for SimListener {
-    type Stream = SimStream;
-    type Peer = SocketAddr;
-
-    async fn accept_connection(&self) -> io::Result<(SimStream, SocketAddr)> {
+impl SimListener {
+    pub(crate) async fn accept_tcp(&self) -> (TcpConnection, SocketAddr) {
         match self.0.lock().await.recv().await {
-            Some(accepted) => Ok(accepted),
+            Some((stream, from)) => (TcpConnection::Simulated(Box::new(stream)), from),
             // The listener is removed from the network only when its process is killed, so wait for
             // this task to be dropped.
             None => std::future::pending().await,
@@ -81,43 +76,31 @@ impl Accept for SimListener {
 impl StreamListener for SimListener {
     fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
-            let (stream, from) = Accept::accept_connection(self).await?;
+            let (stream, from) = self.accept_tcp().await;
             Ok((Box::new(stream) as GossipStream, from))
         })
     }
 }
 
-impl IncomingStream for SimStream {
-    type Stream = Self;
-
-    async fn accept_tls(self) -> io::Result<(Self, PeerRestriction)> {
-        Ok((self, PeerRestriction::default()))
-    }
-}
-
-impl Dialer for SimHost {
-    type Stream = SimStream;
-    type RawStream = SimStream;
-
-    async fn dial(&self, to: SocketAddr) -> io::Result<SimStream> {
-        Ok(self.connect(to).await?.discard_on_close())
+impl SimulatedNetwork for SimHost {
+    fn connect(&self, to: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedStream>> {
+        Box::pin(async move { Ok(Box::new(self.open_stream(to).await?.discard_on_close()) as _) })
     }
 
-    async fn upgrade_tls(&self, stream: SimStream, _: SocketAddr) -> io::Result<SimStream> {
-        Ok(stream)
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        let ip = host.parse().ok().or_else(|| self.shared.lock().hostnames.get(host).copied());
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, "unknown host name");
+        Ok(vec![SocketAddr::new(ip.ok_or_else(unknown)?, port)])
     }
 }
 
 impl StreamDialer for SimHost {
     fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>> {
-        let found =
-            self.shared.lock().hostnames.get(host).map(|ip| vec![SocketAddr::new(*ip, port)]);
-        let unknown = || io::Error::new(io::ErrorKind::NotFound, "unknown host name");
-        Box::pin(ready(found.ok_or_else(unknown)))
+        Box::pin(ready(self.resolve(host, port)))
     }
 
     fn dial(&self, to: SocketAddr) -> IoFuture<'_, GossipStream> {
-        Box::pin(async move { Ok(Box::new(self.connect(to).await?) as GossipStream) })
+        Box::pin(async move { Ok(Box::new(self.open_stream(to).await?) as GossipStream) })
     }
 
     fn is_udp_port_closed(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use lictor_base::network::SimulatedStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
@@ -222,6 +223,21 @@ impl SimStream {
             ends[self.end].discards_on_close = true;
         }
         self
+    }
+}
+
+impl SimulatedStream for SimStream {
+    fn poll_peek(&self, context: &mut Context<'_>) -> Poll<Option<u8>> {
+        let mut state = self.shared.lock();
+        let Some(SimConnection { ends }) = state.connections.get_mut(&self.connection) else {
+            return Poll::Ready(None);
+        };
+        let local = &mut ends[self.end];
+        if local.received.is_empty() && !(local.is_reset || local.is_closed || local.is_eof) {
+            local.reader = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(local.received.front().copied())
     }
 }
 

@@ -97,6 +97,8 @@ async fn killed_leader_is_replaced_after_its_lease() {
         servers.set_key(leader, "before").await.unwrap();
         let killed = Instant::now();
         servers.kill(leader);
+        // A write that leaves before the follower sees its connection close has an unknown outcome.
+        tokio::time::sleep(Duration::from_millis(2)).await;
         servers.set_key(other, "after").await.unwrap();
         worst = worst.max(killed.elapsed());
         assert_eq!(servers.kv_keys(other), ["after", "before"]);

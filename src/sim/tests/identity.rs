@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::sim::agents::{SimAgent, SimAgents};
 use crate::sim::servers::SimServers;
+use crate::sim::site::Site;
 
 /// Starts three servers with the key `old` and the service `web`, and a client agent that has
 /// prefetched the service.
@@ -67,7 +68,7 @@ async fn assert_web_resolves_for(agents: &SimAgents, time: Duration) {
 async fn can_resolve_web(agents: &SimAgents) -> bool {
     let agent = agents.agent(1).unwrap();
     let reply = agent
-        .run_in_process(agent.running.query_dns("web.service.consul", "A"))
+        .run_in_process(agent.agent.query_dns("web.service.consul", "A"))
         .await
         .flatten()
         .unwrap();
@@ -99,7 +100,7 @@ async fn empty_servers_wait_for_the_cluster_and_join_it() {
         notice.contains("(n1, n2, n3)") && notice.contains("`lictor operator start-over`"),
         "{notice}"
     );
-    let notice = agents.agent(1).unwrap().running.role().operator_warning().unwrap();
+    let notice = agents.agent(1).unwrap().agent.role().operator_warning().unwrap();
     assert!(notice.contains("(n1, n2, n3), and ignores n4, n5, n6"), "{notice}");
     start_servers(&servers, &[1, 2, 3]).await;
     for number in 4..=6 {
@@ -134,7 +135,8 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
 async fn empty_servers_bootstrap_after_the_documented_wait() {
     let (servers, agents) = start_cluster().await;
     // The long variant of this test uses the default `bootstrap_wait` of 15 minutes.
-    servers.set_bootstrap_wait(scaled(Some(Duration::from_secs(30)), None));
+    let server_config = scaled(r#"bootstrap_wait = "30s""#, "").to_owned();
+    servers.set_site(Site { server_config, ..servers.site() });
     start_replacement_servers(&servers, &agents).await;
     sleep(Duration::from_secs(scaled(25, 14 * 60))).await;
     assert!(!has_cluster(&servers));

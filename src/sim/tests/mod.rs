@@ -84,8 +84,7 @@ fn script_round_trips_through_text() {
         ("clients 3 sleep", "unknown request kind `sleep`"),
         ("1s kill", "a server is missing"),
         ("1s kill m1", "`m1` is not a server"),
-        ("1s wipe a1", "only servers can do that"),
-        ("1s stop a1 n1", "only agents can be stopped"),
+        ("1s fail a1", "only servers can do that"),
         ("1s dance n1", "there is no such action"),
         ("1 heal", "missing unit in duration `1`; write `1s` for seconds"),
         ("2s heal\n1s heal", "the line before this one has a later time"),
@@ -252,8 +251,8 @@ fn oracle_detects_lost_and_invisible_writes() {
     let hidden = InstanceWrite { is_visible: false, ..write(1, acknowledged, healthy) };
     check(std::slice::from_ref(&hidden), 1, &["an agent does not see its own write"]);
     // It is not a violation if an agent does not see its own write after it waited the full
-    // `FIRST_EXCERPT_TIMEOUT` for it.
-    check(&[InstanceWrite { ended: timestamp(4), ..hidden }], 1, &[]);
+    // `LEADER_HOLD` for it.
+    check(&[InstanceWrite { ended: timestamp(8), ..hidden }], 1, &[]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::Probe;
+use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -148,8 +149,13 @@ async fn run_at_host(
     timeout: Duration,
     bytes_max: usize,
 ) -> ProbeResult {
-    run_with_prober(&NetworkProber::new(host, AgentTls::default()), container, timeout, bytes_max)
-        .await
+    run_with_prober(
+        &NetworkProber::new(host, AgentTls::default(), Network::System),
+        container,
+        timeout,
+        bytes_max,
+    )
+    .await
 }
 
 async fn run_with_prober(
@@ -232,7 +238,7 @@ async fn no_exec_starts_while_previous_one_runs() {
     let mut responses = responses(&[&frame(1, "started\n")], r#"{"ExitCode":null,"Running":true}"#);
     responses.hangs = true;
     let docker = FakeDocker::start(responses);
-    let prober = NetworkProber::new(&docker.host(), AgentTls::default());
+    let prober = NetworkProber::new(&docker.host(), AgentTls::default(), Network::System);
     let run =
         async |container: &str| run_with_prober(&prober, container, SHORT_TIMEOUT, 4096).await;
     let timed_out = expect![[r#"critical "Timed out (300ms) running check\n\nstarted\n""#]];

@@ -17,6 +17,7 @@ use std::time::Duration;
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::{Probe, ProbeTiming};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -32,7 +33,12 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 async fn run_probe(probe: Probe, output_bytes_max: usize) -> ProbeResult {
-    run_probe_with(&NetworkProber::new("", AgentTls::default()), probe, output_bytes_max).await
+    run_probe_with(
+        &NetworkProber::new("", AgentTls::default(), Network::System),
+        probe,
+        output_bytes_max,
+    )
+    .await
 }
 
 async fn run_probe_with(
@@ -448,7 +454,9 @@ async fn dropped_run_leaves_no_process() {
     let pids = dir.path().join("pids");
     let text = format!("sleep 300 & echo $! >{0}; echo $$ >>{0}; wait", pids.display());
     let definition = std::sync::Arc::new(fixture::check("c", script_probe(&text, LONG_TIMEOUT)));
-    let running = tokio::spawn(NetworkProber::new("", AgentTls::default()).run(definition, 4096));
+    let running = tokio::spawn(
+        NetworkProber::new("", AgentTls::default(), Network::System).run(definition, 4096),
+    );
     let written = || fs_err::read_to_string(&pids).unwrap_or_default();
     while written().lines().count() < 2 {
         tokio::task::yield_now().await;

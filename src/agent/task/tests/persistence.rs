@@ -5,9 +5,9 @@ use fs_err as fs;
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::Now;
+use lictor_base::supervise::process::wall_time;
 
 use crate::FileDefinitions;
-use crate::clock::AgentClock;
 use crate::fixture::{
     AgentHarness, HarnessOptions, advance_time, check_id, service, service_id, ttl_check,
 };
@@ -69,7 +69,7 @@ async fn check_state_is_persisted_soon_after_change() {
     let (prefix, until) = text.split_once(r#","until":"#).unwrap();
     check(prefix, &expect![[r#"{"version":1,"kept":{"c":{"status":"warning","output":"hm""#]]);
     let until = Now(until.trim_end_matches('}').parse().unwrap());
-    let remaining = until.since(AgentClock::wall_time());
+    let remaining = until.since(wall_time());
     assert!(seconds(60) < remaining && remaining <= seconds(99), "{remaining:?}");
     harness.shutdown().await;
 }
@@ -107,8 +107,8 @@ async fn check_restored_state(
     let harness = AgentHarness::start(HarnessOptions { data_dir, ..HarnessOptions::default() });
     harness.agent.register_check(ttl_check("c", 30)).await.unwrap();
     harness.shutdown().await;
-    let until = remaining_s
-        .map(|remaining_s| AgentClock::wall_time().0.saturating_add_signed(remaining_s * 1_000));
+    let until =
+        remaining_s.map(|remaining_s| wall_time().0.saturating_add_signed(remaining_s * 1_000));
     let state = serde_json::json!({ "status": status, "output": "up", "until": until });
     let persisted = serde_json::json!({ "version": 1, "kept": { "c": state } });
     fs::write(dir.path().join("agent/states.json"), persisted.to_string()).unwrap();

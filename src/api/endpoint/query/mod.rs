@@ -12,6 +12,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::uuid_text::UuidError;
+use lictor_base::supervise::process::new_rng;
 use lictor_state::catalog::command::PreparedQueryDelete;
 use lictor_state::catalog::prepared::{
     InstanceFilter, ResolvedQuery, TemplateError, validate_template,
@@ -329,9 +330,9 @@ fn parse_limit(call: &ApiCall) -> Result<usize, ApiError> {
     Ok(usize::try_from(limit).ok().filter(|limit| 0 < *limit).unwrap_or(usize::MAX))
 }
 
-#[expect(clippy::disallowed_methods, reason = "a random order spreads clients across instances")]
+/// A random order spreads clients across instances.
 fn shuffle_instances<T>(instances: &mut [T]) {
-    fastrand::shuffle(instances);
+    new_rng().shuffle(instances);
 }
 
 fn query_meta_json(index: &QueryMeta) -> QueryMetaJson {

@@ -2,8 +2,8 @@
 //! be suspended.
 //!
 //! The simulator runs many agents in one program, and suspends or kills each together with all of
-//! its tasks. Outside the simulator there is no `SimProcess`, and `in_current_sim_process` and
-//! `spawn_blocking` pass their work to Tokio unchanged.
+//! its tasks. Outside the simulator there is no `SimProcess`, and this module's functions use Tokio
+//! and the operating system directly.
 
 mod schedule;
 
@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
 use futures_util::future::Either;
@@ -95,8 +96,11 @@ impl SimProcess {
     /// Returns the wall-clock time of the current process.
     #[must_use]
     pub fn now() -> Now {
-        let Some(process) = Self::current() else { return SIM_START_TIME };
-        let (set_at, time) = lock(&process.state).clock;
+        Self::current().map_or(SIM_START_TIME, |process| process.read_clock())
+    }
+
+    fn read_clock(&self) -> Now {
+        let (set_at, time) = lock(&self.state).clock;
         time.after(set_at.elapsed())
     }
 
@@ -106,6 +110,24 @@ impl SimProcess {
         let (set_at, old) = state.clock;
         state.clock = (Instant::now(), time(old.after(set_at.elapsed())));
     }
+}
+
+/// Returns the wall-clock time of the system, or of the calling simulated process.
+#[must_use]
+#[expect(clippy::disallowed_methods, reason = "this function wraps the system clock")]
+pub fn wall_time() -> Now {
+    match SimProcess::current() {
+        Some(process) => process.read_clock(),
+        None => Now(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
+    }
+}
+
+/// Creates an RNG that is not suitable for secrets. In a simulated process, its seed depends only
+/// on the process's seed.
+#[must_use]
+#[expect(clippy::disallowed_methods, reason = "this is the root source of randomness")]
+pub fn new_rng() -> Rng {
+    SimProcess::current().map_or_else(Rng::new, |process| Rng::with_seed(process.random_u64()))
 }
 
 /// In the simulator, makes `task` part of the calling simulated process, so that it is suspended

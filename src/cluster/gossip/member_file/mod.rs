@@ -7,6 +7,7 @@ use fs_err::File;
 use lictor_base::durable;
 use lictor_base::model::limits::{MEMBER_FILE_BYTES_MAX, MEMBERS_PERSISTED_MAX};
 use lictor_base::model::name::Datacenter;
+use lictor_base::supervise::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -72,12 +73,13 @@ impl MemberFileWriter {
         self.written.clone_from(&members);
         let content = MemberFileJson { datacenter: self.datacenter.clone(), members };
         let path = self.file.path.clone();
-        self.writing.spawn_blocking(move || {
+        let write = spawn_blocking(move || {
             let bytes = serde_json::to_vec_pretty(&content).map_err(io::Error::from);
             if let Err(error) = bytes.and_then(|bytes| durable::write_atomically(&path, &bytes)) {
                 tracing::warn!(error = %error, "cannot save the pool members");
             }
         });
+        self.writing.spawn(async { drop(write.await) });
     }
 
     /// Writes the final member list on shutdown. The list is cleared if the agent has left and is

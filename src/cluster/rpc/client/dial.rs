@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
+use lictor_base::network::{Network, TcpConnection};
 use lictor_base::platform::net::set_tcp_user_timeout;
 use lictor_base::tls::{AgentConnection, AgentTls};
 use lictor_state::cluster::RpcLane;
@@ -44,23 +45,31 @@ pub struct TcpDialer {
     pub tls: AgentTls,
     /// The preferred source address, from the `bind_addr` setting.
     pub bind_addr: Option<IpAddr>,
+    pub network: Network,
 }
 
 impl Dialer for TcpDialer {
     type Stream = AgentConnection;
-    type RawStream = TcpStream;
+    type RawStream = TcpConnection;
 
-    async fn dial(&self, to: SocketAddr) -> io::Result<TcpStream> {
-        let stream = outbound::connect(self.bind_addr, to).await?;
-        configure_socket(&stream)?;
-        // Make `close` discard unsent data and reset the connection. Otherwise the kernel could
-        // deliver an abandoned call after the network recovers, and that call could overwrite a
-        // newer write.
-        SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
-        Ok(stream)
+    async fn dial(&self, to: SocketAddr) -> io::Result<TcpConnection> {
+        let connect_socket = async {
+            let stream = outbound::connect(self.bind_addr, to).await?;
+            configure_socket(&stream)?;
+            // Make `close` discard unsent data and reset the connection. Otherwise the kernel could
+            // deliver an abandoned call after the network recovers, and that call could overwrite a
+            // newer write.
+            SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+            Ok(stream)
+        };
+        self.network.connect(to, connect_socket).await
     }
 
-    async fn upgrade_tls(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
+    async fn upgrade_tls(
+        &self,
+        stream: TcpConnection,
+        to: SocketAddr,
+    ) -> io::Result<AgentConnection> {
         self.tls.connect_rpc(stream, to).await
     }
 }

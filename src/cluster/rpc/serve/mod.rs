@@ -16,10 +16,10 @@ use lictor_base::accept::{
     shutdown_and_discard_input, wait_for_connections_to_close,
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
+use lictor_base::network::TcpConnection;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_base::tls::{self, AgentConnection, AgentTls, PeerRestriction};
 use lictor_state::cluster::{RpcHandler, RpcLane, RpcMethod};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -88,7 +88,7 @@ struct RpcTcpListener<L>(L, AgentTls);
 
 /// Serves RPC calls until `stop` is cancelled, then finishes the calls in flight.
 pub async fn serve(
-    listener: impl Accept<Stream = TcpStream, Peer = SocketAddr> + Sync,
+    listener: impl Accept<Stream: Into<TcpConnection>, Peer = SocketAddr> + Sync,
     tls: AgentTls,
     handler: Arc<dyn RpcHandler>,
     options: RpcServerOptions,
@@ -152,18 +152,23 @@ async fn refuse_excess_connection(
     }
 }
 
-impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for RpcTcpListener<L> {
-    type Stream = (TcpStream, AgentTls);
+impl<L: Accept<Stream: Into<TcpConnection>, Peer = SocketAddr> + Sync> Accept
+    for RpcTcpListener<L>
+{
+    type Stream = (TcpConnection, AgentTls);
     type Peer = SocketAddr;
 
-    async fn accept_connection(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
+    async fn accept_connection(&self) -> io::Result<((TcpConnection, AgentTls), SocketAddr)> {
         let (stream, peer) = self.0.accept_connection().await?;
-        configure_socket(&stream)?;
+        let stream = stream.into();
+        if let TcpConnection::System(socket) = &stream {
+            configure_socket(socket)?;
+        }
         Ok(((stream, self.1.clone()), peer))
     }
 }
 
-impl IncomingStream for (TcpStream, AgentTls) {
+impl IncomingStream for (TcpConnection, AgentTls) {
     type Stream = AgentConnection;
 
     async fn accept_tls(self) -> io::Result<(AgentConnection, PeerRestriction)> {

@@ -26,7 +26,7 @@ use crate::rpc::fixture::ScriptedHandler;
 use crate::rpc::handshake::{LANES, RpcHello};
 use crate::rpc::{
     EnrolmentCallError, EnrolmentHandler, RPC_CONNECTION_METRICS, RpcServerOptions, ServerTrust,
-    call_enrolment, serve,
+    TcpDialer, call_enrolment, serve,
 };
 
 struct EchoHandler;
@@ -92,12 +92,20 @@ async fn caller_verifies_the_server() {
     let (client, _) = enrol(&ca, client_role());
     let hash = ServerTrust::CaHash(authority::authority_hash(&ca).unwrap());
     for trust in [hash, ServerTrust::Configured(&client)] {
-        assert_eq!(call_enrolment(server, None, trust, b"hello").await.unwrap(), "hello");
+        assert_eq!(
+            call_enrolment(server, &TcpDialer::default(), trust, b"hello").await.unwrap(),
+            "hello"
+        );
     }
-    let other = call_enrolment(server, None, ServerTrust::CaHash(Digest([0; 32])), b"").await;
+    let other =
+        call_enrolment(server, &TcpDialer::default(), ServerTrust::CaHash(Digest([0; 32])), b"")
+            .await;
     assert_eq!(other, Err(EnrolmentCallError::OtherCluster));
     let not_a_server = start_server(client, &mut tasks).await;
-    let error = call_enrolment(not_a_server, None, hash, b"").await.unwrap_err().to_string();
+    let error = call_enrolment(not_a_server, &TcpDialer::default(), hash, b"")
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("not valid for name"), "{error}");
 }
 

@@ -1,7 +1,6 @@
 //! Routes requests to other datacenters, and sorts the datacenters by round-trip time.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use lictor_api::relay::{DatacenterDirectory, DatacenterServers, Relay};
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::tls::AgentTls;
+use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::alive_servers;
 use lictor_cluster::remote::{RemoteQueryError, ResolveRequest, ServerRoute};
 use lictor_cluster::rpc::TcpDialer;
@@ -30,8 +29,7 @@ pub(in crate::server) struct DatacenterRouter(Arc<DatacenterRouterInner>);
 struct DatacenterRouterInner {
     local: Datacenter,
     transport: Arc<dyn RpcTransport>,
-    tls: AgentTls,
-    bind_addr: IpAddr,
+    dialer: TcpDialer,
     /// How long a forwarded HTTP request waits for a server of the remote datacenter to become
     /// available.
     hold_timeout: Duration,
@@ -58,7 +56,7 @@ impl DatacenterRouter {
     pub(in crate::server) fn new(
         config: &Config,
         transport: Arc<dyn RpcTransport>,
-        tls: AgentTls,
+        dialer: TcpDialer,
         stop: CancellationToken,
     ) -> Self {
         let (local, hold_timeout) = (config.datacenter.clone(), config.settings.leader_hold);
@@ -70,8 +68,7 @@ impl DatacenterRouter {
         Self(Arc::new(DatacenterRouterInner {
             local,
             transport,
-            tls,
-            bind_addr: config.bind_addr,
+            dialer,
             hold_timeout,
             stop,
             joins_wan,
@@ -193,25 +190,23 @@ impl DatacenterRouter {
             let is_remote = entry.area.datacenter != self.0.local;
             (is_remote, entry.median_rtt(&local), entry.area.datacenter.clone())
         });
-        self.0.tls.set_server_datacenters(addresses);
+        self.0.dialer.tls.set_server_datacenters(addresses);
         self.0.entries.store(Arc::new(entries));
     }
 
     fn build_route_and_http_relay(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
-        let DatacenterRouterInner { tls, bind_addr, hold_timeout, stop, primary, .. } = &*self.0;
+        let DatacenterRouterInner { dialer, hold_timeout, stop, primary, .. } = &*self.0;
         let existing = primary.as_ref().filter(|(name, _)| name == datacenter);
         let route = existing.map_or_else(new_randomized_server_route, |(_, route)| route.clone());
-        let dialer = TcpDialer { tls: tls.clone(), bind_addr: Some(*bind_addr) };
-        let relay = ServerRelay::new(dialer, route.clone(), *hold_timeout, stop.clone());
+        let relay = ServerRelay::new(dialer.clone(), route.clone(), *hold_timeout, stop.clone());
         (route, Arc::new(relay))
     }
 }
 
 /// Creates a `ServerRoute` that tries a remote datacenter's servers in random order, which spreads
 /// the load over them.
-#[expect(clippy::disallowed_methods, reason = "the seed only affects load balancing")]
 fn new_randomized_server_route() -> ServerRoute {
-    ServerRoute::new(fastrand::u64(..))
+    ServerRoute::new(new_rng().u64(..))
 }
 
 impl DatacenterEntry {

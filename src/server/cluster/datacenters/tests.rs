@@ -30,7 +30,8 @@ fn coordinate_at(milliseconds: f64) -> Coordinate {
 #[test]
 fn datacenters_are_sorted_by_rtt() {
     let (config, stop) = (Config::new(false), CancellationToken::new());
-    let router = DatacenterRouter::new(&config, Arc::new(NullTransport), AgentTls::default(), stop);
+    let router =
+        DatacenterRouter::new(&config, Arc::new(NullTransport), TcpDialer::default(), stop);
     let names = |router: &DatacenterRouter| -> Vec<String> {
         router.list_datacenters().iter().map(|area| area.datacenter.to_string()).collect()
     };

@@ -11,7 +11,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::tls::AgentTls;
+use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::cluster::{RpcCall, RpcFuture, RpcTransport};
 use tokio::time::sleep;
@@ -52,7 +52,7 @@ impl TestFederation {
             let config = Config { datacenter, ..Config::new(false) };
             let stop = CancellationToken::new();
             let datacenters =
-                DatacenterRouter::new(&config, Arc::new(self.clone()), AgentTls::default(), stop);
+                DatacenterRouter::new(&config, Arc::new(self.clone()), TcpDialer::default(), stop);
             datacenters.rebuild_routes(&members, Coordinate::origin(), &BTreeMap::new());
             let server = TestServer::with_datacenters(&name, Some(datacenters));
             let address = SocketAddr::from(([10, number, 0, 1], 8300));

@@ -72,6 +72,13 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
 }
 
 impl LogHandle {
+    /// Creates a handle without a logger, for an agent that shares its process with others.
+    #[cfg(test)]
+    pub(in crate::server) fn detached() -> Self {
+        let (_, handle) = reload::Layer::new(Targets::new());
+        Self { handle, queues: Vec::new(), monitors: LogMonitors::default() }
+    }
+
     /// Returns the counter of dropped lines for each log destination.
     pub(in crate::server) fn dropped_line_counters(&self) -> Vec<ErrorCounter> {
         self.queues.iter().map(LogQueue::dropped_counter).collect()

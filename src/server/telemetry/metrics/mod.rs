@@ -91,18 +91,21 @@ impl MetricsRecorder {
     /// Creates a recorder and installs it globally. If one is already installed, the new recorder
     /// receives no metrics.
     pub(in crate::server) fn install(config: TelemetryConfig) -> Self {
-        let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(config)));
-        let metrics = Self {
-            registry,
-            intervals: Arc::default(),
-            naming,
-            started_at: clock::now(),
-            interval_ended: watch::Sender::default(),
-        };
+        let metrics = Self::new(config);
         if metrics::set_global_recorder(metrics.clone()).is_err() {
             tracing::debug!("another metrics recorder is already installed");
         }
         metrics
+    }
+
+    pub(in crate::server) fn new(config: TelemetryConfig) -> Self {
+        Self {
+            registry: Arc::default(),
+            intervals: Arc::default(),
+            naming: Arc::new(MetricNaming::new(config)),
+            started_at: clock::now(),
+            interval_ended: watch::Sender::default(),
+        }
     }
 
     /// Returns a handle to the same metrics whose snapshots have no hostname in their names.

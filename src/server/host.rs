@@ -1,0 +1,127 @@
+//! Defines what an agent needs from its machine, and implements it with the operating system.
+//!
+//! The simulator has the other implementation. All code above this trait is the same for both.
+
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::BoxFuture;
+use lictor_base::model::lock::lock;
+use lictor_base::network::Network;
+use lictor_base::tls::AgentTls;
+use lictor_cluster::raft::{self, RaftNode, RaftNodeError, RaftOptions};
+use lictor_config::Config;
+use lictor_state::publish::ViewPublisher;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::api_backend::RunningAgentHandle;
+use crate::server::banner::{self, Banner};
+use crate::server::catalog_access::CatalogBackend;
+use crate::server::open_files::OpenFileBudget;
+use crate::server::sockets::{InheritedSockets, ServerSockets};
+use crate::server::start::spawn_with_restart_on_panic;
+use crate::server::telemetry::log::{self, LogHandle};
+use crate::server::telemetry::metrics::MetricsRecorder;
+use crate::server::{ServerError, memory};
+
+/// The sockets, the disk and the process of an agent. Startup calls the methods in this order.
+pub(in crate::server) trait Host: Sync {
+    fn network(&self) -> Network;
+
+    fn bind_sockets(&self, config: &Config, tls: &AgentTls) -> Result<ServerSockets, ServerError>;
+
+    /// Prints the banner, and sets up what exists once per process.
+    fn set_up_process(
+        &self,
+        config: &Config,
+        banner: &Banner<'_>,
+    ) -> Result<ProcessResources, ServerError>;
+
+    /// Opens a server's data directory and starts Raft.
+    fn start_raft(
+        &self,
+        options: RaftOptions,
+        publisher: ViewPublisher,
+    ) -> BoxFuture<'_, Result<RaftNode, RaftNodeError>>;
+
+    /// Is called once all components run. The host may add `tasks` that run until `stop` is
+    /// cancelled.
+    fn attach(
+        &self,
+        handle: &Arc<RunningAgentHandle>,
+        backend: &CatalogBackend,
+        stop: &CancellationToken,
+        tasks: &mut JoinSet<()>,
+    );
+
+    fn report_ready(&self, config: &Config, banner: &Banner<'_>);
+}
+
+/// The resources that exist once per process.
+pub(in crate::server) struct ProcessResources {
+    pub(in crate::server) log: LogHandle,
+    pub(in crate::server) metrics: MetricsRecorder,
+    pub(in crate::server) files: OpenFileBudget,
+}
+
+/// The machine and the process that this program runs in.
+#[derive(Default)]
+pub(in crate::server) struct SystemHost {
+    inherited: Mutex<InheritedSockets>,
+}
+
+impl SystemHost {
+    /// Takes over the sockets that the service manager has passed to this process.
+    pub(in crate::server) fn from_env() -> Self {
+        Self { inherited: Mutex::new(InheritedSockets::from_env()) }
+    }
+}
+
+impl Host for SystemHost {
+    fn network(&self) -> Network {
+        Network::System
+    }
+
+    fn bind_sockets(&self, config: &Config, tls: &AgentTls) -> Result<ServerSockets, ServerError> {
+        ServerSockets::bind(config, tls, std::mem::take(&mut *lock(&self.inherited)))
+    }
+
+    fn set_up_process(
+        &self,
+        config: &Config,
+        banner: &Banner<'_>,
+    ) -> Result<ProcessResources, ServerError> {
+        banner::print_banner(banner);
+        Ok(ProcessResources {
+            log: log::start(&config.log).map_err(ServerError::File)?,
+            metrics: MetricsRecorder::install(config.metric_names.clone()),
+            files: OpenFileBudget::raise_and_divide_open_file_limit(),
+        })
+    }
+
+    fn start_raft(
+        &self,
+        options: RaftOptions,
+        publisher: ViewPublisher,
+    ) -> BoxFuture<'_, Result<RaftNode, RaftNodeError>> {
+        Box::pin(raft::start(options, publisher))
+    }
+
+    fn attach(
+        &self,
+        handle: &Arc<RunningAgentHandle>,
+        _: &CatalogBackend,
+        stop: &CancellationToken,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let metrics = handle.metrics.clone();
+        spawn_with_restart_on_panic("dump of metrics", stop, tasks, move |stop| {
+            metrics.clone().dump_on_signal(stop)
+        });
+        spawn_with_restart_on_panic("memory", stop, tasks, memory::release_memory_periodically);
+    }
+
+    fn report_ready(&self, config: &Config, banner: &Banner<'_>) {
+        banner::print_ready_line(banner.http, banner.dns, &config.ui);
+    }
+}

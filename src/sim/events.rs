@@ -1,0 +1,139 @@
+//! Adds applications to a generated script, and the events that concern whole agents rather than
+//! Raft: operator commands, restores, wiped agents, clock steps and long partitions.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::sim::generate::add_agents;
+use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
+use crate::sim::site::Protection;
+
+pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
+    script.has_applications = true;
+    // The applications add their own load.
+    script.clients = 1;
+    script.protection = *rng
+        .choice(&[Protection::None, Protection::None, Protection::Acl, Protection::Enrolled])
+        .unwrap();
+    if script.agents == 0 && rng.u8(0..4) != 0 {
+        add_agents(script, rng);
+    }
+    if script.protection == Protection::Enrolled {
+        // An enrolled machine that has lost its key cannot return without an operator.
+        let is_wipe = |it: &ScriptStep| {
+            matches!(it.action, ScriptAction::NodeAction(NodeAction::WipeDisk, _))
+        };
+        script.steps.retain(|step| !is_wipe(step));
+    }
+    let end = script.steps.last().map_or(Duration::ZERO, |last| last.at);
+    for _ in 0..rng.u8(1..=EVENTS_MAX) {
+        let at = end.mul_f64(rng.f64()).as_millis() + u128::from(rng.u16(..EXTRA_MS_MAX));
+        let at = Duration::from_millis(at.try_into().unwrap());
+        let add = EVENTS[rng.usize(..EVENTS.len())];
+        add(&mut EventBuilder { script, rng, at });
+    }
+    script.steps.sort_by_key(|step| step.at);
+    if rng.u8(0..4) == 0 {
+        // These events come last, because the other faults would cut them short.
+        let at = script.steps.last().map_or(Duration::ZERO, |last| last.at);
+        let is_partition = rng.bool();
+        let mut builder = EventBuilder { script, rng, at };
+        if is_partition { builder.isolate_for_long() } else { builder.replace_all_servers() }
+    }
+}
+
+struct EventBuilder<'a> {
+    script: &'a mut SimScript,
+    rng: &'a mut Rng,
+    /// The time of the next step.
+    at: Duration,
+}
+
+const EVENTS: &[fn(&mut EventBuilder<'_>)] = &[
+    |builder| builder.restart(NodeAction::Stop, None),
+    |builder| builder.restart(NodeAction::Kill, Some(NodeAction::ForceLeave)),
+    |builder| {
+        if builder.script.protection != Protection::Enrolled {
+            builder.restart(NodeAction::Kill, Some(NodeAction::WipeDisk));
+        }
+    },
+    |builder| builder.add_to_random_node(NodeAction::Deregister),
+    |builder| {
+        let time = Duration::from_secs(builder.rng.u64(1..=CLOCK_STEP_S_MAX));
+        let step = if builder.rng.bool() { NodeAction::SkewClock } else { NodeAction::RewindClock };
+        builder.add_to_random_node(step(time));
+    },
+    |builder| {
+        builder.add(ScriptAction::SaveSnapshot, 3_000);
+        builder.add(ScriptAction::RestoreSnapshot, 0);
+    },
+];
+
+impl EventBuilder<'_> {
+    /// Adds a step, and delays the next one by up to `pause_ms_max`.
+    fn add(&mut self, action: ScriptAction, pause_ms_max: u64) {
+        self.script.steps.push(ScriptStep { at: self.at, action });
+        self.at += Duration::from_millis(self.rng.u64(..=pause_ms_max));
+    }
+
+    fn nodes(&self) -> Vec<NodeSelector> {
+        let servers = (1..=self.script.servers).map(NodeSelector::Server);
+        servers.chain((1..=self.script.agents).map(NodeSelector::Agent)).collect()
+    }
+
+    fn add_to_random_node(&mut self, action: NodeAction) {
+        let node = self.rng.choice(self.nodes()).unwrap();
+        self.add(ScriptAction::NodeAction(action, vec![node]), 0);
+    }
+
+    /// Ends a node's process and starts it again. An action in between applies only to client
+    /// agents, because the faults of servers must leave a majority intact.
+    fn restart(&mut self, end: NodeAction, meanwhile: Option<NodeAction>) {
+        let mut nodes = self.nodes();
+        nodes.retain(|node| meanwhile.is_none() || matches!(node, NodeSelector::Agent(_)));
+        let Some(node) = self.rng.choice(nodes) else { return };
+        for action in [Some(end), meanwhile, Some(NodeAction::Start)].into_iter().flatten() {
+            self.add(ScriptAction::NodeAction(action, vec![node]), 2_500);
+        }
+    }
+
+    /// Cuts a server off from the other servers, but not from the client agents, for longer than
+    /// any timeout.
+    fn isolate_for_long(&mut self) {
+        self.add(ScriptAction::NodeAction(NodeAction::Start, vec![NodeSelector::All]), 2_000);
+        let mut others = self.nodes();
+        let isolated = others.remove(self.rng.usize(..usize::from(self.script.servers)));
+        let mut minority: Vec<_> = (1..=self.script.agents).map(NodeSelector::Agent).collect();
+        minority.push(isolated);
+        let groups = [minority, others].into_iter().filter(|group| !group.is_empty());
+        self.add(ScriptAction::Partition(groups.collect()), 0);
+        self.at += Duration::from_secs(self.rng.u64(12..=24));
+        self.add(ScriptAction::Heal, 0);
+    }
+
+    /// Starts empty servers while all real ones are down. The client agent that they join knows the
+    /// cluster, so they must wait for it.
+    fn replace_all_servers(&mut self) {
+        let SimScript { servers, agents, protection, .. } = *self.script;
+        if servers != 3 || agents == 0 || protection == Protection::Enrolled {
+            return;
+        }
+        self.add(ScriptAction::Heal, 0);
+        let all = vec![NodeSelector::All, NodeSelector::Agent(1)];
+        self.add(ScriptAction::NodeAction(NodeAction::Start, all), 0);
+        // The agent may be new, and needs a leader to learn the cluster's identity.
+        self.at += Duration::from_secs(8);
+        self.add(ScriptAction::NodeAction(NodeAction::Kill, vec![NodeSelector::All]), 2_000);
+        let empty = (11..=13).map(NodeSelector::Server).collect();
+        self.add(ScriptAction::NodeAction(NodeAction::StartEmpty, empty), 6_000);
+        self.add(ScriptAction::Heal, 0);
+    }
+}
+
+const EVENTS_MAX: u8 = 3;
+
+/// How long after the last fault of a server an event may still begin.
+const EXTRA_MS_MAX: u16 = 3_000;
+
+const CLOCK_STEP_S_MAX: u64 = 100;

@@ -1,0 +1,60 @@
+//! Sends a script's operator requests to the HTTP API of the servers, one at a time.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::sleep;
+
+use crate::sim::hosts::HostId;
+use crate::sim::servers::SimServers;
+use crate::sim::simulation::current_leader;
+use crate::sim::site::OPERATOR_TOKEN;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OperatorRequest {
+    ForceLeave(HostId),
+    /// Deletes the node from the catalog, with its services.
+    Deregister(HostId),
+    SaveSnapshot,
+    /// Restores the latest saved snapshot, if there is one.
+    RestoreSnapshot,
+}
+
+/// Sends each request to the leader, with retries, until the channel is closed.
+pub(super) async fn send_operator_requests(
+    servers: SimServers,
+    mut requests: UnboundedReceiver<OperatorRequest>,
+) {
+    let mut snapshot = Vec::new();
+    while let Some(request) = requests.recv().await {
+        let (line, body) = match request {
+            OperatorRequest::ForceLeave(host) => {
+                (format!("PUT /v1/agent/force-leave/{host}"), Vec::new())
+            }
+            OperatorRequest::Deregister(host) => {
+                let body = json!({"Node": host.to_string()}).to_string();
+                ("PUT /v1/catalog/deregister".to_owned(), body.into_bytes())
+            }
+            OperatorRequest::SaveSnapshot => ("GET /v1/snapshot".to_owned(), Vec::new()),
+            OperatorRequest::RestoreSnapshot if snapshot.is_empty() => continue,
+            OperatorRequest::RestoreSnapshot => ("PUT /v1/snapshot".to_owned(), snapshot.clone()),
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(leader) = current_leader(&servers).and_then(|it| servers.server(it))
+                && let Some(response) = leader.send_as(OPERATOR_TOKEN, &line, &body).await
+                && response.status == 200
+            {
+                if matches!(request, OperatorRequest::SaveSnapshot) {
+                    snapshot = response.body;
+                }
+                break;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+const ATTEMPTS_MAX: u32 = 10;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
