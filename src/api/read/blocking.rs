@@ -176,8 +176,8 @@ pub(crate) async fn read_view_with_blocking_query(
 }
 
 /// Returns whether a blocking query's result has changed since the client's `index`. Unless `scope`
-/// is `Full`, the first call stores a hash of the rendered response in `last_digest`, and later
-/// calls also require that hash to differ.
+/// is `Full`, the first call whose view includes `index` stores a hash of the rendered response in
+/// `last_digest`, and later calls also require that hash to differ.
 fn has_query_result_changed(
     view: &View,
     index: Revision,
@@ -192,6 +192,9 @@ fn has_query_result_changed(
         // First evaluation, and the data is already newer than the client's index. There is no
         // earlier response to compare with, so assume that it has changed.
         (_, None) if is_newer => Ok(true),
+        // This server has not reached the client's index, as after a restart, so its response may not
+        // be the one that the client has.
+        (_, None) if view.revision() < index => Ok(false),
         (_, None) => {
             *last_digest = Some(hash_response_body(&render_body(view)?));
             Ok(false)
@@ -326,3 +329,20 @@ const JITTER_FRACTION: u32 = 16;
 /// (`TopicScope::Summary`) sleeps this many times as long as the rendering took. That limits it to
 /// 5% of a core.
 const SUMMARY_BACKOFF_FACTOR: u32 = 20;
+
+#[test]
+fn response_from_before_the_clients_index_does_not_hide_a_change() {
+    use lictor_base::model::time::Now;
+    use lictor_state::catalog::{Catalog, apply::apply, fixture::kv_set};
+
+    // The client has the value of revision 2, which this server skips after a restart.
+    let (mut catalog, mut digest) = (Catalog::default(), None);
+    let results = [1, 3].map(|revision| {
+        apply(&mut catalog, Revision(revision), Now(0), &kv_set("k", "same", None));
+        let (view, render) = (View::new(catalog.clone()), |_: &View| Ok(b"same".to_vec()));
+        let scope = TopicScope::Partial;
+        has_query_result_changed(&view, Revision(2), &View::revision, scope, &render, &mut digest)
+            .ok()
+    });
+    assert_eq!(results, [Some(false), Some(true)]);
+}
