@@ -233,27 +233,35 @@ async fn await_replication_and_parse_call(
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
-    // If catching up fails, e.g. because there is no leader, resolve the token against the possibly
-    // stale local state.
-    if api.services.proposer.read_barrier(ReadConsistency::Lease).await.is_ok() {
-        wait_for_initial_management_token(api, head).await;
+    let secret = principal_from_head(head).secret().map(SecretHash::from_secret);
+    let caught_up = async {
+        // If catching up fails, e.g. because there is no leader, resolve the token against the
+        // possibly stale local state.
+        if api.services.proposer.read_barrier(ReadConsistency::Lease).await.is_ok()
+            && secret.is_some()
+            && secret == api.options.initial_management
+        {
+            // The leader creates this token only after the election, when `/v1/status/leader`
+            // already reports a leader.
+            tokio::time::sleep(INITIAL_MANAGEMENT_TIMEOUT).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        // A restarted server may load the token from its disk long before it finds a leader.
+        () = wait_for_token(api, secret) => {}
+        () = caught_up => {}
     }
     ApiCall::new(api, route, head, caller)
 }
 
-/// If the request has the configured `initial_management` secret, waits briefly for its token. The
-/// leader creates it only after the election, when `/v1/status/leader` already reports a leader.
-async fn wait_for_initial_management_token(api: &Api, head: &Parts) {
-    let sent = principal_from_head(head).secret().map(SecretHash::from_secret);
-    let Some(secret) = sent.filter(|_| sent == api.options.initial_management) else { return };
+/// Waits until this agent's catalog has the token of `secret`. Never returns without a secret.
+async fn wait_for_token(api: &Api, secret: Option<SecretHash>) {
     let reader = &api.services.reader;
     let mut waiter = reader.register_waiter(vec![Topic::Acl]);
-    let created = async {
-        while reader.load().acl_token_by_secret(secret).is_none() {
-            waiter.changed().await;
-        }
-    };
-    let _ = tokio::time::timeout(INITIAL_MANAGEMENT_TIMEOUT, created).await;
+    while secret.is_none_or(|secret| reader.load().acl_token_by_secret(secret).is_none()) {
+        waiter.changed().await;
+    }
 }
 
 /// Fetches the request's token from a server if necessary, then parses the request into an
