@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::enrolment::{AgentCredentials, IssuedCertificate};
 use lictor_base::model::gossip_key::KeyringOperation;
 use lictor_base::model::name::NodeName;
@@ -241,9 +242,19 @@ impl CertificateRenewer {
         // Another cluster's generations are unrelated, and `auto_encrypt` follows its servers.
         let generation_min =
             if self.issuance == Issuance::Enrolled { self.generation() } else { 0 };
-        for server in self.other_servers() {
-            let trust = ServerTrust::Configured(&self.tls);
-            match request_certificate(server, &self.catalog.dialer, trust, &request).await {
+        let (tls, dialer) = (self.tls.clone(), self.catalog.dialer.clone());
+        let (tls, dialer, request) = (&tls, &dialer, &request);
+        // The requests overlap, because each unreachable server would otherwise cost a timeout.
+        let mut responses = FuturesUnordered::new();
+        for (turn, server) in (0..).zip(self.other_servers()) {
+            responses.push(async move {
+                sleep(REQUEST_STAGGER * turn).await;
+                let trust = ServerTrust::Configured(tls);
+                (server, request_certificate(server, dialer, trust, request).await)
+            });
+        }
+        while let Some((server, response)) = responses.next().await {
+            match response {
                 Ok(grant) if generation_min <= grant.certificate.generation => {
                     return self.install(grant.certificate);
                 }
@@ -310,6 +321,9 @@ impl CertificateRenewer {
 /// The largest backward step of the clock that causes no renewal. It is less than the time by which
 /// certificates are backdated.
 const CLOCK_STEP_MAX: Duration = Duration::from_secs(60);
+
+/// The delay after which a renewal also asks the next server.
+const REQUEST_STAGGER: Duration = Duration::from_millis(200);
 
 const TICK: Duration = Duration::from_secs(1);
 
