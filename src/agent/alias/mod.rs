@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::ALIASED_NODES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_state::catalog::View;
 
@@ -31,6 +32,8 @@ pub(crate) struct AliasIndex {
     /// them to find the checks that changed.
     indexed: OrdMap<CheckId, Arc<LocalCheck>>,
     aliases: BTreeSet<CheckId>,
+    /// The aliased nodes beyond `ALIASED_NODES_MAX`, to which a client agent does not subscribe.
+    excess_nodes: BTreeSet<NodeName>,
     /// Check IDs grouped by service. The key `None` holds node-level checks.
     checks_by_service: BTreeMap<Option<ServiceId>, BTreeSet<CheckId>>,
 }
@@ -106,7 +109,9 @@ pub(crate) fn collect_aliased_remote_nodes(
     index.reindex_changed_checks(local);
     let checks = index.aliases.iter().filter_map(|id| local.checks.get(id));
     let nodes = checks.filter_map(|check| check.definition.probe.alias_target()?.0.cloned());
-    nodes.filter(|aliased| aliased != node).collect()
+    let nodes: BTreeSet<NodeName> = nodes.filter(|aliased| aliased != node).collect();
+    index.excess_nodes = nodes.iter().skip(ALIASED_NODES_MAX).cloned().collect();
+    nodes
 }
 
 /// Computes the status and output of the alias check `root`.
@@ -128,6 +133,14 @@ fn evaluate_alias(
         let Some(check) = local.checks.get(&id) else { continue };
         let target = check.definition.probe.alias_target();
         let Some((node, service)) = target.filter(|(node, _)| resolver.has_data_for(*node)) else {
+            if let Some(node) =
+                target.and_then(|it| it.0).filter(|it| index.excess_nodes.contains(*it))
+            {
+                let output = format!(
+                    "Node {node} is not watched: a client agent can mirror at most {ALIASED_NODES_MAX} nodes"
+                );
+                return AliasState { status: HealthStatus::Critical, output };
+            }
             // An alias whose node is not in the view yet keeps its last status.
             if id == *root {
                 return AliasState { status: check.status, output: check.output.clone() };

@@ -137,3 +137,21 @@ fn alias_keeps_its_status_until_its_node_is_cached() {
     let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
     assert!(!reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1")));
 }
+
+#[test]
+fn alias_of_a_node_beyond_the_limit_is_critical() {
+    let (mut local, mut index) = (LocalView::default(), AliasIndex::default());
+    for number in 0..=lictor_base::model::limits::ALIASED_NODES_MAX {
+        let name = format!("m{number:03}");
+        let alias = alias_check(&name, Some(&name), None);
+        local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never)
+            .unwrap();
+        local::set_check_result(&mut local, &check_id(&name), HealthStatus::Passing, String::new());
+    }
+    collect_aliased_remote_nodes(&local, &mut index, &node("n1"));
+    let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
+    reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"));
+    let critical = local.checks.values().filter(|check| check.status == HealthStatus::Critical);
+    let outputs: Vec<_> = critical.map(|check| &check.output).collect();
+    assert_eq!(outputs, ["Node m512 is not watched: a client agent can mirror at most 512 nodes"]);
+}

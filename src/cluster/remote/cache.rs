@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPTS_MAX, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
+    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
     PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::lock::lock;
@@ -201,7 +201,7 @@ impl CatalogCache {
     /// background.
     pub(super) fn pin(&self, keys: impl Iterator<Item = ExcerptKey>) {
         let own_keys = self.shared.own_keys.iter().cloned();
-        lock(&self.shared.state).pinned = own_keys.chain(keys.take(PINNED_MAX)).collect();
+        lock(&self.shared.state).pinned = own_keys.chain(keys.take(ALIASED_NODES_MAX)).collect();
         self.shared.resubscribe.notify_one();
     }
 
@@ -466,9 +466,6 @@ impl Drop for InFlightFetchGuard<'_> {
         }
     }
 }
-
-/// Limit on pinned keys, which leaves half of the cache for queried services.
-const PINNED_MAX: usize = EXCERPTS_MAX / 2;
 
 /// Timeout for a server's response to a non-blocking request.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

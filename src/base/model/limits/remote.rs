@@ -6,6 +6,10 @@ use std::time::Duration;
 /// server. Beyond it, the least recently used are evicted.
 pub const EXCERPTS_MAX: usize = 1_024;
 
+/// Maximum number of other nodes that a client agent pins in its cache for alias checks. It leaves
+/// half of the cache for queried services.
+pub const ALIASED_NODES_MAX: usize = EXCERPTS_MAX / 2;
+
 /// Maximum number of ACL tokens that an agent in a secondary datacenter subscribes to in the
 /// primary datacenter.
 pub const PRIMARY_TOKENS_MAX: usize = 16_384;
