@@ -14,6 +14,8 @@ pub(super) struct RepairSchedule {
     repaired_at: Now,
     /// The minimum time from `repaired_at` to the next repair.
     backoff: Duration,
+    /// The time of the first difference since the entry was last stable.
+    conflict_started: Now,
 }
 
 impl RepairSchedule {
@@ -21,13 +23,18 @@ impl RepairSchedule {
         self.due
     }
 
-    /// Schedules the repair of a difference that appeared at `now`.
-    pub(super) fn schedule(&mut self, now: Now) {
+    /// Schedules the repair of a difference that appeared at `now`. Returns `true` once for each
+    /// conflict that persists.
+    pub(super) fn schedule(&mut self, now: Now) -> bool {
         if STABLE_AFTER <= now.since(self.repaired_at) {
-            self.backoff = Duration::ZERO;
+            (self.backoff, self.conflict_started) = (Duration::ZERO, now);
         }
         self.due = Some(now.max(self.repaired_at.after(self.backoff)));
-        self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        if now.since(self.conflict_started) < PERSISTENT_AFTER {
+            self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            return false;
+        }
+        std::mem::replace(&mut self.backoff, PERSISTENT_AFTER) != PERSISTENT_AFTER
     }
 
     /// Records the end of a sync. Every sync includes the scheduled repair, whatever triggered it.
@@ -43,5 +50,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
-/// Also the longest time for which the entry stays wrong after the other writer has stopped.
+/// Also the longest time for which the entry stays wrong after a short conflict.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// A conflict that lasts this long needs an operator, for example to stop a copy of this machine.
+/// Repairs are then this far apart.
+const PERSISTENT_AFTER: Duration = Duration::from_secs(60);

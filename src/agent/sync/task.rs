@@ -125,8 +125,12 @@ pub(crate) async fn run(
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
             () = entry.changed(), if repair.next_deadline().is_none() => {
-                if syncer.needs_repair() {
-                    repair.schedule(syncer.clock.now());
+                if syncer.needs_repair() && repair.schedule(syncer.clock.now()) {
+                    tracing::warn!(
+                        "another writer keeps changing this node in the catalog, so this agent \
+                         repairs it only once a minute; look for a second agent with this name, a \
+                         program that uses the catalog API, or blocked gossip"
+                    );
                 }
                 continue;
             }

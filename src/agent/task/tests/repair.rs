@@ -49,6 +49,11 @@ async fn repairs_back_off_until_the_other_writer_stops() {
         waits_s.push(time_repair_of_web(&harness).await.as_secs());
     }
     assert_eq!(waits_s, [0, 0, 0, 0, 0, 1, 3, 4, 4]);
+    let mut repairs = 0;
+    while time_repair_of_web(&harness).await < seconds(55) {
+        repairs += 1;
+        assert!(repairs < 12, "a conflict that lasts for a minute is repaired once a minute");
+    }
     advance_time(seconds(2)).await;
     assert!(time_repair_of_web(&harness).await < Duration::from_millis(100));
     harness.shutdown().await;
