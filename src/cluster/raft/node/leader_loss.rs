@@ -14,7 +14,9 @@ pub(super) async fn report_leader_loss(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
         let age = node.inner.leader_contact_status().last_contact;
-        let remaining = LEADER_LOST_AFTER.saturating_sub(age);
+        // Followers campaign after the lease and an election timeout, which a high multiplier stretches.
+        let election = node.consensus().timing.election_timeout_max() * 2 + VOTE_ALLOWANCE;
+        let remaining = LEADER_LOST_AFTER.max(election).saturating_sub(age);
         // A sole voter's catalog is current even after its disk has failed.
         if remaining.is_zero() && !node.is_sole_voter_with_unwritable_disk() {
             node.inner.cut_off.notify_waiters();
@@ -24,8 +26,11 @@ pub(super) async fn report_leader_loss(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// Longer than an election, and short enough for a blocking query to fail within 10 seconds.
+/// Longer than an ordinary election, and short enough for a blocking query to fail within 10 seconds.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(8);
+
+/// The time that a candidate needs to win and to contact its followers.
+const VOTE_ALLOWANCE: Duration = Duration::from_secs(1);
 
 /// Also the longest time for which a caller waits if the leader is already lost.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
