@@ -20,7 +20,9 @@ pub(in crate::server) fn strip_blocking_params(uri: &Uri) -> Option<Uri> {
 
 fn is_blocking_param(parameter: &str) -> bool {
     let parameter = percent_decode_str(parameter).decode_utf8_lossy();
-    BLOCKING_PARAMS.iter().any(|name| parameter.starts_with(name))
+    // The first request of a watch has no index yet, and returns at once.
+    !matches!(&*parameter, "index=" | "index=0" | "hash=")
+        && BLOCKING_PARAMS.iter().any(|name| parameter.starts_with(name))
 }
 
 const BLOCKING_PARAMS: [&str; 2] = ["index=", "hash="];

@@ -244,3 +244,13 @@ const WAIT: Duration = Duration::from_secs(300);
 
 /// Long enough for all work that does not block to finish.
 const SETTLE_TIME: Duration = Duration::from_millis(10);
+
+#[test]
+fn first_request_of_a_watch_does_not_block() {
+    for (uri, expected) in
+        [("/k?index=0&a", None), ("/k?index=", None), ("/k?index=10&a", Some("/k?a"))]
+    {
+        let stripped = super::strip_blocking_params(&uri.parse().unwrap());
+        assert_eq!(stripped.map(|uri| uri.to_string()).as_deref(), expected);
+    }
+}
