@@ -8,6 +8,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
+use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::ExcerptKey;
@@ -64,7 +65,11 @@ pub(in crate::server) async fn wait_until_ready(
     let has_peers = !config.join.has_no_join_addresses() || 1 < members.members().len();
     let remote =
         if let CatalogBackend::Remote(remote) = &catalog.backend { Some(remote) } else { None };
-    if let Some(reason) = Unavailability::diagnose(members, remote) {
+    let storage_error = catalog.backend.raft().and_then(RaftNode::storage_error);
+    let reason = storage_error.map(|error| error.to_string());
+    if let Some(reason) =
+        reason.or_else(|| Unavailability::diagnose(members, remote).map(|it| it.to_string()))
+    {
         tracing::warn!(%reason, "this agent's services are not in the catalog yet; the agent keeps trying");
     } else if let Some(reason) = agent.refused_registrations().first() {
         tracing::warn!(%reason, "not all of this agent's registrations are in the catalog; the agent keeps trying");
