@@ -34,12 +34,14 @@ pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
         add(&mut EventBuilder { script, rng, at });
     }
     script.steps.sort_by_key(|step| step.at);
-    if rng.u8(0..4) == 0 {
-        // These events come last, because the other faults would cut them short.
-        let at = script.steps.last().map_or(Duration::ZERO, |last| last.at);
-        let is_partition = rng.bool();
-        let mut builder = EventBuilder { script, rng, at };
-        if is_partition { builder.isolate_for_long() } else { builder.replace_all_servers() }
+    // These events come last, because the other faults would cut them short or hide their effects.
+    let (choice, at) = (rng.u8(0..8), script.steps.last().map_or(Duration::ZERO, |last| last.at));
+    let mut builder = EventBuilder { script, rng, at };
+    match choice {
+        0 => builder.isolate_for_long(),
+        1 => builder.replace_all_servers(),
+        2 | 3 => builder.disturb_quiet_cluster(),
+        _ => {}
     }
 }
 
@@ -95,6 +97,19 @@ impl EventBuilder<'_> {
         let Some(node) = self.rng.choice(nodes) else { return };
         for action in [Some(end), meanwhile, Some(NodeAction::Start)].into_iter().flatten() {
             self.add(ScriptAction::NodeAction(action, vec![node]), 2_500);
+        }
+    }
+
+    /// Adds one event after the cluster has recovered, when few agents have another reason to sync.
+    fn disturb_quiet_cluster(&mut self) {
+        self.add(ScriptAction::Heal, 0);
+        self.add(ScriptAction::NodeAction(NodeAction::Start, self.nodes()), 0);
+        self.add(ScriptAction::SaveSnapshot, 0);
+        self.at += Duration::from_secs(5);
+        match self.rng.u8(0..3) {
+            0 => self.add(ScriptAction::RestoreSnapshot, 0),
+            1 => self.restart(NodeAction::Kill, Some(NodeAction::ForceLeave)),
+            _ => self.add_to_random_node(NodeAction::Deregister),
         }
     }
 

@@ -87,7 +87,7 @@ impl ApiWorkload {
                 ));
             }
             for query in watches::choose_queries(&mut rng) {
-                tasks.spawn(watches::run_watcher(Arc::clone(&shared), *host, query));
+                tasks.spawn(watches::run_watcher(Arc::clone(&shared), *host, query, rng.fork()));
             }
         }
         for _ in 0..2 {

@@ -10,7 +10,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::sim::api::services::SERVICES;
 use crate::sim::api::{Shared, sleep_randomly};
@@ -71,7 +71,12 @@ impl WatchQuery {
 }
 
 /// Repeats a blocking query at the agent of `host`. Never returns.
-pub(super) async fn run_watcher(shared: Arc<Shared>, host: HostId, query: WatchQuery) {
+pub(super) async fn run_watcher(
+    shared: Arc<Shared>,
+    host: HostId,
+    query: WatchQuery,
+    mut rng: Rng,
+) {
     let position = {
         let watchers = &mut lock(&shared.watches).watchers;
         watchers.push((host, query, None));
@@ -98,13 +103,21 @@ pub(super) async fn run_watcher(shared: Arc<Shared>, host: HostId, query: WatchQ
         }
         let (result, new_index) = (query.summarize(&response), response.index);
         shared.record(started, &format!("`{request}` at {host}: {result} at index {new_index}"));
-        if new_index < index && !query.allows_stale_results() {
-            shared.report_violation(&format!(
-                "the index of `{request}` at {host} fell to {new_index}"
-            ));
-        }
         index = new_index;
         lock(&shared.watches).watchers[position].2 = Some(result);
+        // A blocking query hides a lower index by waiting, so read it again without one.
+        let should_read = !query.allows_stale_results() && rng.bool();
+        if let Some(other) = shared.hosts.random_agent(&mut rng).filter(|_| should_read)
+            && let Ok(Some(read)) =
+                timeout(REQUEST_TIMEOUT, other.send(&query.request(0), &Value::Null)).await
+            && matches!(read.status, 200 | 404)
+            && read.index < index
+        {
+            let (lower, name) = (read.index, other.name());
+            shared.report_violation(&format!(
+                "the index of {query:?} fell from {index} at {host} to {lower} at {name}"
+            ));
+        }
     }
 }
 
@@ -118,7 +131,7 @@ pub(super) async fn run_writer(shared: Arc<Shared>, mut rng: Rng) {
         let Some(agent) = shared.hosts.random_agent(&mut rng) else { continue };
         let (started, path, value) = (Instant::now(), format!("/v1/kv/{KEY}"), json!(value));
         // Do not wait for an agent without a leader, so that the others keep seeing changes.
-        if let Ok(Some(_)) = tokio::time::timeout(WRITE_TIMEOUT, agent.put(&path, &value)).await {
+        if let Ok(Some(_)) = timeout(REQUEST_TIMEOUT, agent.put(&path, &value)).await {
             lock(&shared.watches).writes.push((started, Instant::now()));
         }
     }
@@ -171,7 +184,8 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
 const WRITE_PAUSE_MS_MAX: u64 = 1_500;
 
-const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of the requests that do not block.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[test]
 fn oracle_measures_silence_between_faults() {
