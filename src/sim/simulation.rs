@@ -329,6 +329,12 @@ impl Simulation {
         self.tasks.spawn(self.hosts().start(host));
     }
 
+    fn start_all(&mut self) {
+        for host in self.all_hosts() {
+            self.start(host);
+        }
+    }
+
     async fn heal_all_faults(&mut self, script: &SimScript) -> Result<(), String> {
         self.operator.abort();
         self.servers.net.heal();
@@ -348,11 +354,11 @@ impl Simulation {
                     .set_clock(|_| SIM_START_TIME.after(self.servers.start_time.elapsed()));
             }
         }
-        all.iter().for_each(|host| self.start(*host));
+        self.start_all();
         for stopping in processes.iter().filter(|it| it.terminate.is_cancelled()) {
             stopping.wait_for_exit().await;
         }
-        all.iter().for_each(|host| self.start(*host));
+        self.start_all();
         self.wait_until("all agents are running again", |_| hosts.running().len() == all.len())
             .await
     }

@@ -64,9 +64,10 @@ impl Site {
         let protection = match (self.protection, &self.join_tokens) {
             (Protection::None, _) => String::new(),
             (Protection::Acl, _) => {
-                let own = match is_server {
-                    true => format!(r#"initial_management = "{OPERATOR_TOKEN}""#),
-                    false => format!(r#"agent = "{}""#, agent_token(name)),
+                let own = if is_server {
+                    format!(r#"initial_management = "{OPERATOR_TOKEN}""#)
+                } else {
+                    format!(r#"agent = "{}""#, agent_token(name))
                 };
                 format!(
                     r#"acl {{ enabled = true  default_policy = "deny"  tokens {{ {own}

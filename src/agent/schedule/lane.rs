@@ -3,7 +3,7 @@
 //!
 //! A run holds its slot until it ends, which can take as long as its timeout. Each source therefore
 //! has a reserve that no other source may use, even while it has no checks. The other slots are
-//! shared, and a free one goes to the source with the fewest runs in progress.
+//! shared, and a free one is assigned to the source with the fewest runs in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 

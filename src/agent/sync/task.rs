@@ -370,7 +370,7 @@ impl CatalogSyncer {
         let outcome = self.propose_and_log_errors(command).await;
         match (outcome, item) {
             (SyncOutcome::InSync, Some(item)) => {
-                lock(&self.log).log_synced(&item, self.clock.now())
+                lock(&self.log).log_synced(&item, self.clock.now());
             }
             (SyncOutcome::Refused, item) => lock(&self.refused_items).extend(item),
             (SyncOutcome::InSync, None) | (SyncOutcome::NoLeader, _) => {}

@@ -6,6 +6,7 @@ use expect_test::expect;
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
+use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
 use tokio::task::JoinSet;
 
@@ -168,7 +169,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
 #[tokio::test]
 async fn empty_host_means_localhost() {
     let port = spawn_fixed_server(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.port();
-    let prober = NetworkProber::new("", AgentTls::default());
+    let prober = NetworkProber::new("", AgentTls::default(), Network::System);
     for probe in
         [tcp_probe(format!(":{port}"), LONG_TIMEOUT), http_probe_at("", port, LONG_TIMEOUT)]
     {
@@ -180,7 +181,7 @@ async fn empty_host_means_localhost() {
 #[tokio::test]
 async fn refused_ip_or_hostname_is_critical() {
     let port = unused_address().await.port();
-    let prober = NetworkProber::new("", AgentTls::default());
+    let prober = NetworkProber::new("", AgentTls::default(), Network::System);
     for address in [format!("127.0.0.1:{port}"), format!("localhost:{port}")] {
         let result = run_probe_with(&prober, tcp_probe(address, LONG_TIMEOUT), 4096).await;
         assert_eq!(result.status, HealthStatus::Critical);
