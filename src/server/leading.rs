@@ -73,6 +73,7 @@ impl LeaderLoop {
                 () = sessions_changed.changed() => {}
                 () = self.renewals.wait_for_renewal() => {}
                 () = timers.wait_for_session_expiry() => {}
+                () = self.wait_for_leadership_change(timers.term) => {}
                 _ = clock.tick() => {
                     let now = clock::now();
                     let reap_tombstones = tombstones.plan_tombstone_removal(now, &self.reader.load());
@@ -83,6 +84,20 @@ impl LeaderLoop {
                     }
                 }
             }
+        }
+    }
+
+    /// Returns the current Raft term if this server is the leader.
+    fn term_as_leader(&self) -> Option<u64> {
+        let cluster = self.proposer.cluster_status();
+        cluster.is_leader.then_some(cluster.term)
+    }
+
+    /// Waits until `term_as_leader` differs from `term`. An election changes neither the catalog nor
+    /// the members, but its winner must catch up on all duties.
+    async fn wait_for_leadership_change(&self, term: Option<u64>) {
+        while self.term_as_leader() == term {
+            tokio::time::sleep(LEADERSHIP_POLL_INTERVAL).await;
         }
     }
 
@@ -138,8 +153,7 @@ impl LeaderLoop {
 
     /// Destroys the sessions whose TTL has expired.
     async fn destroy_expired_sessions(&self, timers: &mut LeaderTimers) {
-        let cluster = self.proposer.cluster_status();
-        let term = cluster.is_leader.then_some(cluster.term);
+        let term = self.term_as_leader();
         // Empty the queue of session renewals even as a follower. Otherwise old renewals would be
         // applied when this server later becomes the leader.
         let renewed = self.renewals.take_renewed_sessions();
@@ -228,6 +242,8 @@ impl LeaderTimers {
         metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
     }
 }
+
+const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The resolution of `Now` timestamps.
 const TICK: Duration = Duration::from_millis(1);
