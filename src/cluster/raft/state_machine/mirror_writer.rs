@@ -169,9 +169,7 @@ impl MirrorWriter {
         self.run_on_catalog_database(|writer, mirror| {
             let mirror = writer.write_pending(mirror)?;
             mirror.sync()?;
-            writer
-                .first_unsynced_seqno
-                .store(mirror.next_seqno(), std::sync::atomic::Ordering::Relaxed);
+            writer.record_sync(&mirror);
             Ok(mirror)
         })
         .await
@@ -294,7 +292,16 @@ impl MirrorWriter {
             let dirty = pending.take_dirty_rows();
             (pending.state.clone(), dirty)
         };
-        mirror.write(&state, &dirty, &self.health)
+        let mirror = mirror.write(&state, &dirty, &self.health)?;
+        if dirty.is_all_dirty {
+            // The new database is synced, and has its own sequence numbers.
+            self.record_sync(&mirror);
+        }
+        Ok(mirror)
+    }
+
+    fn record_sync(&self, mirror: &CatalogMirror) {
+        self.first_unsynced_seqno.store(mirror.next_seqno(), std::sync::atomic::Ordering::Relaxed);
     }
 
     fn compact(&self, mirror: CatalogMirror) -> io::Result<CatalogMirror> {

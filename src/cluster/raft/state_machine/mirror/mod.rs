@@ -33,7 +33,7 @@ pub(in crate::raft) struct DirtyRows {
     /// KV prefixes that were deleted recursively.
     deleted_prefixes: BTreeSet<KvPrefix>,
     /// Whether the whole database must be rewritten. The other fields are then empty.
-    is_all_dirty: bool,
+    pub(super) is_all_dirty: bool,
 }
 
 impl DirtyRows {
