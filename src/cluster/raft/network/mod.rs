@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +50,7 @@ pub(in crate::raft) struct PeerNetwork {
     pub(in crate::raft) addresses: Arc<watch::Sender<BTreeMap<u64, SocketAddr>>>,
     /// The snapshots that are being sent to other servers.
     pub(in crate::raft) transfers: Arc<SnapshotTransfers>,
+    announced_commit_index: Arc<AtomicU64>,
 }
 
 impl PeerNetwork {
@@ -67,12 +69,19 @@ impl PeerNetwork {
             is_removed,
             addresses: Arc::default(),
             transfers: Arc::default(),
+            announced_commit_index: Arc::default(),
         }
     }
 
     /// Returns this RPC client with the timing and the log of a new openraft instance.
     pub(in crate::raft) fn with_timing_and_log(self, timing: RaftTiming, log: LogStore) -> Self {
         Self { timing, log: Some(log), ..self }
+    }
+
+    /// Returns the highest commit index that this server has sent to a follower. openraft's metrics
+    /// can lag behind it while its core waits for the disk.
+    pub(in crate::raft) fn announced_commit_index(&self) -> u64 {
+        self.announced_commit_index.load(Ordering::Acquire)
     }
 
     /// Calls a server and waits for its response. The call is aborted if the server's address
@@ -158,6 +167,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         if local_vote.is_some_and(|vote| request.vote.leader_id < vote.leader_id) {
             return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
         }
+        let committed = request.leader_commit.map_or(0, |id| id.index);
+        self.network.announced_commit_index.fetch_max(committed, Ordering::Release);
         let message = AppendMessage::from_request(&request);
         self.network
             .call(self.target, self.append_call, message)

@@ -21,12 +21,20 @@ impl RaftNodeInner {
     /// Returns whether this server can serve a read under its leader lease, without contacting a
     /// quorum.
     ///
-    /// It must be the leader, hold a valid lease, and have made all entries from earlier terms
-    /// visible to readers. Entries of its own term are always visible before their writes are
-    /// acknowledged. If in doubt, this returns `false` and the caller must query openraft.
+    /// It must be the leader, hold a valid lease, and have made all entries visible to readers that
+    /// another server may have served. If in doubt, this returns `false` and the caller must query
+    /// openraft.
     pub(super) fn holds_lease(&self) -> bool {
         let consensus = self.consensus.load();
-        self.metrics_show_valid_leader_lease(&consensus, &consensus.metrics_rx.borrow_watched())
+        let metrics = consensus.metrics_rx.borrow_watched();
+        self.metrics_show_valid_leader_lease(&consensus, &metrics)
+            && !self.is_behind_followers(&consensus)
+    }
+
+    /// Returns whether a follower may already serve an entry that this leader's readers cannot see.
+    /// Followers apply a committed entry even while the leader's disk is still storing it.
+    fn is_behind_followers(&self, consensus: &Consensus) -> bool {
+        *consensus.published_index.borrow() < self.network.announced_commit_index()
     }
 
     fn metrics_show_valid_leader_lease(
@@ -69,6 +77,7 @@ impl RaftNodeInner {
             self.contact.record_quorum_ack(last_contact);
         }
         let last_contact = if has_lease { Duration::ZERO } else { self.catalog_age(&metrics) };
+        let has_lease = has_lease && !self.is_behind_followers(&consensus);
         LeaderContact { has_leader, last_contact, has_lease }
     }
 
