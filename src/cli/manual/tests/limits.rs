@@ -251,6 +251,10 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ("concurrent host name lookups", format_count(max::LOOKUPS_RUNNING_MAX)),
         ("services per container", format_count(max::CONTAINER_SERVICES_MAX)),
         ("check timeout from a container", format_time(max::CONTAINER_CHECK_TIMEOUT_MAX)),
+        (
+            "nodes that the alias checks of a client agent mirror",
+            format_count(max::ALIASED_NODES_MAX),
+        ),
         ("minimum check interval", milliseconds(max::CHECK_INTERVAL_MIN_MS)),
         ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
         ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),
