@@ -42,6 +42,7 @@ use crate::server::telemetry::log::LogHandle;
 use crate::server::telemetry::metrics::MetricsRecorder;
 use crate::server::{ServerError, load_config, run_agent};
 use crate::sim::SimHost;
+pub(in crate::server) use crate::sim::SimListener;
 
 pub(crate) struct FixtureOptions {
     pub(crate) sources: ConfigSources,

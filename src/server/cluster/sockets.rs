@@ -82,7 +82,7 @@ pub(in crate::server) enum RpcListener {
     Tcp(TcpListeners),
     /// A listener on the simulated network, and its port.
     #[cfg(test)]
-    Simulated(crate::sim::SimListener, u16),
+    Simulated(crate::server::fixture::SimListener, u16),
 }
 
 impl Accept for RpcListener {

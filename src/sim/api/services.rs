@@ -18,7 +18,7 @@ use crate::sim::process::{AgentHandle, HttpResponse};
 
 /// A service, whose instances all have the same kind of check.
 #[derive(Clone, Copy)]
-pub(super) struct Service {
+pub(super) struct CheckedService {
     pub(super) name: &'static str,
     check: CheckKind,
 }
@@ -57,7 +57,7 @@ impl OwnedInstance {
         self.registration == Registration::Active && !self.is_failing
     }
 
-    fn change_randomly(&mut self, service: Service, rng: &mut Rng) {
+    fn change_randomly(&mut self, service: CheckedService, rng: &mut Rng) {
         self.requested = match (self.registration, rng.u8(0..4)) {
             (Registration::Absent, _) | (Registration::InMaintenance, 1..) => {
                 Some(Registration::Active)
@@ -76,7 +76,7 @@ impl OwnedInstance {
 pub(super) async fn run_instance(
     shared: Arc<Shared>,
     host: HostId,
-    service: Service,
+    service: CheckedService,
     mut rng: Rng,
 ) {
     // The checked port has its own address, so that it stays open while the agent restarts.
@@ -128,7 +128,7 @@ pub(super) async fn run_instance(
 /// Sends the request that changes a registration. Returns whether the agent has acknowledged it.
 async fn request_change(
     agent: &AgentHandle,
-    Service { name, check }: Service,
+    CheckedService { name, check }: CheckedService,
     target: SocketAddr,
     (from, to): (Registration, Registration),
 ) -> bool {
@@ -163,10 +163,10 @@ pub(super) fn find_unacknowledged_changes(shared: &Shared) -> Vec<String> {
     pending.collect()
 }
 
-pub(super) const SERVICES: [Service; 3] = [
-    Service { name: "ttl", check: CheckKind::Ttl },
-    Service { name: "tcp", check: CheckKind::Tcp },
-    Service { name: "alias", check: CheckKind::Alias },
+pub(super) const SERVICES: [CheckedService; 3] = [
+    CheckedService { name: "ttl", check: CheckKind::Ttl },
+    CheckedService { name: "tcp", check: CheckKind::Tcp },
+    CheckedService { name: "alias", check: CheckKind::Alias },
 ];
 
 const PORT: u16 = 80;
