@@ -14,7 +14,8 @@ pub enum PolicyTemplate {
     /// The template for an agent's token. It allows registering the agent's node and discovering
     /// services.
     Node,
-    /// For a Nomad client, which runs workloads.
+    /// For a Nomad client, which runs workloads. Consul's template has no argument. With one, it
+    /// grants access to that node instead of all nodes and keys, which stored tokens rely on.
     NomadClient,
     /// For a Nomad server, which schedules workloads.
     NomadServer,
@@ -70,10 +71,16 @@ impl PolicyTemplate {
     /// its rules apply to.
     #[must_use]
     pub const fn needs_name_argument(self) -> bool {
+        self.uses_name_argument() && !matches!(self, Self::NomadClient)
+    }
+
+    /// Returns whether an argument changes the template's rules.
+    #[must_use]
+    pub const fn uses_name_argument(self) -> bool {
         !matches!(self, Self::Dns | Self::NomadServer)
     }
 
-    /// Generates the template's rules for `name`.
+    /// Generates the template's rules for `name`, which is empty if there is no argument.
     #[must_use]
     pub fn generate_rules(self, name: &str) -> Vec<AclRule> {
         let exact = |kind, access| rule(RuleSubject::Exact(kind, name.to_owned()), access);
@@ -93,6 +100,12 @@ impl PolicyTemplate {
             Self::Node => {
                 vec![exact(NamedResource::Node, write), all(NamedResource::Service, read)]
             }
+            Self::NomadClient if name.is_empty() => vec![
+                all(NamedResource::Agent, read),
+                all(NamedResource::Node, read),
+                all(NamedResource::Service, write),
+                all(NamedResource::Key, read),
+            ],
             Self::NomadClient => {
                 vec![
                     exact(NamedResource::Agent, read),
@@ -134,7 +147,7 @@ mod tests {
             let found = [template.name(), template.id()].map(PolicyTemplate::from_name_or_id);
             assert_eq!(found, [Some(template); 2]);
             let has_name = template.generate_rules("web") != template.generate_rules("db");
-            assert_eq!(has_name, template.needs_name_argument(), "{template:?}");
+            assert_eq!(has_name, template.uses_name_argument(), "{template:?}");
         }
         assert_eq!(PolicyTemplate::from_name_or_id("builtin/newer"), None);
     }

@@ -125,7 +125,9 @@ async fn store_binding_rule(
     if kind != BindingKind::TemplatedPolicy && !argument.is_empty() {
         return Err(invalid("BindVars needs the BindType \"templated-policy\""));
     }
-    if kind == BindingKind::TemplatedPolicy && !is_valid_template_argument(&name, &argument) {
+    if kind == BindingKind::TemplatedPolicy
+        && !is_valid_template_argument(&name, &input.template_argument, &argument)
+    {
         return Err(invalid(&format!("invalid BindVars: {name} needs a valid Name")));
     }
     let rule = BindingRule {
@@ -187,7 +189,7 @@ pub(super) fn apply_binding_rules<'a>(
             BindingKind::Policy => bindings.policies.push(name),
             BindingKind::TemplatedPolicy => {
                 let argument = render_for_login(verifier, &rule.template_argument, identity);
-                if !is_valid_template_argument(&name, &argument) {
+                if !is_valid_template_argument(&name, &rule.template_argument, &argument) {
                     let text = format!("computed BindVars for {name:?} are invalid: {argument:?}");
                     return Err(ApiError::Refused(text));
                 }
@@ -217,11 +219,16 @@ fn is_valid_bind_name(kind: BindingKind, name: &str) -> bool {
     }
 }
 
-/// Returns whether `argument` suits the template of this name. A template without parameters
-/// ignores it.
-fn is_valid_template_argument(template: &str, argument: &str) -> bool {
-    let template = PolicyTemplate::from_name_or_id(template);
-    !template.is_some_and(PolicyTemplate::needs_name_argument) || is_valid_identity_name(argument)
+/// Returns whether `rendered`, the result of a rule's `configured` argument, suits the template of
+/// this name. A template without parameters ignores it.
+///
+/// An optional argument must be valid if it is configured. Otherwise a login with an empty claim
+/// would get the template's rules for no argument, which can allow more.
+fn is_valid_template_argument(template: &str, configured: &str, rendered: &str) -> bool {
+    let is_required = PolicyTemplate::from_name_or_id(template).is_some_and(|template| {
+        template.needs_name_argument() || (template.uses_name_argument() && !configured.is_empty())
+    });
+    !is_required || is_valid_identity_name(rendered)
 }
 
 /// Checks the syntax and the variables of a `BindName` or of `BindVars`, and renders it with a

@@ -293,10 +293,15 @@ pub(crate) struct PolicyTemplateJson {
 
 impl PolicyTemplateJson {
     pub(crate) fn new(template: PolicyTemplate) -> Self {
+        let (schema, placeholder) = if template.needs_name_argument() {
+            (NAME_VARIABLE_SCHEMA, "{{.Name}}")
+        } else {
+            ("", "")
+        };
         Self {
             template_name: template.name(),
-            schema: if template.needs_name_argument() { NAME_VARIABLE_SCHEMA } else { "" },
-            template: format_rules(&template.generate_rules("{{.Name}}")),
+            schema,
+            template: format_rules(&template.generate_rules(placeholder)),
         }
     }
 }
