@@ -47,9 +47,13 @@ pub(super) fn is_only_passing(call: &ApiCall, own: &DnsSettings) -> bool {
 /// - `client`: the source address
 async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    // The explanation describes the agent whose DNS profile applies. Only the RPC port accepts a
+    // profile and a node name, and a client agent forwards none of its caller's headers here.
+    let client_agent = call.agent().filter(|agent| agent.dns_profile.is_some());
+    let node = client_agent.and_then(|agent| agent.node.as_ref()).unwrap_or(&api.options.node);
+    call.acl.can_read_agent(node).or_deny("agent:read", node.as_str())?;
     let explain_request = parse_explain_request(&call)?;
-    let profile = call.agent().and_then(|agent| agent.dns_profile.as_deref().cloned());
+    let profile = client_agent.and_then(|agent| agent.dns_profile.as_deref().cloned());
     let explanation = api.services.backend.explain_dns(&explain_request, &call.acl, profile).await;
     match (explanation.map_err(ApiError::Invalid)?, &api.services.relay) {
         (None, Some(servers)) => forward_dns_api_request(&api, &call, servers).await,

@@ -5,6 +5,7 @@ mod transports;
 
 mod updates;
 
+use std::io::Write as _;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,6 +16,7 @@ use lictor_base::model::primary_config::{TSIG_ALGORITHMS, TsigKeyConfig, TsigSec
 use lictor_base::model::time::Now;
 use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::{QueryOptions, build_query, text};
+use lictor_state::acl::{AclsDisabled, DnsPermissions};
 use serde_json::{Value, json};
 
 use self::transports::TestTransport;
@@ -80,6 +82,46 @@ async fn queried_agent_enforces_acls_on_every_transport() {
             let path = format!("/v1/dns/explain?name=q.query.consul&client={allowed}");
             let rcode = &call_api(agent, "GET", &path, &Value::Null)["answer"]["rcode"];
             assert_eq!(rcode, if role == holder { "NOERROR" } else { "NXDOMAIN" }, "{role}");
+        }
+    }
+}
+
+#[test]
+fn explanation_needs_agent_read_for_the_queried_agent() {
+    let acls = ["-hcl", &acl_config("deny")];
+    let server = TestAgent::dev().args(["-node", "s1"]).args(acls).start();
+    let client = as_client_agent(&server, "c1", TestAgent::dev()).args(acls).start();
+    register_service(&server, "db", "");
+    call_api(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
+    let explain = |agent: &TestAgent, question: &str, secret: &str, claimed: &str| {
+        // Only agents may send this header, so the HTTP port must ignore it.
+        let relayed_by = json!({"node": claimed, "dns_rights": DnsPermissions::from_token_resolver(&AclsDisabled)});
+        let mut stream = std::net::TcpStream::connect(agent.http).unwrap();
+        write!(
+            stream,
+            "GET /v1/dns/explain?{question}&token={secret} HTTP/1.0\r\n\
+             X-Lictor-Relayed-By: {relayed_by}\r\n\r\n"
+        )
+        .unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    wait_until("the client has a server", || {
+        explain(&client, "name=q.query.consul", ROOT_TOKEN, "c1").contains("NXDOMAIN")
+    });
+    for readable in ["s1", "c1"] {
+        let rules = format!(r#"agent "{readable}" {{ policy = "read" }}"#);
+        call_api(&server, "PUT", "/v1/acl/policy", &json!({"Name": readable, "Rules": rules}));
+        let token = json!({"Policies": [{"Name": readable}]});
+        let token = call_api(&server, "PUT", "/v1/acl/token", &token);
+        for (node, agent) in [("s1", &server), ("c1", &client)] {
+            for question in ["name=q.query.consul", "name=7.2.0.192.in-addr.arpa&type=PTR"] {
+                let response =
+                    explain(agent, question, token["SecretID"].as_str().unwrap(), readable);
+                let denial = format!("lacks permission 'agent:read' on \"{node}\"");
+                let expected = if node == readable { "\"question\"" } else { &denial };
+                assert!(response.contains(expected), "{question} at {node}:\n{response}");
+                assert!(!response.contains("vault"), "the DNS token applies:\n{response}");
+            }
         }
     }
 }
