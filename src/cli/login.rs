@@ -95,8 +95,8 @@ fn write_token_to_file(sink: &Path, secret: &str) -> io::Result<()> {
     written.inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
-/// Gives an HTTP 403 error this `hint`. The default hint, to set a token with `-token`, does not
-/// help with a failed login or logout.
+/// Gives an HTTP 403 error this `hint`. The default hints are about the request's ACL token, and
+/// do not help with a failed login or logout.
 fn replace_hint_on_403(error: CliError, hint: &str) -> CliError {
     match error {
         CliError::HttpStatus { code: 403, .. } => {

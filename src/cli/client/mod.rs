@@ -98,17 +98,21 @@ pub(super) struct HttpResponse {
     pub(super) has_leader: bool,
     /// The agent's explanation of why it has no server or no leader.
     cause: Option<String>,
+    /// Whether the request had an ACL token.
+    has_token: bool,
     pub(super) body: Vec<u8>,
 }
 
 impl HttpResponse {
     /// Returns the body, or an error if the status is not 200.
     pub(super) fn into_body(self, context: &str) -> Result<Vec<u8>, CliError> {
-        if self.status == 200 {
-            Ok(self.body)
-        } else {
-            Err(http_status_error(context, self.status, &self.body, self.cause))
-        }
+        if self.status == 200 { Ok(self.body) } else { Err(self.into_error(context)) }
+    }
+
+    fn into_error(self, context: &str) -> CliError {
+        let Self { status: code, cause, has_token, .. } = self;
+        let body = String::from_utf8_lossy(&self.body).trim_end().to_owned();
+        CliError::HttpStatus { context: context.to_owned(), code, body, cause, has_token }
     }
 
     /// Returns the body, or `None` for a 404 with an empty body or for an unknown path. Any other
@@ -228,11 +232,8 @@ impl AgentClient {
         let unreachable = |error: reqwest::Error| self.unreachable_error(request.context, &error);
         let mut response = self.build_request(request).send().await.map_err(unreachable)?;
         self.remember_if_acl_filtered(&response);
-        let status = response.status().as_u16();
-        if status != 200 {
-            let cause = hint_header(&response);
-            let body = response.bytes().await.map_err(unreachable)?;
-            return Err(http_status_error(request.context, status, &body, cause));
+        if response.status() != 200 {
+            return Err(self.read_response(request, response).await?.into_error(request.context));
         }
         while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
             on_chunk(&chunk)?;
@@ -319,7 +320,15 @@ impl AgentClient {
         http: reqwest::RequestBuilder,
     ) -> Result<HttpResponse, CliError> {
         let unreachable = |error: reqwest::Error| self.unreachable_error(request.context, &error);
-        let mut response = http.send().await.map_err(unreachable)?;
+        self.read_response(request, http.send().await.map_err(unreachable)?).await
+    }
+
+    async fn read_response(
+        &self,
+        request: &ApiRequest<'_>,
+        mut response: reqwest::Response,
+    ) -> Result<HttpResponse, CliError> {
+        let unreachable = |error: reqwest::Error| self.unreachable_error(request.context, &error);
         let index = response.headers().get("X-Consul-Index").and_then(|index| index.to_str().ok());
         let index = index.and_then(|index| index.parse().ok()).unwrap_or_default();
         self.remember_if_acl_filtered(&response);
@@ -335,8 +344,9 @@ impl AgentClient {
             }
             body.extend_from_slice(&chunk);
         }
-        let cause = hint_header(&response);
-        Ok(HttpResponse { status: response.status().as_u16(), index, has_leader, cause, body })
+        let (status, cause) = (response.status().as_u16(), hint_header(&response));
+        let has_token = self.endpoint.token.as_ref().is_some_and(|token| !token.is_empty());
+        Ok(HttpResponse { status, index, has_leader, cause, has_token, body })
     }
 
     fn remember_if_acl_filtered(&self, response: &reqwest::Response) {
@@ -399,11 +409,6 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
 
 fn hint_header(response: &reqwest::Response) -> Option<String> {
     response.headers().get(HINT_HEADER)?.to_str().ok().map(str::to_owned)
-}
-
-fn http_status_error(context: &str, status: u16, body: &[u8], cause: Option<String>) -> CliError {
-    let body = String::from_utf8_lossy(body).trim_end().to_owned();
-    CliError::HttpStatus { context: context.to_owned(), code: status, body, cause }
 }
 
 /// Returns the message of the innermost source of a reqwest error, such as "Connection refused".

@@ -46,6 +46,8 @@ pub(super) enum CliError {
         body: String,
         /// The agent's explanation of why it has no server or no leader.
         cause: Option<String>,
+        /// Whether the request had an ACL token.
+        has_token: bool,
     },
     /// The response could not be decoded.
     #[error("{context}: invalid response: {reason}")]
@@ -177,8 +179,8 @@ impl CliError {
             Self::HttpStatus { code: 403, cause: Some(cause), .. } => {
                 Some(format!("the agent cannot look up tokens at the moment: {cause}"))
             }
-            Self::HttpStatus { code, body, .. } => {
-                hint_for_http_status(*code, body).map(str::to_owned)
+            Self::HttpStatus { code, body, has_token, .. } => {
+                hint_for_http_status(*code, body, *has_token).map(str::to_owned)
             }
             Self::Agent(error) => error.hint().map(str::to_owned),
             Self::InvalidResponse { .. } => {
@@ -228,13 +230,19 @@ fn parenthesize_unless_empty(body: &str) -> String {
     if body.is_empty() { String::new() } else { format!(" ({body})") }
 }
 
-fn hint_for_http_status(code: u16, body: &str) -> Option<&'static str> {
+fn hint_for_http_status(code: u16, body: &str, has_token: bool) -> Option<&'static str> {
     match code {
         403 if body.contains("ACL bootstrap no longer allowed") => Some(
             "the bootstrap token already exists; if it is lost, write the reset index to \
              `acl-bootstrap-reset` in the data dir of this server, and repeat the command",
         ),
-        403 => Some("set a token with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
+        403 if !has_token => Some("set a token with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
+        403 if body.contains("ACL not found") => {
+            Some("the token is unknown: it may be mistyped, expired or deleted")
+        }
+        403 if body.contains("Permission denied") => Some(
+            "`lictor acl why KIND:ACCESS NAME`, with the same token, shows the rule that decides",
+        ),
         404 if body.is_empty() || body == UNKNOWN_PATH_MESSAGE => {
             Some("the agent or its server may be an older version without this feature")
         }

@@ -98,6 +98,7 @@ fn a_cause_from_the_agent_replaces_the_generic_hint() {
         code: 500,
         body: "No cluster leader".to_owned(),
         cause: Some("1 of 3 expected servers are known".to_owned()),
+        has_token: false,
     };
     check(
         &error,
@@ -134,7 +135,7 @@ fn a_failed_write_reaches_the_caller() {
 
 fn status_error(code: u16, body: &str) -> CliError {
     let context = "Error listing nodes".to_owned();
-    CliError::HttpStatus { context, code, body: body.to_owned(), cause: None }
+    CliError::HttpStatus { context, code, body: body.to_owned(), cause: None, has_token: false }
 }
 
 /// Prints an error, and checks the exit code and the output on stderr.
