@@ -5,6 +5,7 @@
 //! - The global management policy and the anonymous token always exist, even if they are not
 //!   stored.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -187,14 +188,15 @@ impl Catalog {
         let roles: Vec<&Arc<AclRole>> =
             token.roles.iter().filter_map(|id| self.acl.roles.get(id)).collect();
         let linked = roles.iter().flat_map(|role| &role.policies).chain(&token.policies);
-        let linked = linked.filter_map(|id| self.acl_policy(id));
+        let mut ids = BTreeSet::new();
+        let linked = linked.filter(|id| ids.insert(*id)).filter_map(|id| self.acl_policy(id));
         let identities = roles.iter().map(|role| &role.identities).chain([&token.identities]);
-        let mut policies: Vec<Arc<AclPolicy>> = Vec::new();
-        for policy in linked.chain(identities.flat_map(AclIdentities::generate_policies)) {
-            if !policies.contains(&policy) {
-                policies.push(policy);
-            }
-        }
+        let generated: Vec<_> = identities.flat_map(AclIdentities::generate_policies).collect();
+        // Generated policies share one ID, so they are compared by content.
+        let mut contents = BTreeSet::new();
+        let generated =
+            generated.iter().filter(|it| contents.insert((&it.name, &it.rules, &it.datacenters)));
+        let policies = linked.chain(generated.cloned()).collect();
         let legacy = token.legacy.as_ref();
         TokenGrants {
             accessor: token.accessor.clone(),

@@ -1,6 +1,7 @@
 //! Validates ACL names, IDs and identities in requests, and resolves a token's or role's references
 //! to policies and roles.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lictor_base::model::uuid_text::{UuidError, UuidText};
@@ -102,7 +103,7 @@ fn resolve_links(
     exists: impl Fn(&UuidText) -> bool,
     find: impl Fn(&str) -> Option<UuidText>,
 ) -> Result<Vec<UuidText>, ApiError> {
-    let mut ids = Vec::new();
+    let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
     for AclLinkInput { id, name } in links {
         let found = if id.is_empty() {
             let unknown = || ApiError::Refused(format!("No such ACL {kind} with name {name:?}"));
@@ -111,7 +112,7 @@ fn resolve_links(
             let unknown = || ApiError::Refused(format!("No such ACL {kind} with ID {id:?}"));
             UuidText::new(id).ok().filter(|id| exists(id)).ok_or_else(unknown)?
         };
-        if !ids.contains(&found) {
+        if seen.insert(found.clone()) {
             ids.push(found);
         }
     }
