@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lictor_base::model::definition::CheckDefinition;
+use lictor_base::model::field_size::{validate_check_field, validate_string};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_TEXT_BYTES_MAX, DEREGISTER_AFTER_MIN_MS};
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName};
@@ -41,15 +42,7 @@ pub(crate) fn read_check(
     let initial_status = read_initial_status(diagnostics, value, context);
     let id = read_check_id(diagnostics, value, context, &name);
     let probe = read_probe(diagnostics, value);
-    for key in ["name", "notes"] {
-        let bytes = read::get_str(value, key).len();
-        if CHECK_TEXT_BYTES_MAX < bytes {
-            let text = format!("`{key}` has {bytes} bytes, {CHECK_TEXT_BYTES_MAX} are allowed");
-            let consul_message = format!("Invalid check: {text}");
-            diagnostics
-                .report(ConfigError::at(read::key_location(value, key), text), consul_message);
-        }
-    }
+    report_oversized_fields(diagnostics, value);
     if read::get_integer(value, "output_max_size").is_some_and(|bytes| bytes < 0) {
         let text = "`output_max_size` must not be negative";
         let error = ConfigError::at(read::key_location(value, "output_max_size"), text);
@@ -73,6 +66,38 @@ pub(crate) fn read_check(
         deregister_after: read_deregister_after(diagnostics, value),
         token: read::get_str(value, "token").to_owned(),
     })
+}
+
+fn report_oversized_fields(diagnostics: &mut Diagnostics, check: &ConfigValue) {
+    let ValueKind::Object(fields) = &check.kind else { return };
+    for field in fields {
+        let key = field.key.as_str();
+        let result = match key {
+            "name" | "notes" => {
+                validate_string(key, read::get_str(check, key), CHECK_TEXT_BYTES_MAX)
+            }
+            _ => validate_check_field(key, nested_strings(&field.value)),
+        };
+        if let Err(error) = result {
+            let at = ConfigError::at(&field.location, error.to_string());
+            diagnostics.report(at, format!("Invalid check: {error}"));
+        }
+    }
+}
+
+/// Returns all strings in a value, including the keys of a map.
+fn nested_strings(value: &ConfigValue) -> Vec<&str> {
+    match &value.kind {
+        ValueKind::Null | ValueKind::Bool(_) | ValueKind::Number(_) => Vec::new(),
+        ValueKind::Text(text) => vec![text],
+        ValueKind::List(items) | ValueKind::Blocks(items) => {
+            items.iter().flat_map(nested_strings).collect()
+        }
+        ValueKind::Object(fields) => {
+            let keys = fields.iter().map(|field| field.key.as_str());
+            keys.chain(fields.iter().flat_map(|field| nested_strings(&field.value))).collect()
+        }
+    }
 }
 
 fn read_check_name_and_service_id(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::address::Address;
+use lictor_base::model::field_size::validate_tagged_addresses;
 use lictor_base::model::limits::ADDRESSES_MAX;
 use lictor_base::model::number::parse_port;
 
@@ -142,6 +143,9 @@ fn read_tagged_addresses(
         ) {
             *text = rendered.into_owned();
         }
+    }
+    if let Err(error) = validate_tagged_addresses("tagged_addresses", addresses.iter()) {
+        report_error_at_key(diagnostics, root, "tagged_addresses", &error.to_string());
     }
     addresses
 }

@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use lictor_base::model::address::{Address, AddressError};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::limits::{ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_TAGS_MAX};
+use lictor_base::model::field_size::{validate_string, validate_tagged_addresses};
+use lictor_base::model::limits::{
+    ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_SOCKET_PATH_BYTES_MAX, SERVICE_TAGS_MAX,
+};
 use lictor_base::model::locality::Locality;
 use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::meta;
@@ -64,7 +67,7 @@ pub(crate) fn read_service(
         priority: read_priority(diagnostics, value, &name),
         locality: read_locality(diagnostics, value),
         ports,
-        socket_path: read::get_str(value, "socket_path").to_owned(),
+        socket_path: read_socket_path(diagnostics, value),
         checks: read_service_checks(diagnostics, value, &id, &name),
         token: read::get_str(value, "token").to_owned(),
         id,
@@ -211,7 +214,21 @@ fn read_tagged_addresses(
         };
         addresses.insert(entry.key.clone(), address);
     }
+    let pairs = addresses.iter().map(|(tag, tagged)| (tag, &tagged.address));
+    if let Err(error) = validate_tagged_addresses("tagged_addresses", pairs) {
+        let at = ConfigError::at(read::key_location(value, "tagged_addresses"), error.to_string());
+        diagnostics.report(at, format!("Invalid service: {error}"));
+    }
     addresses
+}
+
+fn read_socket_path(diagnostics: &mut Diagnostics, value: &ConfigValue) -> String {
+    let path = read::get_str(value, "socket_path");
+    if let Err(error) = validate_string("socket_path", path, SERVICE_SOCKET_PATH_BYTES_MAX) {
+        let at = ConfigError::at(read::key_location(value, "socket_path"), error.to_string());
+        diagnostics.report(at, format!("Invalid service: {error}"));
+    }
+    path.to_owned()
 }
 
 /// Returns the service's port and its named ports.

@@ -5,8 +5,13 @@ use std::sync::Arc;
 
 use lictor_base::model::address::{Address, AddressError};
 use lictor_base::model::check::{CheckSettings, ExternalCheckDefinition};
+use lictor_base::model::field_size::{
+    validate_check_field, validate_string, validate_tagged_addresses,
+};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::{CHECKS_MAX, META_ENTRIES_MAX, NAME_BYTES_MAX};
+use lictor_base::model::limits::{
+    CHECK_TEXT_BYTES_MAX, CHECKS_MAX, NAME_BYTES_MAX, SERVICE_SOCKET_PATH_BYTES_MAX,
+};
 use lictor_base::model::locality::Locality;
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -123,7 +128,10 @@ pub(crate) fn parse_node_attributes(
         validate_node_id(id)?;
     }
     let tagged_addresses = root.get_string_map("TaggedAddresses")?;
-    validate_entry_count("TaggedAddresses", tagged_addresses.len())?;
+    map_err_to_invalid_input(
+        validate_tagged_addresses("TaggedAddresses", tagged_addresses.iter()),
+        "node",
+    )?;
     Ok(NodeAttributes {
         id: id.to_ascii_lowercase(),
         address: map_err_to_invalid_input(
@@ -180,6 +188,11 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
     let port = parse_service_port(object)?;
     let ports = parse_named_ports(object, port)?;
     let priority = object.get_i64("Priority")?.map(Priority::try_from).transpose();
+    let socket_path = get_str_lenient(object, "SocketPath");
+    map_err_to_invalid_input(
+        validate_string("SocketPath", socket_path, SERVICE_SOCKET_PATH_BYTES_MAX),
+        "service",
+    )?;
     Ok(Service {
         id,
         name: map_err_to_invalid_input(ServiceName::new(service), "service name")?,
@@ -200,7 +213,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         priority: map_err_to_invalid_input(priority, "Priority")?.unwrap_or_default(),
         locality: parse_locality(object)?,
         ports,
-        socket_path: get_str_lenient(object, "SocketPath").to_owned(),
+        socket_path: socket_path.to_owned(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
@@ -219,7 +232,8 @@ fn parse_tagged_addresses(
         };
         addresses.insert(network.clone(), address);
     }
-    validate_entry_count("TaggedAddresses", addresses.len())?;
+    let pairs = addresses.iter().map(|(tag, tagged)| (tag, &tagged.address));
+    map_err_to_invalid_input(validate_tagged_addresses("TaggedAddresses", pairs), "service")?;
     Ok(addresses)
 }
 
@@ -283,6 +297,13 @@ pub(crate) fn parse_check(
     if id.is_empty() {
         let text = "failed inserting check: a check needs a `CheckID` or a `Name`";
         return Err(ApiError::Refused(text.to_owned()));
+    }
+    for key in ["Name", "Notes"] {
+        let result = validate_string(key, object.get_str(key)?, CHECK_TEXT_BYTES_MAX);
+        map_err_to_invalid_input(result, "check")?;
+    }
+    for key in ["Type", "Interval", "Timeout"] {
+        validate_check_strings(key, [get_str_lenient(object, key)])?;
     }
     let definition = object.get_object("Definition", "HealthCheckDefinition")?;
     let mut external =
@@ -349,7 +370,7 @@ fn parse_check_type(
 /// Parses a check definition. Unknown fields are ignored, because clients send fields of agent
 /// checks too.
 fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefinition, ApiError> {
-    let mut header = BTreeMap::new();
+    let mut header: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (header_name, values) in
         object.get_map("Header", "map[string][]string")?.into_iter().flatten()
     {
@@ -362,36 +383,40 @@ fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefini
         header
             .insert(header_name.clone(), values.iter().map(text).collect::<Result<_, ApiError>>()?);
     }
-    validate_entry_count("Header", header.len())?;
-    let string = |key: &str| get_str_lenient(object, key).to_owned();
+    validate_check_strings("Header", header.keys().chain(header.values().flatten()))?;
+    let bounded =
+        |key: &str, text: &str| validate_check_strings(key, [text]).map(|()| text.to_owned());
+    let strict = |key: &'static str| bounded(key, object.get_str(key)?);
+    let string = |key: &str| bounded(key, get_str_lenient(object, key));
     let flag = |key: &str| object.get_bool(key).unwrap_or_default();
     let script_args = object.get_str_list("ScriptArgs").unwrap_or_default();
+    validate_check_strings("ScriptArgs", &script_args)?;
     Ok(ExternalCheckDefinition {
-        http: object.get_str("HTTP")?.to_owned(),
+        http: strict("HTTP")?,
         tls_skip_verify: object.get_bool("TLSSkipVerify")?,
         header,
-        method: object.get_str("Method")?.to_owned(),
-        body: object.get_str("Body")?.to_owned(),
-        tcp: object.get_str("TCP")?.to_owned(),
+        method: strict("Method")?,
+        body: strict("Body")?,
+        tcp: strict("TCP")?,
         interval: object.get_duration("Interval")?,
         timeout: object.get_duration("Timeout")?,
         deregister_after: object.get_duration("DeregisterCriticalServiceAfter")?,
         status: String::new(),
-        tls_server_name: string("TLSServerName"),
+        tls_server_name: string("TLSServerName")?,
         disable_redirects: flag("DisableRedirects"),
         tcp_use_tls: flag("TCPUseTLS"),
-        udp: string("UDP"),
-        h2ping: string("H2PING"),
+        udp: string("UDP")?,
+        h2ping: string("H2PING")?,
         h2ping_use_tls: flag("H2PingUseTLS"),
-        grpc: string("GRPC"),
+        grpc: string("GRPC")?,
         grpc_use_tls: flag("GRPCUseTLS"),
-        os_service: string("OSService"),
+        os_service: string("OSService")?,
         script_args: script_args.into_iter().map(str::to_owned).collect(),
-        docker_container_id: string("DockerContainerID"),
-        shell: string("Shell"),
-        alias_node: string("AliasNode"),
-        alias_service: string("AliasService"),
-        session_name: string("SessionName"),
+        docker_container_id: string("DockerContainerID")?,
+        shell: string("Shell")?,
+        alias_node: string("AliasNode")?,
+        alias_service: string("AliasService")?,
+        session_name: string("SessionName")?,
         ttl: object.get_duration("TTL").unwrap_or_default(),
         output_bytes_max: object.get_u64("OutputMaxSize").unwrap_or_default(),
     })
@@ -403,12 +428,11 @@ fn get_str_lenient<'a>(object: &JsonObject<'a>, key: &str) -> &'a str {
     object.get_str(key).unwrap_or_default()
 }
 
-fn validate_entry_count(key: &str, count: usize) -> Result<(), ApiError> {
-    if META_ENTRIES_MAX < count {
-        let text = format!("Invalid {key}: at most {META_ENTRIES_MAX} entries are allowed");
-        return Err(ApiError::Invalid(text));
-    }
-    Ok(())
+fn validate_check_strings(
+    key: &str,
+    strings: impl IntoIterator<Item = impl AsRef<str>>,
+) -> Result<(), ApiError> {
+    map_err_to_invalid_input(validate_check_field(key, strings), "check")
 }
 
 /// Converts a parse error into an `Invalid {what}: …` API error.

@@ -8,6 +8,8 @@
 
 pub mod limits;
 
+pub mod field_size;
+
 pub mod version;
 
 pub mod lock;

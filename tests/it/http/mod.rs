@@ -290,14 +290,22 @@ fn matches_pattern(expected: &str, actual: &str) -> bool {
     }
 }
 
-/// Expands a body of the form `<repeat TEXT COUNT>`. Returns any other body unchanged.
+/// Expands each `<repeat TEXT COUNT>` in a body. A `#` in `TEXT` becomes the repetition's number.
 fn expand_repeat(body: &str) -> String {
-    let words = body.strip_prefix("<repeat ").and_then(|rest| rest.strip_suffix('>'));
-    let words = words.and_then(|words| words.rsplit_once(' '));
-    match words.and_then(|(text, count)| Some(text.repeat(count.parse().ok()?))) {
-        Some(text) => text,
-        None => body.to_owned(),
+    let mut parts = body.split("<repeat ");
+    let mut expanded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (words, rest) = part.split_once('>').expect("`<repeat` is closed");
+        let (text, count) = words.rsplit_once(' ').expect("`<repeat` has a count");
+        match (text.split_once('#'), count.parse().expect("the count is a number")) {
+            (None, count) => expanded.push_str(&text.repeat(count)),
+            (Some((before, after)), count) => {
+                (0..count).for_each(|number| write!(expanded, "{before}{number}{after}").unwrap());
+            }
+        }
+        expanded.push_str(rest);
     }
+    expanded
 }
 
 /// Decodes the escape sequences in a `raw` step.
@@ -440,7 +448,7 @@ mod files {
         agent_tag_override agent_tokens bad_http bad_json bad_txn blocking_equal blocking_kv
         blocking_nodes blocking_queries blocking_reports blocking_service cached catalog_odd_values
         catalog_reads catalog_register consistency coordinates cross_site cross_site_all dns_explain events
-        extended_fields
+        extended_fields field_sizes
         filter_bad filter_endpoints filter_instances filter_nodes hand_written hand_written_ours health_reads
         held_back_body indexes internal_ui keyring kv_basic kv_bytes kv_cas kv_limits kv_lock kv_lock_delay
         kv_raw kv_recurse_keys long_texts mesh mesh_kept mesh_newer methods not_unicode null_values operator

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use lictor_base::model::limits::TOKEN_TTL_MIN;
+use lictor_base::model::field_size::validate_string;
+use lictor_base::model::limits::{TOKEN_NAME_BYTES_MAX, TOKEN_TTL_MIN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use lictor_state::acl::BindNameTemplate;
@@ -106,6 +107,8 @@ async fn store_auth_method(
         let min = GoDuration(TOKEN_TTL_MIN);
         return Err(ApiError::Refused(format!("MaxTokenTTL {ttl} cannot be less than {min}")));
     }
+    validate_string("TokenNameFormat", &input.token_name_format, TOKEN_NAME_BYTES_MAX)
+        .map_err(|error| invalid(&error.to_string()))?;
     validate_token_name_format(&verifier, &input.token_name_format)
         .map_err(|reason| invalid(&format!("invalid TokenNameFormat: {reason}")))?;
     verifier.check_keys_fetchable(api.services.backend.now()).await.map_err(invalid_config)?;
@@ -138,6 +141,7 @@ fn validate_token_name_format(verifier: &LoginVerifier, format: &str) -> Result<
 }
 
 /// Returns the name of the token for a login. It is empty if the method has no `TokenNameFormat`.
+/// A name that exceeds the limit is truncated, because a label must not prevent a login.
 pub(super) fn format_token_name(method: &AuthMethod, identity: &VerifiedIdentity) -> String {
     let lookup = |variable: &str| match variable {
         NAME_VARIABLE => method.name.clone(),
@@ -145,7 +149,10 @@ pub(super) fn format_token_name(method: &AuthMethod, identity: &VerifiedIdentity
         _ => identity.field_value(variable).to_owned(),
     };
     let template = BindNameTemplate::parse(&method.token_name_format);
-    template.map(|template| template.substitute(lookup)).unwrap_or_default()
+    let mut name = template.map(|template| template.substitute(lookup)).unwrap_or_default();
+    let end = (0..=TOKEN_NAME_BYTES_MAX).rfind(|end| name.is_char_boundary(*end));
+    name.truncate(end.unwrap_or(0));
+    name
 }
 
 const NAME_VARIABLE: &str = "auth_method_name";

@@ -6,7 +6,8 @@ use axum::body::Body;
 use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
-use lictor_base::model::limits::TOKEN_TTL_MIN;
+use lictor_base::model::field_size::validate_string;
+use lictor_base::model::limits::{TOKEN_NAME_BYTES_MAX, TOKEN_TTL_MIN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::{GoDuration, Now};
@@ -283,6 +284,7 @@ async fn clone_token(
     existing: &Arc<AclToken>,
     input: TokenInput,
 ) -> Result<Response, ApiError> {
+    validate_token_name(&input.name, existing)?;
     let description =
         if input.description.is_empty() { existing.description.clone() } else { input.description };
     let token = AclToken {
@@ -380,6 +382,7 @@ async fn store_token(
     token: AclToken,
     input: TokenInput,
 ) -> Result<Response, ApiError> {
+    validate_token_name(&input.name, &token)?;
     validate_identities(&input.identities, "token")?;
     if token.is_local {
         reject_datacenter_scoped_identities(&input.identities)?;
@@ -403,6 +406,16 @@ async fn store_token(
     let accessor = token.accessor.clone();
     api.propose_unconditional(call, Command::AclTokenSet(Box::new(token))).await?;
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)
+}
+
+/// Validates a new name for `token`. The current name may exceed the limit, because clients send it
+/// back with every update.
+fn validate_token_name(name: &str, token: &AclToken) -> Result<(), ApiError> {
+    if name == token.name {
+        return Ok(());
+    }
+    validate_string("Name", name, TOKEN_NAME_BYTES_MAX)
+        .map_err(|error| ApiError::Invalid(format!("Invalid Token: {error}")))
 }
 
 /// Rejects service identities and templated policies that list datacenters. Used for local tokens,

@@ -12,6 +12,9 @@ pub const BEARER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of the JSON metadata that a login attaches to its token.
 pub const LOGIN_META_BYTES_MAX: usize = 4 * 1024;
 
+/// Maximum length of a token's name, and of an auth method's `TokenNameFormat`.
+pub const TOKEN_NAME_BYTES_MAX: usize = 4 * 1024;
+
 /// Minimum TTL of a token, as in Consul.
 pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 

@@ -18,6 +18,20 @@ pub const SERVICE_TAGS_BYTES_MAX: usize = 128 * 1024;
 /// Maximum length of any string registered as an address. Valid host names have at most 253 bytes.
 pub const ADDRESS_BYTES_MAX: usize = 1024;
 
+/// Maximum number of tagged addresses of a node or service.
+pub const TAGGED_ADDRESSES_MAX: usize = 256;
+
+/// Maximum length of a service's `SocketPath`. It is `PATH_MAX` on Linux.
+pub const SERVICE_SOCKET_PATH_BYTES_MAX: usize = 4 * 1024;
+
+/// Maximum size of a string in a check definition, or of all strings of one list. It is large
+/// because a field can hold a request body or an inline script.
+pub const CHECK_FIELD_BYTES_MAX: usize = 256 * 1024;
+
+/// Maximum number of strings in a list of a check definition: arguments, or the names and values of
+/// headers.
+pub const CHECK_FIELD_STRINGS_MAX: usize = 1_024;
+
 /// Maximum size of a service's mesh configuration.
 pub const MESH_BYTES_MAX: usize = 64 * 1024;
 

@@ -57,6 +57,9 @@ fn catalog_limits() -> Vec<(&'static str, String)> {
         ("node or service name", format_bytes(max::NAME_BYTES_MAX)),
         ("service ID", format_bytes(max::SERVICE_ID_BYTES_MAX)),
         ("node or service address", format_bytes(max::ADDRESS_BYTES_MAX)),
+        ("tagged addresses per node or service", format_count(max::TAGGED_ADDRESSES_MAX)),
+        ("tagged address key", format_bytes(max::NAME_BYTES_MAX)),
+        ("service socket path", format_bytes(max::SERVICE_SOCKET_PATH_BYTES_MAX)),
         ("services per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
         ("checks per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
         ("checks per registration", format_count(max::CHECKS_MAX)),
@@ -101,6 +104,7 @@ fn store_limits() -> Vec<(&'static str, String)> {
 fn token_limits() -> Vec<(&'static str, String)> {
     vec![
         ("recorded missing rules", format_count(max::MISSING_RULES_MAX)),
+        ("token name or `TokenNameFormat`", format_bytes(max::TOKEN_NAME_BYTES_MAX)),
         ("minimum token TTL", format_time(max::TOKEN_TTL_MIN)),
         ("login bearer token (JWT)", format_bytes(max::BEARER_BYTES_MAX)),
         ("login `Meta`", format_bytes(max::LOGIN_META_BYTES_MAX)),
@@ -246,6 +250,8 @@ fn agent_limits() -> Vec<(&'static str, String)> {
     vec![
         ("stored check output", format_bytes(Config::new(false).check_output_max_size)),
         ("check name or notes", format_bytes(max::CHECK_TEXT_BYTES_MAX)),
+        ("other field of a check definition", format_bytes(max::CHECK_FIELD_BYTES_MAX)),
+        ("strings per list of a check definition", format_count(max::CHECK_FIELD_STRINGS_MAX)),
         ("concurrent script checks", format_count(max::SCRIPTS_RUNNING_MAX)),
         ("other concurrent checks", format_count(max::NETWORK_PROBES_RUNNING_MAX)),
         ("concurrent host name lookups", format_count(max::LOOKUPS_RUNNING_MAX)),
