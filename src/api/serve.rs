@@ -14,22 +14,27 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, ready};
 use ipnet::IpNet;
 use lictor_base::model::http::HINT_HEADER;
+use lictor_base::model::principal::Principal;
 use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
-use lictor_state::acl::TokenError;
 use lictor_state::acl::stored::SecretHash;
+use lictor_state::acl::{TokenError, TokenWatch};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::ReadConsistency;
 
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
+use crate::read::revocation::{
+    is_blocking_query_with_acls, unless_permissions_change, watch_default_token,
+};
 use crate::relay::{
     Relay, RelayingAgent, add_local_dns_settings, build_forwarded_request_head,
-    local_agent_forwarding_info, prepare_cross_datacenter_forward, relay_request,
+    copy_forwarded_head, local_agent_forwarding_info, prepare_cross_datacenter_forward,
+    relay_request,
 };
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
 use crate::request::params::{QueryParams, decode_percent_lossy};
-use crate::request::principal::{path_ignores_invalid_token, principal_from_head};
+use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
 use crate::request::unread_body;
 use crate::response::DEFAULT_ACL_POLICY;
 use crate::response::budget;
@@ -37,7 +42,7 @@ use crate::response::gzip;
 use crate::response::translate;
 use crate::router::{DynHandler, ResponseFuture, Route};
 use crate::telemetry::CatalogRequestCounter;
-use crate::{Api, ApiServices, HttpCaller};
+use crate::{Api, HttpCaller};
 
 /// The configured HTTP restrictions and response headers, which apply to all endpoints. A
 /// configuration reload replaces them.
@@ -174,27 +179,15 @@ fn forward_or_call_handler(
     let Some(handler) = route.methods.handler_for(&head.method) else {
         return immediate(route.methods.options_or_405_response(&head.method));
     };
-    if let Some(servers) = server_relay_for_request(api, route, head) {
-        let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
-        if head.uri.path().starts_with("/v1/internal/ui/") {
-            add_local_dns_settings(api, &mut agent);
+    let is_blocking = is_blocking_query_with_acls(api, head);
+    if let Some((relay, agent)) = select_relay(api, route, head, &caller) {
+        if is_blocking && caller.agent.is_none() && !has_token(head) {
+            return relay_query_with_default_token(api, relay, agent, caller.client, head);
         }
         let head = build_forwarded_request_head(&agent, caller.client, head);
-        let relayed = relay_request(Arc::clone(servers), head, body);
-        return Box::pin(relayed.map(IntoResponse::into_response));
-    }
-    if let Some((datacenter_relay, agent)) = remote_datacenter_relay(api, route, head, &caller) {
-        let relayed = relay_request(
-            datacenter_relay,
-            build_forwarded_request_head(&agent, caller.client, head),
-            body,
-        );
-        return Box::pin(relayed.map(IntoResponse::into_response));
+        return Box::pin(relay_request(relay, head, body).map(IntoResponse::into_response));
     }
     let (route, tokens) = (route.path, &api.services.tokens);
-    let is_blocking = tokens.is_acl_enabled()
-        && head.method == Method::GET
-        && head.uri.query().is_some_and(|query| query.contains("index="));
     if is_blocking || tokens.needs_server_lookup() {
         // Only this branch needs the request head after the function returns, so clone it here
         // rather than for every request.
@@ -300,45 +293,66 @@ async fn serve_blocking_query(
     handler: &Arc<DynHandler>,
     caller: &HttpCaller,
 ) -> Response {
-    let ApiServices { reader, tokens, .. } = &api.services;
     let mut acl_changed_at = None;
     loop {
-        // Subscribe to ACL changes before resolving the token, so that no change between the two is
-        // missed.
-        let mut acls = reader.register_waiter(vec![Topic::Acl]);
-        let mut remote_change = tokens.watch_remote_tokens();
         let mut call = match resolve_token_and_parse_call(api, route, head, caller.clone()).await {
             Ok(call) => call,
             Err(error) => return error.into_response(),
         };
-        call.acl_changed_at = acl_changed_at;
-        let (principal, before) = (call.principal.clone(), call.acl.clone());
-        let is_unchanged =
-            || tokens.authorizer(&principal).is_ok_and(|now| now.is_clone_of(&before));
-        let changed = async {
-            loop {
-                match &mut remote_change {
-                    None => acls.changed().await,
-                    Some(remote_change) => tokio::select! {
-                        biased;
-                        () = acls.changed() => {}
-                        () = remote_change => {}
-                    },
-                }
-                remote_change = tokens.watch_remote_tokens();
-                if !is_unchanged() {
-                    return;
+        call.acl_changed_at = acl_changed_at.or(call.acl_changed_at);
+        let token = TokenWatch::new(&api.services.tokens, call.principal.clone());
+        let acl = call.acl.clone();
+        let response = handler(api.clone(), call, Body::empty());
+        if let Some(response) = unless_permissions_change(&token, &acl, response).await {
+            return response;
+        }
+        acl_changed_at = Some(api.services.reader.load().revision());
+    }
+}
+
+/// Forwards a blocking query that has no token of its own. If the agent's default token is replaced
+/// during the wait, repeats the query with the new one, for an immediate response.
+fn relay_query_with_default_token(
+    api: &Api,
+    relay: Arc<dyn Relay>,
+    mut agent: RelayingAgent,
+    client: IpAddr,
+    head: &Parts,
+) -> ResponseFuture {
+    let (api, head) = (api.clone(), copy_forwarded_head(head));
+    Box::pin(async move {
+        loop {
+            let replaced = watch_default_token(&api);
+            agent.default_secret =
+                api.services.tokens.token_secret_for_principal(&Principal::Anonymous);
+            let request = build_forwarded_request_head(&agent, client, &head);
+            tokio::select! {
+                biased;
+                () = replaced => agent.has_token_changed = true,
+                response = relay_request(Arc::clone(&relay), request, Body::empty()) => {
+                    return response.into_response();
                 }
             }
-        };
-        tokio::select! {
-            // If the response is ready and the permissions have changed at the same time, send the
-            // response: it was built with the permissions that were valid then.
-            biased;
-            response = handler(api.clone(), call, Body::empty()) => return response,
-            () = changed => acl_changed_at = Some(reader.load().revision()),
         }
+    })
+}
+
+/// Returns the relay for a request that this agent does not serve, and the description of the agent
+/// that first received it.
+fn select_relay(
+    api: &Api,
+    route: &Route,
+    head: &Parts,
+    caller: &HttpCaller,
+) -> Option<(Arc<dyn Relay>, RelayingAgent)> {
+    let Some(servers) = server_relay_for_request(api, route, head) else {
+        return remote_datacenter_relay(api, route, head, caller);
+    };
+    let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
+    if head.uri.path().starts_with("/v1/internal/ui/") {
+        add_local_dns_settings(api, &mut agent);
     }
+    Some((Arc::clone(servers), agent))
 }
 
 /// Returns the relay to the servers if this is a client agent and it cannot serve the request

@@ -60,7 +60,7 @@ async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     // Subscribe before the first read, so that no event is missed in between.
     let mut count = agent.watch_event_count();
     let mut events = find();
-    if let Some(block) = options.blocking {
+    if let Some(block) = options.blocking.filter(|block| block.acl_changed_at.is_none()) {
         let changed = async {
             // Event indexes are not monotonic, so wait until the latest event's index differs from
             // the client's, not until it is greater.

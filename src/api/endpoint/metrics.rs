@@ -1,7 +1,6 @@
 //! Renders a `MetricsSnapshot` as Consul's JSON or in the Prometheus text exposition format 0.0.4.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Write as _;
 
 use axum::Extension;
@@ -16,6 +15,7 @@ use serde::Serialize;
 
 use crate::error::ApiError;
 use crate::json::GoNumber;
+use crate::read::revocation::{can_read_agent, while_allowed};
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::{json, to_json_bytes};
@@ -45,19 +45,20 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &MetricsSnapshotJson::new(&snapshot(MetricsWindow::Interval)))
 }
 
-/// Sends an indented JSON object at the end of each interval, until the client disconnects or the
-/// agent shuts down.
+/// Sends an indented JSON object at the end of each interval, until the client disconnects or
+/// loses its permission, or the agent shuts down.
 async fn stream_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let (intervals, stop) =
         (api.services.backend.watch_metrics_intervals(), api.services.stop.clone());
-    let objects =
-        stream::unfold((api, call.acl, intervals), |(api, acl, mut intervals)| async move {
-            intervals.changed().await.ok()?;
-            let snapshot = readable_metrics(&api, &acl, MetricsWindow::Interval);
-            let object = to_json_bytes(true, &MetricsSnapshotJson::new(&snapshot)).ok()?;
-            Some((Ok::<_, Infallible>(object), (api, acl, intervals)))
-        });
+    let intervals = stream::unfold(intervals, async |mut intervals| {
+        intervals.changed().await.ok().map(|()| ((), intervals))
+    });
+    let objects = while_allowed(&api, &call, can_read_agent, intervals).map(move |interval| {
+        let ((), acl) = interval?;
+        let snapshot = readable_metrics(&api, &acl, MetricsWindow::Interval);
+        to_json_bytes(true, &MetricsSnapshotJson::new(&snapshot))
+    });
     let objects = objects.take_until(stop.cancelled_owned());
     Ok((Extension(EndlessStream), Body::from_stream(objects)).into_response())
 }

@@ -3,6 +3,8 @@
 
 pub(crate) mod blocking;
 
+pub(crate) mod revocation;
+
 pub(crate) mod topics;
 
 pub(crate) mod target;

@@ -103,6 +103,8 @@ pub struct RelayingAgent {
     pub(crate) default_secret: Option<TokenSecret>,
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
+    /// Whether this request repeats a blocking query whose token has changed, and must not block.
+    pub(crate) has_token_changed: bool,
     /// The permissions and rules with which the forwarding agent answers DNS queries. They are sent
     /// with `/v1/dns/*` and `/v1/internal/ui/*` requests, so that the receiving server computes
     /// the answer that the agent would give.
@@ -123,6 +125,8 @@ struct RelayedByHeader {
     is_abroad: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lends_secret: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_token_changed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     dns_rights: Option<DnsPermissions>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -144,6 +148,7 @@ impl Default for RelayedByHeader {
             translates_wan: false,
             is_abroad: false,
             lends_secret: false,
+            has_token_changed: false,
             dns_rights: None,
             dns_selection: None,
             dns_only_passing: None,
@@ -176,6 +181,7 @@ impl RelayingAgent {
             is_cross_dc: is_abroad,
             default_secret: None,
             uses_default_secret: lends_secret,
+            has_token_changed: header_value.has_token_changed,
             dns_profile: dns_rights
                 .map(|permissions| Arc::new(DnsProfile { permissions, selection })),
             dns_only_passing: header_value.dns_only_passing.filter(|_| !is_abroad),
@@ -210,6 +216,7 @@ pub(crate) fn local_agent_forwarding_info(api: &Api, rules: Arc<HttpRules>) -> R
         is_cross_dc: false,
         default_secret: api.services.tokens.token_secret_for_principal(&Principal::Anonymous),
         uses_default_secret: false,
+        has_token_changed: false,
         dns_profile: None,
         dns_only_passing: None,
     }
@@ -323,32 +330,19 @@ async fn forward_with_caller_token(
     if let Some(secret) = call.principal.secret().and_then(|secret| secret.parse().ok()) {
         request.headers_mut().insert(TOKEN_HEADER, secret);
     }
+    let agent = RelayingAgent { has_token_changed: call.acl_changed_at.is_some(), ..agent };
     let head = build_forwarded_request_head(&agent, call.client, &request.into_parts().0);
     Ok(relay.relay(head.map(|()| RelayBody::Buffered(body))).await?)
 }
 
-/// Builds the request head to forward to a server. It is a deep copy, because slices of the
-/// client's head would keep its whole read buffer alive while a query blocks.
+/// Builds the request head to forward to a server.
 pub(crate) fn build_forwarded_request_head(
     agent: &RelayingAgent,
     client: IpAddr,
     head: &Parts,
 ) -> Request<()> {
-    let mut request = Request::new(());
-    *request.method_mut() = head.method.clone();
-    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-    // Cannot fail: `target` was already parsed as part of a URI.
-    *request.uri_mut() = Uri::try_from(target).unwrap_or_default();
+    let mut request = Request::from_parts(copy_forwarded_head(head), ());
     let headers = request.headers_mut();
-    let is_stripped = |name: &HeaderName| {
-        UNFORWARDED_HEADERS.contains(name) || is_listed_in_connection_header(&head.headers, name)
-    };
-    for (name, value) in head.headers.iter().filter(|(name, _)| !is_stripped(name)) {
-        // Cannot fail: the bytes come from a valid header value.
-        if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
-            headers.append(name, copy);
-        }
-    }
     if !headers.contains_key(FORWARDED_FOR)
         && let Ok(client) = HeaderValue::from_str(&client.to_canonical().to_string())
     {
@@ -370,6 +364,7 @@ pub(crate) fn build_forwarded_request_head(
         translates_wan: agent.translates_wan,
         is_abroad: agent.is_cross_dc,
         lends_secret,
+        has_token_changed: agent.has_token_changed,
         dns_rights: agent.dns_profile.as_ref().map(|profile| profile.permissions.clone()),
         dns_selection: agent.dns_profile.as_ref().and_then(|it| it.selection_if_configured()),
         dns_only_passing: agent.dns_only_passing,
@@ -379,6 +374,27 @@ pub(crate) fn build_forwarded_request_head(
         headers.insert(RELAYED_BY, relayed_by);
     }
     request
+}
+
+/// Copies the parts of the client's head that are forwarded. It is a deep copy, because slices of
+/// that head would keep its whole read buffer alive while a query blocks.
+pub(crate) fn copy_forwarded_head(head: &Parts) -> Parts {
+    let mut request = Request::new(());
+    *request.method_mut() = head.method.clone();
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+    // Cannot fail: `target` was already parsed as part of a URI.
+    *request.uri_mut() = Uri::try_from(target).unwrap_or_default();
+    let headers = request.headers_mut();
+    let is_stripped = |name: &HeaderName| {
+        UNFORWARDED_HEADERS.contains(name) || is_listed_in_connection_header(&head.headers, name)
+    };
+    for (name, value) in head.headers.iter().filter(|(name, _)| !is_stripped(name)) {
+        // Cannot fail: the bytes come from a valid header value.
+        if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
+            headers.append(name, copy);
+        }
+    }
+    request.into_parts().0
 }
 
 /// Returns whether the `Connection` header lists `name` as hop-by-hop (RFC 9110 §7.6.1).

@@ -20,6 +20,7 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         is_cross_dc: false,
         default_secret: None,
         uses_default_secret: false,
+        has_token_changed: false,
         dns_profile: None,
         dns_only_passing: None,
     };

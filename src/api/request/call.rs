@@ -129,6 +129,7 @@ impl ApiCall {
         };
         let rules = caller.effective_http_rules(api);
         let accepted = head.headers.get(header::ACCEPT);
+        let has_token_changed = caller.agent.as_ref().is_some_and(|it| it.has_token_changed);
         Ok(Self {
             pretty: api.options.pretty || params.has("pretty"),
             prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
@@ -140,7 +141,7 @@ impl ApiCall {
             is_filtered: AtomicBool::new(false),
             allows_unprintable: rules.allows_unprintable,
             allows_cached: rules.allows_cached,
-            acl_changed_at: None,
+            acl_changed_at: has_token_changed.then(|| api.services.reader.load().revision()),
             agent: caller.agent,
             route,
             params,
@@ -357,7 +358,8 @@ impl ApiCall {
         self.parse_blocking_options(options)?;
         let wait =
             self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
-        Ok(self.params.non_empty_value("hash").map(|hash| (hash, wait)))
+        let hash = self.params.non_empty_value("hash").filter(|_| self.acl_changed_at.is_none());
+        Ok(hash.map(|hash| (hash, wait)))
     }
 
     fn parse_blocking_options(

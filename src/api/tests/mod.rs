@@ -22,6 +22,8 @@ mod wakeups;
 
 mod freshness;
 
+mod revocation;
+
 use std::fmt::Write as _;
 
 use expect_test::Expect;

@@ -11,6 +11,8 @@ mod store;
 
 mod secondary;
 
+mod watch;
+
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
@@ -27,7 +29,7 @@ use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
     AccessLevel, AgentTokenKind, Authorizer, DefaultPolicy, NamedResource, RuleSet, RuleSettings,
-    TokenError, TokenLookupFuture, TokenResolver,
+    TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
 };
 use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::publish::ViewReader;
@@ -250,6 +252,14 @@ impl TokenResolver for CatalogTokenResolver {
                 | Err(RemoteQueryError::Unreachable(_)) => Ok(()),
             }
         }))
+    }
+
+    fn watch_token(&self, principal: &Principal) -> Option<TokenChangeFuture> {
+        watch::watch_token(self, principal, self, None)
+    }
+
+    fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
+        Some(Box::pin(self.agent_tokens.watch()))
     }
 
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {

@@ -5,12 +5,10 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{
-    AgentTokenKind, Authorizer, RemoteTokenChangeFuture, TokenError, TokenLookupFuture,
-    TokenResolver,
+    AgentTokenKind, Authorizer, TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
 };
-use lictor_state::catalog::reply::Topic;
 
-use crate::server::tokens::CatalogTokenResolver;
+use crate::server::tokens::{CatalogTokenResolver, watch};
 
 /// Resolves tokens from both this datacenter and the primary one. A local token takes precedence if
 /// both have the same secret.
@@ -98,9 +96,12 @@ impl TokenResolver for SecondaryTokenResolver {
         }))
     }
 
-    fn watch_remote_tokens(&self) -> Option<RemoteTokenChangeFuture> {
-        let mut waiter = self.primary.reader.register_waiter(vec![Topic::Acl]);
-        Some(Box::pin(async move { waiter.changed().await }))
+    fn watch_token(&self, principal: &Principal) -> Option<TokenChangeFuture> {
+        watch::watch_token(self, principal, &self.local, Some(&self.primary))
+    }
+
+    fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
+        self.local.watch_agent_tokens()
     }
 
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {

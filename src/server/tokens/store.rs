@@ -8,6 +8,7 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_config::{AgentTokens, Config};
 use lictor_state::acl::AgentTokenKind;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
+use tokio::sync::watch;
 
 use crate::server::tokens::file;
 
@@ -17,6 +18,7 @@ pub(in crate::server) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
 
 struct AgentTokenStoreInner {
     current: ArcSwap<AgentTokens>,
+    changes: watch::Sender<()>,
     /// The file that persists the tokens, or `None` if persistence is disabled.
     file_path: Option<PathBuf>,
     is_acl_enabled: bool,
@@ -33,6 +35,7 @@ impl AgentTokenStore {
         let current = ArcSwap::from_pointee(tokens);
         Self(Arc::new(AgentTokenStoreInner {
             current,
+            changes: watch::Sender::new(()),
             file_path,
             is_acl_enabled: config.acl.enabled,
         }))
@@ -40,6 +43,16 @@ impl AgentTokenStore {
 
     pub(in crate::server) fn load(&self) -> Guard<Arc<AgentTokens>> {
         self.0.current.load()
+    }
+
+    /// Returns a future that completes at the next change after this call.
+    pub(in crate::server) fn watch(&self) -> impl Future<Output = ()> + use<> {
+        let mut changes = self.0.changes.subscribe();
+        async move {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Returns the identity under which this agent sends a write to a server. With ACLs enabled,
@@ -84,6 +97,7 @@ impl AgentTokenStore {
                 .map_err(|error| format!("cannot persist the token: {error}"))?;
         }
         self.0.current.store(Arc::new(tokens));
+        self.0.changes.send_replace(());
         Ok(())
     }
 }

@@ -21,6 +21,8 @@ mod rules;
 
 mod tokens;
 
+mod watch;
+
 pub mod stored;
 
 pub mod replication;
@@ -49,9 +51,9 @@ pub use self::rule_set::{
 };
 pub use self::templates::PolicyTemplate;
 pub use self::tokens::{
-    AclsDisabled, AgentTokenKind, RemoteTokenChangeFuture, TokenError, TokenLookupFuture,
-    TokenResolver,
+    AclsDisabled, AgentTokenKind, TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
 };
+pub use self::watch::{TokenResolution, TokenWatch};
 
 /// Decides what a token may read and write.
 ///
@@ -99,15 +101,21 @@ impl Authorizer {
         }
     }
 
+    /// Returns whether both authorizers have the same rules.
+    #[must_use]
+    pub fn has_same_rules(&self, other: &Self) -> bool {
+        self.is_clone_of(other)
+            || matches!(
+                (&self.0, &other.0),
+                (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) if one == other
+            )
+    }
+
     /// Returns `previous` if it has the same rules as `self`, and otherwise `self`. Caches compare
     /// authorizers by pointer, so reusing `previous` keeps their entries valid.
     #[must_use]
     pub fn reuse_previous_if_equal(self, previous: &Self) -> Self {
-        let is_equal = match (&self.0, &previous.0) {
-            (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) => one == other,
-            (AuthorizerKind::AllowAll, _) | (_, AuthorizerKind::AllowAll) => false,
-        };
-        if is_equal { previous.clone() } else { self }
+        if self.has_same_rules(previous) { previous.clone() } else { self }
     }
 
     /// Returns whether this authorizer never denies or filters anything.

@@ -11,8 +11,8 @@ use crate::acl::Authorizer;
 /// A future that completes when a token's permissions have been fetched from a lictor server.
 pub type TokenLookupFuture = Pin<Box<dyn Future<Output = Result<(), TokenError>> + Send>>;
 
-/// A future that completes when the tokens cached from the primary datacenter may have changed.
-pub type RemoteTokenChangeFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// A future that completes when a token may have changed since the future was created.
+pub type TokenChangeFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Maps the caller of a request (a `Principal`, such as a client's token or the DNS server) to its
 /// ACL permissions.
@@ -39,10 +39,14 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
-    /// Returns a future that completes when the tokens cached from the primary datacenter change.
-    /// They are not in the local catalog, so watching the catalog would miss such changes. Returns
-    /// `None` if the resolver has no such cache.
-    fn watch_remote_tokens(&self) -> Option<RemoteTokenChangeFuture> {
+    /// Returns a future that completes when the permissions of `principal` may have changed, or
+    /// `None` if they never change. Use it through [`TokenWatch`](crate::acl::TokenWatch).
+    fn watch_token(&self, _principal: &Principal) -> Option<TokenChangeFuture> {
+        None
+    }
+
+    /// Returns a future that completes when one of the agent's own tokens is set or cleared.
+    fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
         None
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use lictor_base::model::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIMEOUT};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use crate::Api;
 use crate::endpoint::operator::raft_servers_to_json;
 use crate::error::ApiError;
+use crate::read::revocation::while_allowed;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::QueryMeta;
@@ -53,11 +54,12 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     };
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let writer = SnapshotBodyWriter { sender, handle: Handle::current() };
+    let datacenter = api.options.datacenter.clone();
     let produce = move || {
         let (started, index) = (tokio::time::Instant::now(), view.revision().0);
         let _permit = permit;
         let mut writer = BufWriter::with_capacity(SNAPSHOT_CHUNK_BYTES, writer);
-        let written = archive::write(&view, &api.options.datacenter, description, now, &mut writer)
+        let written = archive::write(&view, &datacenter, description, now, &mut writer)
             .and_then(|()| writer.flush());
         // Take the `BufWriter` apart, because dropping it would try to flush its buffer again.
         let (mut writer, _buffered) = writer.into_parts();
@@ -81,6 +83,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
             None => Some((Err(io::Error::from(io::ErrorKind::BrokenPipe)), None)),
         }
     });
+    let chunks = while_allowed(&api, &call, |_, acl| acl.can_save_and_restore_snapshots(), chunks)
+        .map(|chunk| chunk.map_err(io::Error::other)?.0);
     let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"))];
     Ok((index.index_and_leader_headers(&call), content_type, Body::from_stream(chunks))
         .into_response())
