@@ -18,6 +18,7 @@ use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
+use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View, apply};
@@ -371,6 +372,7 @@ impl AgentHarness {
             setup.files,
             reader.clone(),
             cluster.clone(),
+            Arc::new(AclsDisabled),
             stop.clone(),
         )?;
         Ok(Self { agent, cluster, reader, prober, stop })

@@ -15,6 +15,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::supervise::TaskSupervisor;
 use lictor_base::supervise::in_current_sim_process;
+use lictor_state::acl::TokenResolver;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -86,6 +87,7 @@ impl Agent {
         files: FileDefinitions,
         reader: ViewReader,
         proposer: Arc<dyn Proposer>,
+        tokens: Arc<dyn TokenResolver>,
         stop: CancellationToken,
     ) -> Result<Self, AgentError> {
         let prober = Arc::new(NetworkProber::new(
@@ -93,7 +95,7 @@ impl Agent {
             options.tls.clone(),
             options.network.clone(),
         ));
-        Self::start_with_prober(prober, options, files, reader, proposer, stop)
+        Self::start_with_prober(prober, options, files, reader, proposer, tokens, stop)
     }
 
     pub(crate) fn start_with_prober(
@@ -102,6 +104,7 @@ impl Agent {
         files: FileDefinitions,
         reader: ViewReader,
         proposer: Arc<dyn Proposer>,
+        tokens: Arc<dyn TokenResolver>,
         stop: CancellationToken,
     ) -> Result<Self, AgentError> {
         let options = Arc::new(options);
@@ -127,6 +130,7 @@ impl Agent {
             generation_sender,
             reader.clone(),
             Arc::clone(&proposer),
+            tokens,
             clock,
             tasks.clone(),
         )?;

@@ -420,7 +420,8 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         seed: 1,
     };
     let files = FileDefinitions::default();
-    Agent::start(options, files, reader, proposer, CancellationToken::new()).unwrap()
+    Agent::start(options, files, reader, proposer, Arc::new(AclsDisabled), CancellationToken::new())
+        .unwrap()
 }
 
 impl TestApi {

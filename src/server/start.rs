@@ -16,7 +16,6 @@ use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
 use lictor_state::acl::TokenResolver;
-use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -99,8 +98,8 @@ async fn start_components(
     let shutdown = ShutdownTokens::default();
     let catalog =
         CatalogAccess::open(&config, &identity, data_dir, &rpc, host, &shutdown.http).await?;
-    let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
-    let identity = recover_node_id(identity, &config, &reader)?;
+    let backend = catalog.backend.clone();
+    let identity = recover_node_id(identity, &config, &catalog.reader)?;
     let tokens = catalog.build_token_resolver(&config, &identity.node);
     let dns = DnsServer::start(
         sockets.dns,
@@ -114,7 +113,7 @@ async fn start_components(
     .await?;
     let options =
         settings::build_agent_options(&config, &identity, files.checks, &rpc.dialer, rng.u64(..));
-    let agent = start_agent(options, &config, &reader, &proposer, &shutdown.agent).await?;
+    let agent = start_agent(options, &config, &catalog, &tokens, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =
         ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
@@ -428,8 +427,8 @@ fn recover_node_id(
 async fn start_agent(
     mut options: AgentOptions,
     config: &Config,
-    reader: &ViewReader,
-    proposer: &Arc<dyn Proposer>,
+    catalog: &CatalogAccess,
+    tokens: &Arc<dyn TokenResolver>,
     stop: &CancellationToken,
 ) -> Result<Agent, ServerError> {
     let files = settings::configured_services_and_checks(config);
@@ -442,8 +441,8 @@ async fn start_agent(
             ContainerFeed::start(containers.clone(), options.node.clone(), address, stop.clone())
                 .await;
     }
-    let agent = Agent::start(options, files, reader.clone(), Arc::clone(proposer), stop.clone())?;
-    Ok(agent)
+    let CatalogAccess { reader, proposer, .. } = catalog.clone();
+    Ok(Agent::start(options, files, reader, proposer, Arc::clone(tokens), stop.clone())?)
 }
 
 /// Maximum number of API requests that can queue for the main loop during a reload.

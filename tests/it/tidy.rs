@@ -47,6 +47,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "supervise",
             "network",
             "durable",
+            "acl",
             "catalog",
             "publish",
             "cluster",

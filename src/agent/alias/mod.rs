@@ -3,6 +3,12 @@
 //! Nested aliases are resolved to the underlying checks, and each check is visited once. A cycle
 //! (two aliases that point at each other, or an alias check that is attached to the service it
 //! mirrors) therefore cannot stay critical forever, as it does in Consul 1.8.
+//!
+//! Each alias, nested or not, reads its target with its own token. If that token lacks a
+//! permission, the alias is critical. An alias without a token mirrors the status in any case, but
+//! quotes only the checks that the agent's default token can read.
+
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,9 +17,12 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::ALIASED_NODES_MAX;
-use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
+use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::View;
 
+use crate::alias::tokens::AliasPermissions;
+pub(crate) use crate::alias::tokens::AliasTokens;
 use crate::{LocalCheck, LocalView};
 
 /// The status and output of an alias check.
@@ -83,9 +92,13 @@ pub(crate) fn reevaluate_alias_checks(
     index: &mut AliasIndex,
     view: &View,
     node: &NodeName,
+    tokens: &mut AliasTokens,
 ) -> bool {
     index.reindex_changed_checks(local);
-    let evaluate = |id: &CheckId| (id.clone(), evaluate_alias(local, index, view, node, id));
+    let aliases = index.aliases.iter().filter_map(|id| local.checks.get(id));
+    let permissions = tokens.refresh(&aliases.map(|check| token_secret(local, check)).collect());
+    let resolver = AliasResolver { local, index, view, node, permissions };
+    let evaluate = |id: &CheckId| (id.clone(), resolver.evaluate(id));
     let states: Vec<(CheckId, AliasState)> = index.aliases.iter().map(evaluate).collect();
     let mut is_changed = false;
     for (id, state) in states {
@@ -114,118 +127,217 @@ pub(crate) fn collect_aliased_remote_nodes(
     nodes
 }
 
-/// Computes the status and output of the alias check `root`.
-fn evaluate_alias(
-    local: &LocalView,
-    index: &AliasIndex,
-    view: &View,
-    node: &NodeName,
-    root: &CheckId,
-) -> AliasState {
-    let mut resolver =
-        AliasResolver { local, index, view, node, visited: BTreeSet::new(), targets: Vec::new() };
-    let mut pending = vec![root.clone()];
-    // Each check is expanded at most once, so the loop terminates even if aliases form a cycle.
-    while let Some(id) = pending.pop() {
-        if !resolver.visited.insert(id.clone()) {
-            continue;
-        }
-        let Some(check) = local.checks.get(&id) else { continue };
-        let target = check.definition.probe.alias_target();
-        let Some((node, service)) = target.filter(|(node, _)| resolver.has_data_for(*node)) else {
-            if let Some(node) =
-                target.and_then(|it| it.0).filter(|it| index.excess_nodes.contains(*it))
-            {
-                let output = format!(
-                    "Node {node} is not watched: a client agent can mirror at most {ALIASED_NODES_MAX} nodes"
-                );
-                return AliasState { status: HealthStatus::Critical, output };
-            }
-            // An alias whose node is not in the view yet keeps its last status.
-            if id == *root {
-                return AliasState { status: check.status, output: check.output.clone() };
-            }
-            let name = &check.definition.name;
-            resolver.targets.push((check.status, name.clone(), check.output.clone()));
-            continue;
-        };
-        match resolver.find_mirrored_checks(node, service) {
-            Ok(ids) => pending.extend(ids),
-            Err(output) => return AliasState { status: HealthStatus::Critical, output },
-        }
+/// Returns the secret of an alias check's token or else of its service's, which may be empty.
+fn token_secret<'a>(local: &'a LocalView, check: &'a LocalCheck) -> &'a str {
+    let definition = &check.definition;
+    match definition.service_id.as_ref().and_then(|id| local.services.get(id)) {
+        Some(service) if definition.token.is_empty() => &service.definition.token,
+        _ => &definition.token,
     }
-    combine_into_worst_status(resolver.targets)
 }
 
-/// The state of a traversal from one alias check to the underlying checks.
+/// Follows alias checks to the underlying checks.
 struct AliasResolver<'a> {
     local: &'a LocalView,
     index: &'a AliasIndex,
     /// The catalog, which supplies the checks of other nodes that an alias check mirrors.
     view: &'a View,
     node: &'a NodeName,
-    visited: BTreeSet<CheckId>,
-    /// Status, name and output of each non-alias check found so far.
-    targets: Vec<(HealthStatus, String, String)>,
+    permissions: &'a AliasPermissions,
 }
 
-impl AliasResolver<'_> {
-    /// Returns whether all checks of `node` are known. A client agent's view lacks some or all of
-    /// them until its subscription to the node has been answered.
-    fn has_data_for(&self, node: Option<&NodeName>) -> bool {
-        node.is_none_or(|node| node == self.node || self.view.can_answer_for_node(node.folded()))
+/// A check that an alias mirrors.
+#[derive(Clone, Copy)]
+struct MirroredCheck<'a> {
+    /// `None` for a check of another node.
+    local: Option<&'a LocalCheck>,
+    is_service_check: bool,
+    status: HealthStatus,
+    name: &'a str,
+    output: &'a str,
+    /// Whether the alias must not reveal the name and output.
+    is_hidden: bool,
+}
+
+/// The reason why an alias check has no checks to mirror.
+enum AliasError {
+    /// The alias is critical, with this output.
+    Critical(String),
+    /// The aliased node is not in the view yet. The alias keeps its status and output.
+    NodeUnavailable,
+    /// The token has not been fetched, or cannot be. The alias keeps its status.
+    TokenUnavailable,
+}
+
+impl<'a> MirroredCheck<'a> {
+    fn from_local(check: &'a LocalCheck) -> Self {
+        let (status, name, output) = (check.status, &check.definition.name, &check.output);
+        let is_service_check = check.definition.service_id.is_some();
+        Self { local: Some(check), is_service_check, status, name, output, is_hidden: false }
+    }
+}
+
+impl<'a> AliasResolver<'a> {
+    /// Computes the status and output of the alias check `root`.
+    fn evaluate(&self, root: &CheckId) -> AliasState {
+        let (mut visited, mut targets) = (BTreeSet::new(), Vec::new());
+        let mut pending =
+            Vec::from_iter(self.local.checks.get(root).map(|it| MirroredCheck::from_local(it)));
+        // Each check is expanded at most once, so the loop terminates even if aliases form a cycle.
+        while let Some(mirrored) = pending.pop() {
+            let Some(check) = mirrored.local else { continue };
+            if !visited.insert(&check.definition.id) {
+                continue;
+            }
+            let Some((node, service)) = check.definition.probe.alias_target() else {
+                targets.push(mirrored);
+                continue;
+            };
+            let (status, output) = match self.find_mirrored_checks(check, node, service) {
+                Ok(found) => {
+                    for mut next in found {
+                        next.is_hidden |= mirrored.is_hidden;
+                        let list = if next.local.is_some() { &mut pending } else { &mut targets };
+                        list.push(next);
+                    }
+                    continue;
+                }
+                Err(AliasError::Critical(_)) if mirrored.is_hidden => {
+                    (HealthStatus::Critical, HIDDEN_OUTPUT.to_owned())
+                }
+                Err(AliasError::Critical(output)) => (HealthStatus::Critical, output),
+                Err(_) if check.definition.id != *root => {
+                    targets.push(mirrored);
+                    continue;
+                }
+                Err(AliasError::NodeUnavailable) => (check.status, check.output.clone()),
+                Err(AliasError::TokenUnavailable) => (check.status, UNRESOLVED_OUTPUT.to_owned()),
+            };
+            return AliasState { status, output };
+        }
+        combine_into_worst_status(&targets)
     }
 
-    /// Returns the IDs of the local checks that an alias of `node` and `service` mirrors. If `node`
-    /// is a remote node, its checks are instead read from the catalog and added to `self.targets`.
+    /// Returns the checks of `node` and `service`, as far as the token of `alias` permits.
     fn find_mirrored_checks(
-        &mut self,
+        &self,
+        alias: &LocalCheck,
         node: Option<&NodeName>,
         service: Option<&ServiceId>,
-    ) -> Result<Vec<CheckId>, String> {
-        let is_target = |checks_of: Option<&ServiceId>| checks_of.is_none() || checks_of == service;
-        match node.filter(|node| *node != self.node) {
-            None => {
-                if let Some(id) = service.filter(|id| !self.local.services.contains_key(*id)) {
-                    return Err(format!("Service {id} could not be found on node {}", self.node));
-                }
-                let checks_of = |service: &Option<ServiceId>| {
-                    self.index.checks_by_service.get(service).into_iter().flatten().cloned()
-                };
-                let service_checks = service.map(|service| checks_of(&Some(service.clone())));
-                Ok(checks_of(&None).chain(service_checks.into_iter().flatten()).collect())
+    ) -> Result<Vec<MirroredCheck<'a>>, AliasError> {
+        let secret = token_secret(self.local, alias);
+        let has_token = !secret.is_empty();
+        let acl = match self.permissions.get(secret) {
+            Some(Ok(acl)) => acl.clone(),
+            _ if !has_token => Authorizer::deny_all(),
+            Some(Err(TokenError::Unknown)) => {
+                return Err(AliasError::Critical(UNKNOWN_TOKEN_OUTPUT.to_owned()));
             }
-            Some(node) => {
-                let Some(entry) = self.view.node(node.folded()) else {
-                    return Err(format!("Node {node} could not be found"));
-                };
-                if let Some(id) = service.filter(|id| !entry.services.contains_key(*id)) {
-                    return Err(format!("Service {id} could not be found on node {node}"));
-                }
-                let checks = entry.checks.values();
-                let checks =
-                    checks.filter(|check| is_target(check.service.as_ref().map(|s| &s.id)));
-                self.targets.extend(checks.map(|c| (c.status, c.name.clone(), c.output.clone())));
-                Ok(Vec::new())
-            }
+            Some(Err(TokenError::Denied)) | None => return Err(AliasError::TokenUnavailable),
+        };
+        let node = node.unwrap_or(self.node);
+        // As in the API, reading a service of the local agent needs no permission for the node.
+        let needs_node = node != self.node || service.is_none();
+        let can_read_node = acl.can_read_node(node);
+        let is_node_denied = needs_node && !can_read_node;
+        if is_node_denied && has_token {
+            return Err(AliasError::Critical(format!(
+                "Permission denied: the check's token lacks permission 'node:read' on \"{node}\""
+            )));
         }
+        let (service_name, mut checks) = match self.read_node(node, service) {
+            Err(AliasError::Critical(_)) if is_node_denied => {
+                return Err(AliasError::Critical(HIDDEN_OUTPUT.to_owned()));
+            }
+            result => result?,
+        };
+        let can_read_service = service_name.is_some_and(|name| acl.can_read_service(name));
+        if let Some(id) = service
+            && (service_name.is_none() || (has_token && !can_read_service))
+        {
+            // A token gets one output for both causes, so that it cannot probe for IDs.
+            let missing = format!("Service {id} could not be found on node {node}");
+            return Err(AliasError::Critical(match (has_token, acl.allows_all()) {
+                (true, false) => {
+                    format!("{missing}, or the check's token lacks permission 'service:read' on it")
+                }
+                (false, _) if is_node_denied => HIDDEN_OUTPUT.to_owned(),
+                _ => missing,
+            }));
+        }
+        for check in &mut checks {
+            let can_read = if check.is_service_check { can_read_service } else { can_read_node };
+            check.is_hidden = is_node_denied || !can_read;
+        }
+        checks.retain(|check| !(has_token && check.is_hidden));
+        Ok(checks)
+    }
+
+    /// Returns the name of `service` if it exists, and the checks of the node and of that service.
+    fn read_node(
+        &self,
+        node: &NodeName,
+        service: Option<&ServiceId>,
+    ) -> Result<(Option<&'a ServiceName>, Vec<MirroredCheck<'a>>), AliasError> {
+        if node == self.node {
+            let owners = std::iter::once(None).chain(service.cloned().map(Some));
+            let ids = owners.filter_map(|owner| self.index.checks_by_service.get(&owner)).flatten();
+            let checks = ids.filter_map(|id| self.local.checks.get(id));
+            let service = service.and_then(|id| self.local.services.get(id));
+            return Ok((
+                service.map(|service| &service.definition.name),
+                checks.map(|check| MirroredCheck::from_local(check)).collect(),
+            ));
+        }
+        // A client agent lacks some or all checks of a node until its subscription is answered.
+        if !self.view.can_answer_for_node(node.folded()) {
+            if !self.index.excess_nodes.contains(node) {
+                return Err(AliasError::NodeUnavailable);
+            }
+            return Err(AliasError::Critical(format!(
+                "Node {node} is not watched: a client agent can mirror at most {ALIASED_NODES_MAX} nodes"
+            )));
+        }
+        let Some(entry) = self.view.node(node.folded()) else {
+            return Err(AliasError::Critical(format!("Node {node} could not be found")));
+        };
+        let checks = entry.checks.values();
+        let checks =
+            checks.filter(|check| check.service.as_ref().is_none_or(|it| Some(&it.id) == service));
+        let checks = checks.map(|check| MirroredCheck {
+            local: None,
+            is_service_check: check.service.is_some(),
+            status: check.status,
+            name: &check.name,
+            output: &check.output,
+            is_hidden: false,
+        });
+        Ok((service.and_then(|id| entry.services.get(id)).map(|it| &it.name), checks.collect()))
     }
 }
 
 /// Returns the worst status among `targets`, with the output that Consul would report.
-fn combine_into_worst_status(targets: Vec<(HealthStatus, String, String)>) -> AliasState {
-    let is_empty = targets.is_empty();
-    let worst = targets.into_iter().max_by(|(one, ..), (other, ..)| one.cmp(other));
-    match worst {
-        Some((status @ (HealthStatus::Warning | HealthStatus::Critical), name, output)) => {
-            AliasState { status, output: format!("Aliased check {name:?} failing: {output}") }
+fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
+    let Some(worst) = targets.iter().max_by_key(|check| (check.status, !check.is_hidden)) else {
+        return AliasState { status: HealthStatus::Passing, output: "No checks found.".to_owned() };
+    };
+    let MirroredCheck { status, name, output, is_hidden, .. } = *worst;
+    let output = match status {
+        HealthStatus::Passing => "All checks passing.".to_owned(),
+        HealthStatus::Warning | HealthStatus::Critical if is_hidden => HIDDEN_OUTPUT.to_owned(),
+        HealthStatus::Warning | HealthStatus::Critical => {
+            format!("Aliased check {name:?} failing: {output}")
         }
-        Some((HealthStatus::Passing, ..)) | None => AliasState {
-            status: HealthStatus::Passing,
-            output: if is_empty { "No checks found." } else { "All checks passing." }.to_owned(),
-        },
-    }
+    };
+    AliasState { status, output }
 }
+
+const HIDDEN_OUTPUT: &str =
+    "Aliased check failing. Details are hidden: the agent's default token cannot read them";
+
+const UNKNOWN_TOKEN_OUTPUT: &str = "ACL not found: the check's token does not exist or has expired";
+
+const UNRESOLVED_OUTPUT: &str = "Keeping the last status until a server resolves the check's token";
 
 #[cfg(test)]
 mod tests;

@@ -1,13 +1,55 @@
+use std::sync::Arc;
+
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::principal::Principal;
+use lictor_state::acl::{
+    AccessLevel, Authorizer, DefaultPolicy, NamedResource, RuleSet, TokenError, TokenResolver,
+};
 use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, View};
+use lictor_state::publish::view_channel;
 
-use super::{AliasIndex, collect_aliased_remote_nodes, reevaluate_alias_checks};
+use super::{AliasIndex, AliasTokens, collect_aliased_remote_nodes, reevaluate_alias_checks};
 use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_check};
 use crate::local::{self, ExistingChecks};
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
+
+/// Resolves a secret such as `service:db,node:n1` to a token that reads those names. The default
+/// token reads everything except the service `private`.
+struct RulesInSecret;
+
+impl TokenResolver for RulesInSecret {
+    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
+        let Some(secret) = principal.secret() else {
+            let rules = RuleSet::new(DefaultPolicy::Allow);
+            let rules = rules.with_exact_rule(NamedResource::Service, "private", AccessLevel::Deny);
+            return Ok(Authorizer::from_rules(rules));
+        };
+        let mut rules = RuleSet::new(DefaultPolicy::Deny);
+        for rule in secret.split(',') {
+            let (kind, name) = match rule.split_once(':') {
+                Some(("node", name)) => (NamedResource::Node, name),
+                Some((_, name)) => (NamedResource::Service, name),
+                None if rule == "unreachable" => return Err(TokenError::Denied),
+                None => return Err(TokenError::Unknown),
+            };
+            rules = rules.with_exact_rule(kind, name, AccessLevel::Read);
+        }
+        Ok(Authorizer::from_rules(rules))
+    }
+}
+
+fn tokens() -> AliasTokens {
+    let (publisher, reader) = view_channel();
+    publisher.publish_and_wake_all(View::new(Catalog::default()));
+    AliasTokens::new(Arc::new(RulesInSecret), reader)
+}
+
+fn with_token(token: &str, check: CheckDefinition) -> CheckDefinition {
+    CheckDefinition { token: token.to_owned(), ..check }
+}
 
 /// Registers the services and checks, sets the given statuses, and compares the resulting alias
 /// checks with `expected`.
@@ -37,8 +79,9 @@ fn check(
     }
     let mut index = AliasIndex::default();
     let view = View::new(Catalog::default());
-    reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"));
-    let is_changed = reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"));
+    reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"), &mut tokens());
+    let is_changed =
+        reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"), &mut tokens());
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -111,6 +154,76 @@ fn alias_cycle_does_not_stay_critical() {
 }
 
 #[test]
+fn alias_reveals_only_what_its_token_can_read() {
+    let alias = |id, token, node, service| with_token(token, alias_check(id, node, service));
+    let aliases = vec![
+        alias("alias-allowed", "service:private,node:n1", None, Some("private")),
+        alias("alias-deleted", "deleted", None, Some("private")),
+        alias("alias-denied", "node:n1", None, Some("private")),
+        alias("alias-missing", "node:n1", None, Some("missing")),
+        alias("alias-node", "service:private", Some("n1"), None),
+        alias("alias-of-service-token", "", None, Some("private")),
+        alias("alias-remote", "service:private,node:n1", Some("n2"), Some("private")),
+        alias("alias-unreachable", "unreachable", None, Some("private")),
+    ];
+    let token = "service:private".to_owned();
+    check(
+        vec![
+            service("private", vec![ttl_check("p", 1)]),
+            ServiceDefinition { token, ..service("web", aliases) },
+        ],
+        vec![ttl_check("n", 1)],
+        &[("p", HealthStatus::Warning), ("alias-unreachable", HealthStatus::Passing)],
+        &expect![[r#"
+            check alias-allowed Http critical "Aliased check \"n\" failing: "
+            check alias-deleted Http critical "ACL not found: the check's token does not exist or has expired"
+            check alias-denied Http critical "Service private could not be found on node n1, or the check's token lacks permission 'service:read' on it"
+            check alias-missing Http critical "Service missing could not be found on node n1, or the check's token lacks permission 'service:read' on it"
+            check alias-node Http critical "Permission denied: the check's token lacks permission 'node:read' on \"n1\""
+            check alias-of-service-token Http warning "Aliased check \"p\" failing: out of p"
+            check alias-remote Http critical "Permission denied: the check's token lacks permission 'node:read' on \"n2\""
+            check alias-unreachable Http passing "Keeping the last status until a server resolves the check's token""#]],
+    );
+}
+
+#[test]
+fn alias_without_a_token_mirrors_the_status_of_hidden_checks() {
+    check(
+        vec![
+            service("private", vec![ttl_check("p", 1)]),
+            service("web", vec![alias_check("alias", None, Some("private"))]),
+        ],
+        Vec::new(),
+        &[("p", HealthStatus::Warning)],
+        &expect![[
+            r#"check alias Http warning "Aliased check failing. Details are hidden: the agent's default token cannot read them""#
+        ]],
+    );
+}
+
+#[test]
+fn nested_alias_uses_its_own_token() {
+    let outer =
+        |id, target| with_token("service:one,service:two", alias_check(id, None, Some(target)));
+    check(
+        vec![
+            service("private", vec![ttl_check("p", 1)]),
+            service("one", vec![alias_check("inner1", None, Some("private"))]),
+            service(
+                "two",
+                vec![with_token("node:n1", alias_check("inner2", None, Some("private")))],
+            ),
+            service("web", vec![outer("alias1", "one"), outer("alias2", "two")]),
+        ],
+        Vec::new(),
+        &[("p", HealthStatus::Warning)],
+        &expect![[r#"
+            check alias1 Http warning "Aliased check failing. Details are hidden: the agent's default token cannot read them"
+            check alias2 Http critical "Service private could not be found on node n1, or the check's token lacks permission 'service:read' on it""#]],
+    );
+}
+
+#[test]
 fn only_remote_nodes_are_watched() {
     let mut local = LocalView::default();
     for check in [
@@ -135,7 +248,7 @@ fn alias_keeps_its_status_until_its_node_is_cached() {
     local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     local::set_check_result(&mut local, &check_id("alias"), HealthStatus::Passing, String::new());
     let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
-    assert!(!reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1")));
+    assert!(!reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"), &mut tokens()));
 }
 
 #[test]
@@ -150,7 +263,7 @@ fn alias_of_a_node_beyond_the_limit_is_critical() {
     }
     collect_aliased_remote_nodes(&local, &mut index, &node("n1"));
     let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
-    reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"));
+    reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"), &mut tokens());
     let critical = local.checks.values().filter(|check| check.status == HealthStatus::Critical);
     let outputs: Vec<_> = critical.map(|check| &check.output).collect();
     assert_eq!(outputs, ["Node m512 is not watched: a client agent can mirror at most 512 nodes"]);

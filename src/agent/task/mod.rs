@@ -23,6 +23,7 @@ use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_M
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::in_current_sim_process;
+use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
@@ -91,6 +92,7 @@ pub(crate) struct AgentTask {
     generation: watch::Sender<Generation>,
     tracker: CheckTracker,
     alias_index: alias::AliasIndex,
+    alias_tokens: alias::AliasTokens,
     log: ChangeLog,
     pub(crate) history: ChangeHistory,
     containers: ContainerFeed,
@@ -141,6 +143,7 @@ impl AgentTask {
         generation: watch::Sender<Generation>,
         reader: ViewReader,
         proposer: Arc<dyn Proposer>,
+        tokens: Arc<dyn TokenResolver>,
         clock: AgentClock,
         tasks: TaskTracker,
     ) -> Result<Self, AgentError> {
@@ -167,6 +170,7 @@ impl AgentTask {
             published,
             generation,
             alias_index: alias::AliasIndex::default(),
+            alias_tokens: alias::AliasTokens::new(tokens, reader.clone()),
             log: ChangeLog::default(),
             history: ChangeHistory::default(),
             containers,
@@ -228,7 +232,8 @@ impl AgentTask {
                     }
                     None => is_open = false,
                 },
-                () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
+                () = self.alias_tokens.changed() => self.handle_alias_input_change(),
+                () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_alias_input_change(),
                 () = self.clock.sleep_until_deadline(next) => {}
             }
             self.run_due_timers().await;

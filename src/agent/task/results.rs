@@ -184,6 +184,7 @@ impl AgentTask {
             &mut self.alias_index,
             &view,
             &self.options.node,
+            &mut self.alias_tokens,
         );
         if is_changed {
             self.tracker.reconcile_with_local_view(&self.local, self.clock.now());
@@ -191,8 +192,8 @@ impl AgentTask {
         is_changed
     }
 
-    /// Re-evaluates the alias checks after a remote node changed in the catalog.
-    pub(super) fn handle_aliased_node_change(&mut self) {
+    /// Re-evaluates the alias checks after a change of a remote node or of a token.
+    pub(super) fn handle_alias_input_change(&mut self) {
         if self.refresh_alias_checks() {
             self.publish_local_view(PublishTo::Catalog);
         }
