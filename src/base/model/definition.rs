@@ -113,6 +113,15 @@ pub struct CheckDefinition {
     pub token: String,
 }
 
+impl CheckDefinition {
+    /// Sets the token with which an alias check reads its target, unless the check has one.
+    pub fn set_default_alias_token(&mut self, secret: &str) {
+        if self.token.is_empty() && self.probe.alias_target().is_some() {
+            secret.clone_into(&mut self.token);
+        }
+    }
+}
+
 /// The services, checks and TTL results read from the data directory of the Consul agent that
 /// previously ran on this host.
 #[derive(Debug)]

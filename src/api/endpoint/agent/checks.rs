@@ -47,9 +47,12 @@ pub(crate) async fn register_check(
 ) -> Result<Response, ApiError> {
     let body = read_json_body_bytes(body).await?;
     let decoded = lictor_config::check_from_json(&body);
-    let definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
+    let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let node = &api.options.node;
     authorize_check_registration(&call.acl, &api.services.agent.local(), node, &definition)?;
+    if api.services.tokens.is_acl_enabled() {
+        definition.set_default_alias_token(call.principal.secret().unwrap_or_default());
+    }
     api.services.agent.register_check(definition).await?;
     Ok(empty_ok_response())
 }

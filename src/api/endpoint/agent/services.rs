@@ -108,6 +108,9 @@ pub(crate) async fn register_service(
         // service to the catalog. The same permission is needed for both registrations.
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
     }
+    for check in &mut definition.checks {
+        check.set_default_alias_token(&definition.token);
+    }
     api.services.agent.register_service(definition, replace_checks).await?;
     Ok(empty_ok_response())
 }
