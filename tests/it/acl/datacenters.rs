@@ -104,18 +104,18 @@ fn acl_config() -> String {
     format!(r#"acl {{ enabled = true default_policy = "deny" {tokens} }}"#)
 }
 
-fn in_datacenter(name: &str, agent: AgentBuilder) -> AgentBuilder {
+pub(super) fn in_datacenter(name: &str, agent: AgentBuilder) -> AgentBuilder {
     let primary = r#"primary_datacenter = "dc1""#;
     agent.args(["-datacenter", name, "-serf-wan-port", "0", "-hcl", &acl_config(), "-hcl", primary])
 }
 
-fn start_client_agent(secondary: &TestAgent) -> TestAgent {
+pub(super) fn start_client_agent(secondary: &TestAgent) -> TestAgent {
     let port = &call_api(secondary, "GET", "agent/members?", &Value::Null)[0]["Port"];
     let join = ["-server=false", "-node", "c1", "-retry-join", &format!("127.0.0.1:{port}")];
     in_datacenter("dc2", TestAgent::dev()).args(join).start()
 }
 
-fn join_wan(secondary: &TestAgent, primary: &TestAgent) {
+pub(super) fn join_wan(secondary: &TestAgent, primary: &TestAgent) {
     let port = &call_api(primary, "GET", "agent/members?wan=1&", &Value::Null)[0]["Port"];
     call_api(secondary, "PUT", &format!("agent/join/127.0.0.1:{port}?wan=1&"), &Value::Null);
     wait_until("the primary is reachable", || {
@@ -125,7 +125,7 @@ fn join_wan(secondary: &TestAgent, primary: &TestAgent) {
 
 /// Calls `/v1/{target}` with the root token and returns the JSON response. `target` must end with
 /// `?` or `&`.
-fn call_api(agent: &TestAgent, method: &str, target: &str, body: &Value) -> Value {
+pub(super) fn call_api(agent: &TestAgent, method: &str, target: &str, body: &Value) -> Value {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let response = agent.http_ok(method, &format!("/v1/{target}token={ROOT_TOKEN}"), &body);
     serde_json::from_str(&response).unwrap_or_default()
@@ -135,20 +135,20 @@ fn acl_get(agent: &TestAgent, path: &str) -> Value {
     call_api(agent, "GET", &format!("acl/{path}?"), &Value::Null)
 }
 
-fn acl_put(agent: &TestAgent, path: &str, body: &Value) -> Value {
+pub(super) fn acl_put(agent: &TestAgent, path: &str, body: &Value) -> Value {
     call_api(agent, "PUT", &format!("acl/{path}?"), body)
 }
 
-fn acl_delete(agent: &TestAgent, path: &str) {
+pub(super) fn acl_delete(agent: &TestAgent, path: &str) {
     call_api(agent, "DELETE", &format!("acl/{path}?"), &Value::Null);
 }
 
-fn string_field<'a>(object: &'a Value, key: &str) -> &'a str {
+pub(super) fn string_field<'a>(object: &'a Value, key: &str) -> &'a str {
     object[key].as_str().unwrap()
 }
 
 /// Returns whether the token may read `/v1/agent/self`, which each agent authorizes locally.
-fn is_allowed(agent: &TestAgent, secret: &str) -> bool {
+pub(super) fn is_allowed(agent: &TestAgent, secret: &str) -> bool {
     let (status, body) = agent.http("GET", &format!("/v1/agent/self?token={secret}"), b"");
     assert!(matches!(status, 200 | 403), "{status} {}", body.escape_ascii());
     status == 200

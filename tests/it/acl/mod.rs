@@ -4,6 +4,8 @@ mod datacenters;
 
 mod endpoints;
 
+mod revocation;
+
 mod secrets;
 
 use std::collections::BTreeMap;
