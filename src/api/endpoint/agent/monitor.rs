@@ -28,7 +28,10 @@ pub(crate) async fn stream_logs(api: Api, call: ApiCall) -> Result<Response, Api
         let line = subscription.lines.recv().await?;
         Some((line, subscription))
     });
-    let lines = while_allowed(&api, &call, can_read_agent, lines).map_ok(|(line, _)| line);
+    // End normally: clients report an aborted log stream as an unreachable agent.
+    let lines = while_allowed(&api, &call, can_read_agent, lines)
+        .take_while(|line| std::future::ready(line.is_ok()))
+        .map_ok(|(line, _)| line);
     let stop = api.services.stop.clone();
     let lines = lines.take_until(stop.cancelled_owned());
     Ok((Extension(EndlessStream), Body::from_stream(lines)).into_response())
