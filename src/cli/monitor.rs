@@ -34,6 +34,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         request = request.with_param("logjson", None);
     }
     client.stream_blocking(&request, |bytes| output.print_chunk(bytes))?;
-    output.print_diagnostic("the agent closed the log stream: it stopped, or was restarted");
+    output.print_diagnostic(
+        "the agent closed the log stream: it stopped, or the token lost `agent:read`",
+    );
     Ok(())
 }
