@@ -20,6 +20,8 @@ pub(super) struct AgentHistory {
     pub(super) writes: Vec<InstanceWrite>,
     pub(super) reads: Vec<AgentRead>,
     pub(super) last_number: u64,
+    /// A revision at which the first instance of `STEADY_SERVICE` was registered.
+    pub(super) steady_since: Revision,
 }
 
 /// A registration, update or deregistration of a service instance.
@@ -58,6 +60,8 @@ pub(super) struct AgentRead {
     pub(super) ended: HistoryTimestamp,
     /// Number of healthy instances returned.
     pub(super) healthy: usize,
+    /// The revision of the agent's cache.
+    pub(super) revision: Revision,
 }
 
 /// A service that has at least one healthy instance throughout the run.
@@ -104,7 +108,13 @@ impl AgentHistory {
                 ));
             }
         }
-        let absent = |read: &&AgentRead| read.service == STEADY_SERVICE && read.healthy == 0;
+        // A server that restarts without a leader serves its stored catalog, which may lack the
+        // writes of its last moments and so predate the service.
+        let absent = |read: &&AgentRead| {
+            read.service == STEADY_SERVICE
+                && read.healthy == 0
+                && self.steady_since <= read.revision
+        };
         for read in self.reads.iter().filter(absent) {
             violations
                 .push(format!("an agent is missing a service that was always healthy: {read}"));
@@ -213,7 +223,7 @@ impl fmt::Display for InstanceWrite {
 
 impl fmt::Display for AgentRead {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { agent, service, started, ended, healthy } = self;
+        let Self { agent, service, started, ended, healthy, revision: _ } = self;
         let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
         write!(out, "{from} to {to}, a{agent} has {healthy} healthy instances of {service}")
     }

@@ -53,6 +53,19 @@ impl InstanceWorkload {
             )
             .await;
         assert!(is_acknowledged, "the write is never cancelled");
+        let servers = self.hosts.running().into_iter().filter(|it| it.agent.raft().is_some());
+        let created = servers.filter_map(|server| {
+            Some(
+                server
+                    .agent
+                    .reader()
+                    .load()
+                    .instance(&first.node, &first.id)?
+                    .service
+                    .create_revision,
+            )
+        });
+        lock(&self.history).steady_since = created.min().unwrap_or_default();
     }
 
     /// Spawns the workload's writers and readers, which run until `stop` is cancelled.
@@ -184,7 +197,7 @@ impl InstanceWorkload {
                 let key = ExcerptKey::Service(ServiceName::new(service).unwrap());
                 let subscription = agent.cache.subscribe(&key).await;
                 let view = agent.cache.reader().load_full();
-                match subscription {
+                let healthy = match subscription {
                     Ok(SubscribeOutcome::Absent) => Some(0),
                     Ok(SubscribeOutcome::Cached) if view.can_answer_for_service(service) => {
                         let instances = view.service(service).map(|entry| entry.instances.values());
@@ -197,11 +210,12 @@ impl InstanceWorkload {
                         Some(healthy.filter(is_healthy).count())
                     }
                     Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge) | Err(_) => None,
-                }
+                };
+                Some((healthy?, view.revision()))
             });
-            if let Some(healthy) = query.await.flatten() {
+            if let Some((healthy, revision)) = query.await.flatten() {
                 let ended = self.recorder.now();
-                let read = AgentRead { agent: number, service, started, ended, healthy };
+                let read = AgentRead { agent: number, service, started, ended, healthy, revision };
                 lock(&self.history).reads.push(read);
             }
         }

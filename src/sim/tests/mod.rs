@@ -258,14 +258,16 @@ fn oracle_detects_lost_and_invisible_writes() {
 #[test]
 fn oracle_detects_a_missing_healthy_service() {
     let timestamp = HistoryTimestamp { sequence: 1, time: Duration::ZERO };
-    let check = |service, healthy, count| {
-        let answer = AgentRead { agent: 1, service, started: timestamp, ended: timestamp, healthy };
-        let history = AgentHistory { reads: vec![answer], ..AgentHistory::default() };
+    let check = |service, healthy, revision, count| {
+        let (started, ended, revision) = (timestamp, timestamp, Revision(revision));
+        let reads = vec![AgentRead { agent: 1, service, started, ended, healthy, revision }];
+        let history = AgentHistory { reads, steady_since: Revision(5), ..AgentHistory::default() };
         assert_eq!(history.find_violations(&catalog_with_checks([0, 0])).len(), count);
     };
-    check(STEADY_SERVICE, 1, 0);
-    check(STEADY_SERVICE, 0, 1);
-    check("web", 0, 0);
+    check(STEADY_SERVICE, 1, 5, 0);
+    check(STEADY_SERVICE, 0, 5, 1);
+    check(STEADY_SERVICE, 0, 4, 0);
+    check("web", 0, 5, 0);
 }
 
 #[test]
