@@ -34,6 +34,7 @@
 //! | DNSSEC signing | `config/dns_signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
 //! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
 //! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |
+//! | authorizing a write | `state/catalog/authorize` has the rules; `cluster/raft/node/gate.rs` applies them on the leader; `agent/task/authorize.rs` checks changes to an agent's own definitions |
 //! | blocking queries | `api/read/blocking.rs`, `state/publish/wait` |
 //! | running health checks | `agent/schedule`, `agent/probe` |
 //! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/task.rs` proposes it |

@@ -211,8 +211,7 @@ impl Proposer for FakeCluster {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        let is_agent = matches!(principal, Principal::Agent | Principal::Services);
-        assert!(is_agent, "the agent must propose with its own principals");
+        assert_eq!(*principal, Principal::Agent, "without ACLs, the agent needs no token");
         Box::pin(async move {
             assert!(!self.should_panic.swap(false, Ordering::SeqCst), "injected catalog panic");
             self.proposal_count.fetch_add(1, Ordering::SeqCst);

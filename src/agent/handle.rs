@@ -15,7 +15,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::supervise::TaskSupervisor;
 use lictor_base::supervise::in_current_sim_process;
-use lictor_state::acl::TokenResolver;
+use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -38,6 +38,8 @@ use crate::{AgentError, AgentOptions, FileDefinitions, LocalView, sync};
 pub struct Agent {
     /// Sends requests to the task that owns the `LocalView`.
     requests: mpsc::Sender<ActionRequest>,
+    /// The permissions with which this handle changes services and checks.
+    acl: Authorizer,
     local: Arc<ArcSwap<LocalView>>,
     /// The sequence number of the latest `LocalView` that must be synced to the catalog.
     generation: watch::Receiver<Generation>,
@@ -130,7 +132,7 @@ impl Agent {
             generation_sender,
             reader.clone(),
             Arc::clone(&proposer),
-            tokens,
+            Arc::clone(&tokens),
             clock,
             tasks.clone(),
         )?;
@@ -146,6 +148,7 @@ impl Agent {
             reader,
             requests: requests.downgrade(),
             proposer,
+            tokens,
             clock,
             baseline: None,
             log: Mutex::default(),
@@ -172,6 +175,7 @@ impl Agent {
         let leave = Arc::new(Mutex::new(Some(leave)));
         Ok(Self {
             requests,
+            acl: Authorizer::allow_all(),
             local,
             generation,
             progress,
@@ -184,6 +188,13 @@ impl Agent {
             remote_jobs,
             tasks,
         })
+    }
+
+    /// Returns a handle for an API caller. Its changes to services and checks fail with
+    /// [`AgentError::Denied`] unless `acl` allows them.
+    #[must_use]
+    pub fn on_behalf_of(&self, acl: &Authorizer) -> Self {
+        Self { acl: acl.clone(), ..self.clone() }
     }
 
     /// Returns a bounded list of messages about the registrations that the servers currently
@@ -378,7 +389,7 @@ impl Agent {
     async fn execute_and_await_sync(&self, action: AgentAction) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
         self.requests
-            .send(ActionRequest { action, done })
+            .send(ActionRequest { action, acl: self.acl.clone(), done })
             .await
             .map_err(|_| shutting_down_error())?;
         let Some(generation) = reply.await.map_err(|_| shutting_down_error())?? else {

@@ -79,6 +79,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
+use lictor_state::acl::Denial;
 use lictor_state::catalog::command::NodeAttributes;
 
 pub use self::change_log::CheckStatusChange;
@@ -261,6 +262,9 @@ pub enum AgentError {
     /// A client tried to deregister a service or check that a running container defines.
     #[error("\"{0}\" belongs to a running container; stop the container, or use `lictor maint`")]
     OwnedByContainer(String),
+    /// The caller may not make the change.
+    #[error(transparent)]
+    Denied(#[from] Denial),
     /// The change could not be stored.
     #[error("{0}")]
     Storage(String),

@@ -4,6 +4,7 @@ use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
+use crate::LocalView;
 use crate::local::build_agent_owned_check;
 
 /// Builds the maintenance check that marks a service as unavailable.
@@ -33,6 +34,12 @@ pub(crate) fn build_node_maintenance_check(reason: &str) -> Result<CheckDefiniti
         reason,
         DEFAULT_NODE_REASON,
     ))
+}
+
+/// Returns whether the local check `id` is the maintenance check of a service.
+pub(crate) fn is_service_maintenance_check(local: &LocalView, id: &CheckId) -> bool {
+    let definition = local.checks.get(id).map(|check| &check.definition);
+    definition.is_some_and(|it| it.probe == Probe::Maintenance && it.service_id.is_some())
 }
 
 pub(crate) fn service_maintenance_check_id(id: &ServiceId) -> Result<CheckId, NameError> {

@@ -6,8 +6,8 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::TokenError;
 use lictor_state::acl::stored::ANONYMOUS_ACCESSOR;
+use lictor_state::acl::{Denial, TokenError};
 use lictor_state::catalog::Rejection;
 use lictor_state::cluster::ProposeError;
 
@@ -24,18 +24,8 @@ pub(crate) enum ApiError {
     #[error("Request decode failed: {0}")]
     Decode(String),
     /// The caller's token lacks a permission (403).
-    #[error("Permission denied")]
-    Denied,
-    /// Like `Denied`, but the message names the missing permission and the resource. Used only if
-    /// the caller already knows the resource's name (403).
-    #[error("Permission denied: token lacks permission '{permission}'{on}")]
-    MissingPermission {
-        /// The missing permission, in the form that `lictor acl why` accepts, e.g. `key:write`.
-        permission: &'static str,
-        /// The message suffix that names the resource (` on "NAME"`), or empty if the resource has
-        /// no name.
-        on: String,
-    },
+    #[error(transparent)]
+    Denied(#[from] Denial),
     /// The caller's token cannot be resolved (403).
     #[error(transparent)]
     Token(#[from] TokenError),
@@ -102,10 +92,11 @@ impl ApiError {
         self,
         find_accessor: impl FnOnce() -> Option<UuidText>,
     ) -> Response {
-        let is_denial = matches!(
-            self,
-            Self::Denied | Self::MissingPermission { .. } | Self::Propose(ProposeError::Denied)
-        );
+        let is_denial = matches!(self, Self::Propose(ProposeError::Denied))
+            || matches!(
+                self.denial(),
+                Some(Denial::Undisclosed | Denial::MissingPermission { .. })
+            );
         let Some(accessor) = is_denial.then(find_accessor).flatten() else {
             return self.into_response();
         };
@@ -117,12 +108,23 @@ impl ApiError {
         error_response(self.status(), message)
     }
 
+    fn denial(&self) -> Option<&Denial> {
+        match self {
+            Self::Denied(denial)
+            | Self::Propose(ProposeError::Unauthorized(denial))
+            | Self::Agent(AgentError::Denied(denial)) => Some(denial),
+            _ => None,
+        }
+    }
+
     fn status(&self) -> StatusCode {
         match self {
+            _ if matches!(self.denial(), Some(Denial::UnknownTarget(_))) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
             Self::Invalid(_) | Self::Decode(_) => StatusCode::BAD_REQUEST,
             Self::AclsDisabled => StatusCode::UNAUTHORIZED,
-            Self::Denied
-            | Self::MissingPermission { .. }
+            Self::Denied(_)
             | Self::Token(_)
             | Self::Forbidden(_)
             | Self::Rejected(Rejection::AclBootstrapped(_)) => StatusCode::FORBIDDEN,
@@ -139,7 +141,7 @@ impl ApiError {
             | Self::Panic(_) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Propose(error) => match error {
                 ProposeError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-                ProposeError::Denied => StatusCode::FORBIDDEN,
+                ProposeError::Denied | ProposeError::Unauthorized(_) => StatusCode::FORBIDDEN,
                 ProposeError::NoLeader
                 | ProposeError::Unknown
                 | ProposeError::Unconfirmed(_)
@@ -155,6 +157,7 @@ impl ApiError {
             },
             Self::Agent(error) => match error {
                 AgentError::UnknownService(_) => StatusCode::NOT_FOUND,
+                AgentError::Denied(_) => StatusCode::FORBIDDEN,
                 AgentError::OwnedByContainer(_) => StatusCode::BAD_REQUEST,
                 AgentError::ScriptsDisabled
                 | AgentError::RemoteScriptsDisabled

@@ -27,8 +27,10 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel};
+use lictor_state::acl::Denial;
 use lictor_state::acl::{AclsDisabled, Authorizer, DefaultPolicy, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::{Catalog, Command, Reply, View};
@@ -59,6 +61,7 @@ struct FakeProposer {
     isolated_at: watch::Receiver<Option<Instant>>,
     /// The caller identity (token) with which each write was proposed, in order.
     principals: Arc<Mutex<Vec<Principal>>>,
+    tokens: Arc<dyn TokenResolver>,
 }
 
 impl FakeProposer {
@@ -71,8 +74,18 @@ impl FakeProposer {
         reply
     }
 
-    fn record_principal(&self, principal: &Principal) {
+    /// Authorizes a request as the leader does, and records its principal.
+    fn authorize<T>(
+        &self,
+        principal: &Principal,
+        check: impl FnOnce(&WriteAuthorizer, &Catalog) -> Result<T, Denial>,
+    ) -> Result<(), ProposeError> {
+        if *principal != Principal::Agent {
+            let writer = WriteAuthorizer::resolve(&*self.tokens, principal)?;
+            check(&writer, &self.state.lock().unwrap().0)?;
+        }
         self.principals.lock().unwrap().push(principal.clone());
+        Ok(())
     }
 }
 
@@ -82,8 +95,8 @@ impl Proposer for FakeProposer {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        self.record_principal(principal);
         Box::pin(async move {
+            self.authorize(principal, |writer, catalog| writer.authorize(catalog, &command))?;
             match self.cluster.leader {
                 Some(_) => Ok(self.apply(&command)),
                 None => Err(ProposeError::NoLeader),
@@ -94,10 +107,11 @@ impl Proposer for FakeProposer {
     fn renew_session<'a>(
         &'a self,
         principal: &'a Principal,
-        _session: SessionId,
+        session: SessionId,
     ) -> ProposeFuture<'a, ()> {
-        self.record_principal(principal);
-        Box::pin(async { Ok(()) })
+        let result =
+            self.authorize(principal, |writer, catalog| writer.require_session(catalog, session));
+        Box::pin(async { result })
     }
 
     fn read_barrier(&self, _consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
@@ -127,9 +141,8 @@ impl Proposer for FakeProposer {
         principal: &'a Principal,
         change: PeerChange,
     ) -> ProposeFuture<'a, ()> {
-        self.record_principal(principal);
-        let error = ProposeError::Peers(format!("{change:?}"));
-        Box::pin(async move { Err(error) })
+        let result = self.authorize(principal, |writer, _| writer.require_operator());
+        Box::pin(async move { result.and(Err(ProposeError::Peers(format!("{change:?}")))) })
     }
 
     fn cluster_status(&self) -> ClusterStatus {
@@ -321,6 +334,7 @@ fn build_test_api(
         cluster,
         isolated_at: isolated_at.subscribe(),
         principals: Arc::clone(&principals),
+        tokens: Arc::clone(&tokens),
     });
     let mut options = ApiOptions {
         domain: "consul".to_owned(),
@@ -393,7 +407,13 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     let state = Mutex::new((Catalog::default(), publisher));
     let (cluster, principals) = (ClusterStatus::default(), Arc::default());
     let isolated_at = watch::channel(None).1;
-    let proposer = Arc::new(FakeProposer { state, cluster, isolated_at, principals });
+    let proposer = Arc::new(FakeProposer {
+        state,
+        cluster,
+        isolated_at,
+        principals,
+        tokens: Arc::new(AclsDisabled),
+    });
     let attributes = NodeAttributes {
         id: String::new(),
         address: Address::new("127.0.0.1").unwrap(),

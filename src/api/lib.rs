@@ -99,7 +99,6 @@ use crate::relay::{DatacenterDirectory, DatacenterServers, Relay, RelayingAgent}
 use crate::request::call::ApiCall;
 use lictor_agent::Agent;
 
-pub use self::request::authorize::is_command_allowed;
 pub use self::router::Router;
 pub use self::routes::router;
 pub use self::serve::HttpRules;
@@ -383,6 +382,13 @@ impl Api {
     async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
         let reply = self.services.proposer.propose(&call.principal, command).await?;
         reply.into_result().map_err(ApiError::Rejected)
+    }
+
+    /// Proposes a command on this server's own authority. Only for a request whose credential is not
+    /// a token, after the handler has verified it.
+    async fn propose_as_server(&self, command: Command) -> Result<(), ApiError> {
+        let reply = self.services.proposer.propose(&Principal::Agent, command).await?;
+        reply.into_result().map(drop).map_err(ApiError::Rejected)
     }
 
     /// Proposes a command that is neither a check-and-set nor a lock operation.

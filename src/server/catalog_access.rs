@@ -15,7 +15,7 @@ use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_cluster::remote::{CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
-use lictor_state::acl::{AclsDisabled, TokenResolver};
+use lictor_state::acl::{AclsDisabled, MissingRules, TokenResolver};
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::cluster::{Proposer, RaftPeer, RpcMethod};
 use lictor_state::publish::{self, ViewReader};
@@ -47,6 +47,8 @@ pub(in crate::server) struct CatalogAccess {
     pub(in crate::server) primary_cache: Option<CatalogCache>,
     /// The ACL tokens that the agent uses for its own requests.
     pub(in crate::server) tokens: AgentTokenStore,
+    /// Resolves the tokens of requests.
+    pub(in crate::server) resolver: Arc<dyn TokenResolver>,
     pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
     /// Opens connections to servers.
     pub(in crate::server) dialer: TcpDialer,
@@ -95,27 +97,33 @@ impl CatalogAccess {
             return Ok(Self::for_client_agent(config, identity, data_dir, rpc));
         }
         let (publisher, reader) = publish::view_channel();
-        let options = settings::build_raft_options(config, identity, data_dir, rpc);
-        let raft = host.start_raft(options, publisher).await?;
-        Ok(Self::for_server(config, rpc, (raft, reader), stop))
-    }
-
-    fn for_server(
-        config: &Config,
-        rpc: &RpcEndpoint,
-        (raft, reader): (RaftNode, ViewReader),
-        stop: &CancellationToken,
-    ) -> Self {
         let (tokens, dialer) = (AgentTokenStore::open(config), rpc.dialer.clone());
-        let (proposer, transport) = (Arc::new(raft.clone()), Arc::clone(&rpc.transport));
+        let transport = Arc::clone(&rpc.transport);
         let datacenters = DatacenterRouter::new(config, transport, dialer.clone(), stop.clone());
         let route = datacenters.route_to_primary_datacenter();
         let primary_cache = route.and_then(|route| {
             build_primary_dc_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc)
         });
+        let sources =
+            TokenSources { reader: &reader, cache: None, primary_cache: primary_cache.as_ref() };
+        let (resolver, missing) = sources.build_resolver(config, &identity.node, &tokens);
+        let options =
+            settings::build_raft_options(config, identity, data_dir, rpc, Arc::clone(&resolver));
+        let raft = host.start_raft(options, publisher).await?;
+        let proposer = Arc::new(raft.clone());
         let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
-        let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
-        Self { reader, proposer, backend, datacenters, primary_cache, tokens, diagnostics, dialer }
+        let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), missing, rpc);
+        Ok(Self {
+            reader,
+            proposer,
+            backend,
+            datacenters,
+            primary_cache,
+            tokens,
+            resolver,
+            diagnostics,
+            dialer,
+        })
     }
 
     /// Creates the catalog cache of a client agent, which is persisted in `data_dir`.
@@ -156,6 +164,12 @@ impl CatalogAccess {
         let servers = servers
             .with_principal_mapper(move |principal| writer.principal_with_agent_token(principal));
         let reader = cache.reader();
+        let sources = TokenSources {
+            reader: &reader,
+            cache: Some(&cache),
+            primary_cache: primary_cache.as_ref(),
+        };
+        let (resolver, missing) = sources.build_resolver(config, &identity.node, &tokens);
         let backend = CatalogBackend::Remote(RemoteCatalog {
             cache,
             route,
@@ -165,7 +179,7 @@ impl CatalogAccess {
             _data_dir_lock: data_dir,
         });
         let proposer = Arc::new(servers);
-        let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
+        let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), missing, rpc);
         Self {
             reader,
             proposer,
@@ -173,38 +187,9 @@ impl CatalogAccess {
             datacenters: None,
             primary_cache,
             tokens,
+            resolver,
             diagnostics,
             dialer,
-        }
-    }
-
-    pub(in crate::server) fn build_token_resolver(
-        &self,
-        config: &Config,
-        node: &NodeName,
-    ) -> Arc<dyn TokenResolver> {
-        if !config.acl.enabled {
-            return Arc::new(AclsDisabled);
-        }
-        let cache = match &self.backend {
-            CatalogBackend::Raft(_) => None,
-            CatalogBackend::Remote(remote) => Some(remote.cache.clone()),
-        };
-        let local_resolver =
-            CatalogTokenResolver::new(config, node, self.reader.clone(), cache, self);
-        match &self.primary_cache {
-            None => Arc::new(local_resolver),
-            Some(cache) => {
-                let primary_resolver = CatalogTokenResolver::new(
-                    config,
-                    node,
-                    cache.reader(),
-                    Some(cache.clone()),
-                    self,
-                );
-                let primary_resolver = primary_resolver.with_fail_closed_down_policy();
-                Arc::new(SecondaryTokenResolver::new(local_resolver, primary_resolver))
-            }
         }
     }
 
@@ -359,6 +344,36 @@ impl RemoteCatalog {
                 _ = rebalance.tick() => self.route.reshuffle_servers(),
             }
         }
+    }
+}
+
+/// The places in which an agent looks up tokens.
+struct TokenSources<'a> {
+    reader: &'a ViewReader,
+    /// The cache behind `reader` on a client agent.
+    cache: Option<&'a CatalogCache>,
+    primary_cache: Option<&'a CatalogCache>,
+}
+
+impl TokenSources<'_> {
+    /// Returns the token resolver, and the log in which it records missing rules.
+    fn build_resolver(
+        &self,
+        config: &Config,
+        node: &NodeName,
+        tokens: &AgentTokenStore,
+    ) -> (Arc<dyn TokenResolver>, MissingRules) {
+        let missing = MissingRules::default();
+        if !config.acl.enabled {
+            return (Arc::new(AclsDisabled), missing);
+        }
+        let build = |reader, cache: Option<&CatalogCache>| {
+            CatalogTokenResolver::new(config, node, reader, cache.cloned(), tokens, &missing)
+        };
+        let local = build(self.reader.clone(), self.cache);
+        let Some(cache) = self.primary_cache else { return (Arc::new(local), missing) };
+        let primary = build(cache.reader(), Some(cache)).with_fail_closed_down_policy();
+        (Arc::new(SecondaryTokenResolver::new(local, primary)), missing)
     }
 }
 

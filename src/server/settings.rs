@@ -20,6 +20,7 @@ use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::acl::DefaultPolicy;
+use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::command::NodeAttributes;
 
@@ -62,6 +63,7 @@ pub(in crate::server) fn build_raft_options(
     identity: &AgentIdentity,
     data_dir: Option<DataDir>,
     rpc: &RpcEndpoint,
+    tokens: Arc<dyn TokenResolver>,
 ) -> RaftOptions {
     RaftOptions {
         data_dir,
@@ -72,6 +74,7 @@ pub(in crate::server) fn build_raft_options(
         leader_timeout: config.settings.leader_hold,
         multiplier_min: config.raft_multiplier,
         clock: clock::now,
+        tokens,
     }
 }
 

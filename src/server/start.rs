@@ -100,7 +100,7 @@ async fn start_components(
         CatalogAccess::open(&config, &identity, data_dir, &rpc, host, &shutdown.http).await?;
     let backend = catalog.backend.clone();
     let identity = recover_node_id(identity, &config, &catalog.reader)?;
-    let tokens = catalog.build_token_resolver(&config, &identity.node);
+    let tokens = Arc::clone(&catalog.resolver);
     let dns = DnsServer::start(
         sockets.dns,
         &config,
@@ -113,7 +113,7 @@ async fn start_components(
     .await?;
     let options =
         settings::build_agent_options(&config, &identity, files.checks, &rpc.dialer, rng.u64(..));
-    let agent = start_agent(options, &config, &catalog, &tokens, &shutdown.agent).await?;
+    let agent = start_agent(options, &config, &catalog, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =
         ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
@@ -428,7 +428,6 @@ async fn start_agent(
     mut options: AgentOptions,
     config: &Config,
     catalog: &CatalogAccess,
-    tokens: &Arc<dyn TokenResolver>,
     stop: &CancellationToken,
 ) -> Result<Agent, ServerError> {
     let files = settings::configured_services_and_checks(config);
@@ -441,8 +440,8 @@ async fn start_agent(
             ContainerFeed::start(containers.clone(), options.node.clone(), address, stop.clone())
                 .await;
     }
-    let CatalogAccess { reader, proposer, .. } = catalog.clone();
-    Ok(Agent::start(options, files, reader, proposer, Arc::clone(tokens), stop.clone())?)
+    let CatalogAccess { reader, proposer, resolver, .. } = catalog.clone();
+    Ok(Agent::start(options, files, reader, proposer, resolver, stop.clone())?)
 }
 
 /// Maximum number of API requests that can queue for the main loop during a reload.

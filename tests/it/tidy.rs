@@ -37,7 +37,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("signer", &["model", "zone", "catalog"]),
     ("responder", &["model", "acl", "zone", "catalog"]),
     ("forward", &["model", "supervise", "zone", "responder"]),
-    ("raft", &["model", "supervise", "platform", "catalog", "publish", "cluster"]),
+    ("raft", &["model", "supervise", "platform", "acl", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
     (

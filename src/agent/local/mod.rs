@@ -157,6 +157,13 @@ pub(crate) fn upsert_check(
     let id = definition.id.clone();
     let before = local.checks.get(&id);
     enforce_definition_limit(local.checks.len(), before.is_some(), "checks")?;
+    // The results of a container's check do not apply to a check that takes over its ID, and no
+    // earlier result may keep a maintenance check from being critical.
+    let before = before.filter(|before| {
+        (before.origin != DefinitionSource::Container || origin == DefinitionSource::Container)
+            && (definition.probe != Probe::Maintenance
+                || before.definition.probe == Probe::Maintenance)
+    });
     let status = before.map(|check| check.status).or(definition.initial_status);
     let output = before.map(|check| check.output.clone()).unwrap_or_default();
     let definition = reuse_arc_if_equal(before.map(|check| &check.definition), definition);

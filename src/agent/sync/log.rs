@@ -5,7 +5,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::repeats::RepeatSuppressor;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
-use lictor_state::catalog::command::DeregistrationTarget;
+use lictor_state::catalog::command::{DeregistrationTarget, Registration};
 
 use crate::LocalView;
 
@@ -93,9 +93,16 @@ impl SyncLog {
 
 /// Returns the log message for an ACL denial, which names the missing permission and the relevant
 /// token settings.
-pub(crate) fn acl_denial_hint(principal: &Principal) -> &'static str {
-    match principal {
-        Principal::Agent => {
+pub(crate) fn acl_denial_hint(principal: &Principal, command: &Command) -> &'static str {
+    let is_about_service = |it: &Registration| {
+        it.service.is_some() || it.checks.iter().any(|check| check.service_id.is_some())
+    };
+    match (principal, command) {
+        (Principal::Token(_), _) => {
+            "ACLs keep this out of the catalog: its token does not exist, or lacks `service:write` for \
+             it. A node check, and the IDs `consul` and `serfHealth`, need `node:write`"
+        }
+        (_, Command::Register(registration)) if !is_about_service(registration) => {
             "ACLs keep this out of the catalog: the token `acl.tokens.agent` lacks `node:write` for this node"
         }
         _ => {

@@ -24,6 +24,8 @@ pub(crate) mod old_servers;
 
 mod log;
 
+mod principal;
+
 pub(crate) mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,12 +38,13 @@ use lictor_base::model::limits::SYNC_CHECKS_BYTES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, Tag};
 use lictor_base::model::node::Node;
 use lictor_base::model::service::Service;
+use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::state::NodeEntry;
-use lictor_state::catalog::{Command, View};
 
+use crate::maintenance::is_service_maintenance_check;
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -232,7 +235,20 @@ pub(crate) fn plan_sync(
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
         let mut service = to_catalog_service(&local.definition, tags, before);
         service.locality = service.locality.or_else(|| desired.node_info.locality.clone());
-        let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
+        let mut checks = checks.remove(&Some(id.clone())).unwrap_or_default();
+        // Maintenance must take effect even if the service's token can no longer write. A new
+        // instance gets the check with its registration, so that it is never healthy in between.
+        if before.is_some_and(|before| before.name == service.name)
+            && let Some(at) =
+                checks.iter().position(|it| is_service_maintenance_check(desired.local, &it.id))
+        {
+            diff.commands.push(build_register_command(
+                desired,
+                None,
+                None,
+                vec![checks.remove(at)],
+            ));
+        }
         // `service` has the same create and modify revisions as the catalog's entry, so the two
         // structs can be compared as a whole, including any fields that are added later.
         let is_same = before.is_some_and(|before| {
@@ -250,8 +266,10 @@ pub(crate) fn plan_sync(
                 .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
         }
     }
-    for checks in checks.into_values().flat_map(split_checks_by_command_size) {
-        diff.commands.push(build_register_command(desired, None, None, checks));
+    for checks in group_by_token(desired.local, checks.into_values().flatten()) {
+        let chunks = split_checks_by_command_size(checks).into_iter();
+        diff.commands
+            .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
     }
     if let Some(entry) = entry {
         diff.commands.extend(plan_deregistrations(entry, desired, scope));
@@ -284,6 +302,20 @@ fn collect_differing_checks(
         checks.entry(state.service_id.clone()).or_default().push(state);
     }
     checks
+}
+
+/// Groups the checks that may share a command, because they are written with the same token.
+fn group_by_token(
+    local: &LocalView,
+    checks: impl Iterator<Item = CheckRegistration>,
+) -> impl Iterator<Item = Vec<CheckRegistration>> {
+    let mut groups: BTreeMap<_, Vec<CheckRegistration>> = BTreeMap::new();
+    for check in checks {
+        let token = local.checks.get(&check.id).map(|it| it.definition.token.as_str());
+        let key = (check.service_id.clone(), is_service_maintenance_check(local, &check.id), token);
+        groups.entry(key).or_default().push(check);
+    }
+    groups.into_values()
 }
 
 /// Splits checks, in order, into chunks that each fit into one command. An oversized check gets its
@@ -358,23 +390,6 @@ fn plan_deregistrations(
         .chain(checks)
         .map(|target| Command::Deregister(Deregistration { node: desired.node.clone(), target }))
         .collect()
-}
-
-/// Returns commands that deregister the checks that `command` moves to another service or to the
-/// node.
-fn plan_moved_check_removals(command: &Command, view: &View) -> Vec<Command> {
-    let Command::Register(registration) = command else { return Vec::new() };
-    let Some(entry) = view.node(registration.node.folded()) else { return Vec::new() };
-    let is_moved = |check: &&CheckRegistration| {
-        entry.checks.get(&check.id).is_some_and(|stored| {
-            stored.service.as_ref().map(|service| &service.id) != check.service_id.as_ref()
-        })
-    };
-    let remove = |check: &CheckRegistration| {
-        let target = DeregistrationTarget::Check(check.id.clone());
-        Command::Deregister(Deregistration { node: registration.node.clone(), target })
-    };
-    registration.checks.iter().filter(is_moved).map(remove).collect()
 }
 
 fn build_register_command(

@@ -11,6 +11,7 @@ use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::principal::Principal;
+use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
@@ -24,12 +25,11 @@ use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::old_servers::{self, DroppedFields};
+use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::repair::RepairSchedule;
 use crate::sync::timer::{SyncOutcome, SyncTimer};
-use crate::sync::{
-    AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_moved_check_removals, plan_sync,
-};
+use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
 use crate::{AgentOptions, LocalView, local};
 
@@ -66,6 +66,7 @@ pub(crate) struct CatalogSyncer {
     /// open.
     pub(crate) requests: mpsc::WeakSender<ActionRequest>,
     pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) tokens: Arc<dyn TokenResolver>,
     pub(crate) clock: AgentClock,
     /// The state at the previous sync. `None` if the node was not in the catalog then.
     pub(crate) baseline: Option<Box<SyncBaseline>>,
@@ -201,7 +202,11 @@ impl CatalogSyncer {
     /// Compares the local state with the catalog, and proposes the commands that remove the
     /// differences.
     async fn sync_once(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> SyncReport {
-        let (plan, scope) = self.plan_next_sync(due, extent);
+        let (mut plan, mut scope) = self.plan_next_sync(due, extent);
+        if self.proposer.leader_contact().has_leader && self.remove_displaced_entries(&plan).await {
+            // Plan again, because removing a service also removes its unchanged checks.
+            (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
+        }
         let SyncPlan { node_registration, commands, overflow_commands, deferred_outputs, adopted } =
             plan;
         self.request_local_tag_update(&adopted);
@@ -358,7 +363,7 @@ impl CatalogSyncer {
         let (done, _) = oneshot::channel();
         let action = AgentAction::AdoptTags(adopted.to_vec());
         // If the channel is full, the next sync finds the same tags and retries.
-        if requests.try_send(ActionRequest { action, done }).is_ok() {
+        if requests.try_send(ActionRequest { action, acl: Authorizer::allow_all(), done }).is_ok() {
             // Also apply the tags to the baseline for the next sync. That sync would otherwise see
             // a changed definition and assume that the service was re-registered on this agent.
             local::apply_catalog_tag_overrides(&mut compared.local, adopted);
@@ -380,8 +385,9 @@ impl CatalogSyncer {
 
     async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
         let subject = describe_command(&command);
-        let principal = self.select_acl_principal(&command);
-        match self.propose_with_moved_checks(&principal, command).await {
+        let principal = self.principal_selector().select(&command).await;
+        let hint = acl_denial_hint(&principal, &command);
+        match self.propose_with_old_server_fallback(&principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
@@ -403,9 +409,9 @@ impl CatalogSyncer {
                 | ProposeError::Unconfirmed(_)
                 | ProposeError::Storage(_),
             ) => SyncOutcome::NoLeader,
-            Err(ProposeError::Denied) => {
-                tracing::warn!(subject, "{}", acl_denial_hint(&principal));
-                lock(&self.refused).record(subject, acl_denial_hint(&principal).to_owned());
+            Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
+                tracing::warn!(subject, "{hint}");
+                lock(&self.refused).record(subject, hint.to_owned());
                 SyncOutcome::Refused
             }
             Err(error @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
@@ -416,24 +422,21 @@ impl CatalogSyncer {
         }
     }
 
-    /// Proposes a command. A service's own token may not take over a check of another service, so
-    /// if ACLs deny such a move, deregisters the check and retries.
-    async fn propose_with_moved_checks(
-        &self,
-        principal: &Principal,
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        let removals = plan_moved_check_removals(&command, &self.reader.load());
-        let retry = (!removals.is_empty()).then(|| command.clone());
-        match (self.propose_with_old_server_fallback(principal, command).await, retry) {
-            (Err(ProposeError::Denied), Some(command)) => {
-                for removal in removals {
-                    self.propose_with_agent_token_retry(&Principal::Services, removal).await?;
-                }
-                self.propose_with_old_server_fallback(principal, command).await
+    /// Removes the catalog entries that keep the commands of `plan` from being authorized. Returns
+    /// whether it removed any.
+    async fn remove_displaced_entries(&self, plan: &SyncPlan) -> bool {
+        let (selector, mut is_removed) = (self.principal_selector(), false);
+        for command in plan.commands.iter().chain(&plan.overflow_commands) {
+            for removal in selector.plan_displacements(command).await {
+                is_removed |= self.propose_and_log_command(removal).await == SyncOutcome::InSync;
             }
-            (result, _) => result,
         }
+        is_removed
+    }
+
+    fn principal_selector(&self) -> PrincipalSelector<'_> {
+        let (local, view) = (self.local.load_full(), self.reader.load_full());
+        PrincipalSelector { tokens: &*self.tokens, local, view }
     }
 
     /// Proposes a command. If a server is too old for the service's priority or named ports,
@@ -445,16 +448,16 @@ impl CatalogSyncer {
         command: Command,
     ) -> Result<Reply, ProposeError> {
         let registration = old_servers::registration_with_new_fields(&command);
-        let mut result = self.propose_with_agent_token_retry(principal, command).await;
+        let mut result = self.proposer.propose(principal, command).await;
         let Some(registration) = registration else { return result };
         if result.as_ref().is_err_and(ProposeError::is_unsupported_command) {
             let has_priority = old_servers::has_stored_priority(&registration, &self.reader.load());
             if has_priority {
                 if let Some(command) = old_servers::with_only_checks(&registration) {
-                    self.propose_with_agent_token_retry(principal, command).await?;
+                    self.proposer.propose(principal, command).await?;
                 }
             } else if let Some(command) = old_servers::without_selection_fields(&registration) {
-                result = self.propose_with_agent_token_retry(principal, command).await;
+                result = self.proposer.propose(principal, command).await;
             }
         }
         if matches!(result, Ok(Reply::Done(_))) {
@@ -462,50 +465,6 @@ impl CatalogSyncer {
             lock(&self.dropped_fields).verify_write(&registration, &view, now);
         }
         result
-    }
-
-    /// Proposes a command as `principal`. If that is `Principal::Services` (the default identity
-    /// for service and check registrations) and ACLs deny the command, retries with the agent token
-    /// for backward compatibility.
-    async fn propose_with_agent_token_retry(
-        &self,
-        principal: &Principal,
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        let retry = (*principal == Principal::Services).then(|| command.clone());
-        match (self.proposer.propose(principal, command).await, retry) {
-            (Err(ProposeError::Denied), Some(command)) => {
-                self.proposer.propose(&Principal::Agent, command).await
-            }
-            (proposed, _) => proposed,
-        }
-    }
-
-    /// Selects the principal for a command. As in Consul, a service or check is registered with its
-    /// own token if it has one.
-    fn select_acl_principal(&self, command: &Command) -> Principal {
-        let registration = match command {
-            Command::Register(registration) | Command::Welcome(registration) => registration,
-            Command::Deregister(Deregistration { target: DeregistrationTarget::Node, .. }) => {
-                return Principal::Agent;
-            }
-            _ => return Principal::Services,
-        };
-        let check = registration.checks.first();
-        let check_service = check.and_then(|check| check.service_id.as_ref());
-        let service = registration.service.as_ref().map(|service| &service.id).or(check_service);
-        let local = self.local.load();
-        let service = service.and_then(|id| local.services.get(id));
-        let check = check.and_then(|check| local.checks.get(&check.id));
-        let tokens = [
-            service.map(|service| &service.definition.token),
-            check.map(|check| &check.definition.token),
-        ];
-        match tokens.into_iter().flatten().find(|token| !token.is_empty()) {
-            Some(own) => Principal::from_secret(Some(own)),
-            None if service.is_some() || check.is_some() => Principal::Services,
-            None => Principal::Agent,
-        }
     }
 
     /// Deregisters the local node, with its services and checks, from the catalog.

@@ -6,12 +6,14 @@ use std::time::Duration;
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
+use lictor_state::acl::Authorizer;
 
 use crate::change_log::ChangeSource;
 use crate::containers::reject_if_container_owns;
 use crate::local::{self, CheckChange};
 use crate::probe::truncate_output;
 use crate::sync::task::Generation;
+use crate::task::authorize::LocalAuthorizer;
 use crate::task::results::PublishTo;
 use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphaned_checks};
 use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
@@ -22,7 +24,9 @@ impl AgentTask {
     pub(super) async fn handle_action(
         &mut self,
         action: AgentAction,
+        acl: &Authorizer,
     ) -> Result<Option<Generation>, AgentError> {
+        LocalAuthorizer { acl, node: &self.options.node, local: &self.local }.authorize(&action)?;
         // Fast path: TTL updates are by far the most frequent request, and change no definition.
         if let AgentAction::UpdateTtl { id, status, output } = action {
             return self.update_ttl(&id, status, output);

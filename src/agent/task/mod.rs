@@ -3,6 +3,8 @@
 
 mod action;
 
+mod authorize;
+
 mod containers;
 
 mod late_checks;
@@ -23,7 +25,7 @@ use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_M
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::in_current_sim_process;
-use lictor_state::acl::TokenResolver;
+use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
@@ -52,6 +54,8 @@ use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions, LocalVi
 /// An [`AgentAction`] with a channel for its result.
 pub(crate) struct ActionRequest {
     pub(crate) action: AgentAction,
+    /// The permissions of the caller.
+    pub(crate) acl: Authorizer,
     /// Receives the result. If the change must be synced to the catalog, the result is the
     /// generation (sequence number) of the local view that contains it.
     pub(crate) done: oneshot::Sender<Result<Option<Generation>, AgentError>>,
@@ -225,8 +229,8 @@ impl AgentTask {
                 _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_probe_results(&mut batch),
                 () = self.containers.changed() => self.refresh_containers().await,
                 request = requests.recv(), if is_open => match request {
-                    Some(ActionRequest { action, done }) => {
-                        let result = self.handle_action_catching_panic(action).await;
+                    Some(ActionRequest { action, acl, done }) => {
+                        let result = self.handle_action_catching_panic(action, &acl).await;
                         // The receiver has been dropped if the caller stopped waiting.
                         let _ = done.send(result);
                     }

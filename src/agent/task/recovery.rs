@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use lictor_base::model::name::CheckId;
 use lictor_base::supervise::catch_panic_async;
+use lictor_state::acl::Authorizer;
 
 use crate::AgentError;
 use crate::alias;
@@ -21,8 +22,9 @@ impl AgentTask {
     pub(super) async fn handle_action_catching_panic(
         &mut self,
         action: AgentAction,
+        acl: &Authorizer,
     ) -> Result<Option<Generation>, AgentError> {
-        match catch_panic_async(self.handle_action(action)).await {
+        match catch_panic_async(self.handle_action(action, acl)).await {
             Ok(result) => result,
             Err(panic) => {
                 tracing::error!(

@@ -19,7 +19,6 @@ use crate::read::blocking::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near;
 use crate::read::target::{node_from_path, service_from_path};
 use crate::relay::forward_to_datacenter;
-use crate::request::authorize::authorize_catalog_write;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::filter::FilterSchema;
@@ -66,7 +65,6 @@ async fn propose_or_forward_catalog_write(
     if require_local_datacenter(&routed.datacenter, &api.options).is_err() {
         return forward_to_datacenter(api, call, &routed.datacenter, Method::PUT, body).await;
     }
-    authorize_catalog_write(&call.acl, &api.services.reader.load(), &routed.command)?;
     json(call.pretty, &api.propose(call, routed.command).await?)
 }
 

@@ -17,7 +17,6 @@ use crate::read::blocking::read_view;
 use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, require_local_datacenter};
-use crate::request::guard::PermissionExt as _;
 use crate::response::{empty_ok_response, json, json_response_with_headers, not_found_response};
 use crate::router::{Routes, get, put};
 
@@ -100,7 +99,6 @@ async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Respon
     if require_local_datacenter(&datacenter, &api.options).is_err() {
         return forward_to_datacenter(&api, &call, &datacenter, Method::PUT, body).await;
     }
-    call.acl.can_write_node(&update.node).or_deny("node:write", update.node.as_str())?;
     let command = Command::UpdateCoordinate(Box::new(update));
     api.propose(&call, command).await?;
     Ok(empty_ok_response())

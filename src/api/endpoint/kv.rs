@@ -154,7 +154,6 @@ fn truncate_at_separator<'a>(
 /// Sets a key's value, optionally with a CAS check or while acquiring or releasing a lock.
 async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let key = parse_key(&call.path_suffix_bytes()?)?;
-    call.acl.can_write_key(&key).or_deny("key:write", &key)?;
     call.require_local_datacenter(&api.options)?;
     reject_conflicting_params(&call, &["cas", "acquire", "release"])?;
     let flags = parse_u64_param(&call, "flags")?.unwrap_or(0);
@@ -182,12 +181,10 @@ async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     reject_conflicting_params(&call, &["recurse", "cas"])?;
     let path = call.path_suffix_bytes()?;
     if call.params.has("recurse") {
-        call.acl.can_write_key_prefix(&path).or_deny("key:write", &path)?;
         let prefix = KvPrefix::new(path);
         return propose_kv_write(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await;
     }
     let key = parse_key(&path)?;
-    call.acl.can_write_key(&key).or_deny("key:write", &key)?;
     let cas = parse_u64_param(&call, "cas")?.map(Revision);
     propose_kv_write(&api, &call, Command::KvDelete(KvDelete { key, cas })).await
 }

@@ -18,7 +18,6 @@ use crate::json::session::{SessionCreatedJson, SessionJson, parse_session};
 use crate::read::blocking::read_view;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
-use crate::request::guard::deny_unless;
 use crate::response::{QueryMeta, json, json_response_with_headers};
 use crate::router::{Routes, get, put};
 use crate::telemetry::record_elapsed_ms;
@@ -43,7 +42,6 @@ async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response,
     });
     let node = call.origin_agent_node(&api.options);
     let session = parse_session(&body, id, node, api.options.session_ttl_min)?;
-    deny_unless(call.acl.can_write_session(&session.node))?;
     api.propose_unconditional(&call, Command::SessionCreate(Box::new(session))).await?;
     json(call.pretty, &SessionCreatedJson { id: id.to_string() })
 }
@@ -54,11 +52,6 @@ async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> 
     let id = session_id_from_path(&call)?.1;
     call.require_local_datacenter(&api.options)?;
     let Some(id) = id else { return json(call.pretty, &true) };
-    if !call.acl.allows_all() {
-        let view = api.services.reader.load();
-        let unknown = || ApiError::Refused(format!("Unknown session {:?}", id.to_string()));
-        deny_unless(call.acl.can_write_session(&view.session(id).ok_or_else(unknown)?.node))?;
-    }
     api.propose_unconditional(
         &call,
         Command::SessionDestroy(SessionDestroy { id, is_expired: false }),
@@ -77,7 +70,6 @@ async fn renew_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         ReadOptions { freshness: ReadFreshness::Mode(ReadConsistency::Lease), blocking: None };
     let (view, _) = read_view(&api, options, Vec::new(), |view| view.session_revision(id)).await?;
     let session = view.session(id).ok_or_else(unknown)?;
-    deny_unless(call.acl.can_write_session(&session.node))?;
     let started = tokio::time::Instant::now();
     api.services.proposer.renew_session(&call.principal, id).await?;
     record_elapsed_ms("consul.session.renew", started);

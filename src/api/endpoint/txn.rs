@@ -4,9 +4,12 @@
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
+use lictor_state::acl::Denial;
+use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::Transaction;
 use lictor_state::catalog::operation::{TxnFailure, TxnOperation, TxnOutcome};
 use lictor_state::catalog::{Command, Reply, View};
+use lictor_state::cluster::ProposeError;
 
 use crate::Api;
 use crate::error::ApiError;
@@ -14,7 +17,6 @@ use crate::json::transaction::{
     ParsedTxnOp, TxnErrorJson, TxnQueryMetaJson, TxnResponseJson, TxnResultJson, parse_txn_ops,
 };
 use crate::read::blocking::read_view;
-use crate::request::authorize::find_denied_operations;
 use crate::request::body::read_transaction_body;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::response::{QueryMeta, acl_filter_headers, json_response_with_headers};
@@ -40,16 +42,18 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
             Err(what) => failures.push(TxnErrorJson { op_index, what }),
         }
     }
-    for (position, error) in
-        find_denied_operations(&call.acl, &api.services.reader.load(), &operations)
-    {
-        failures.extend(failure_to_json(&op_indexes, position, &error));
+    let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
+    let is_local = must_fail || operations.iter().all(TxnOperation::is_read_only);
+    if is_local || !failures.is_empty() {
+        // The transaction does not reach the leader, which would authorize it.
+        let writer = WriteAuthorizer::resolve(&*api.services.tokens, &call.principal)?;
+        let denied = writer.find_denied_operations(&api.services.reader.load(), &operations);
+        failures.extend(denials_to_json(&op_indexes, &denied));
     }
     if !failures.is_empty() {
         failures.sort_by_key(|failure| failure.op_index);
         return build_txn_response(&api, &call, Err(failures), None);
     }
-    let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     if must_fail {
         // The transaction will abort, and is evaluated only to collect its errors. Skip
         // `KvDeleteTree` operations, which cannot fail but may scan the whole store.
@@ -57,11 +61,21 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
         (op_indexes, operations) =
             indexed.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
     }
-    if must_fail || operations.iter().all(TxnOperation::is_read_only) {
+    if is_local {
         return dry_run_txn(&api, &call, options, &op_indexes, &operations).await;
     }
     let command = Command::Transact(Transaction { operations });
-    let reply = api.services.proposer.propose(&call.principal, command).await?;
+    let reply = match api.services.proposer.propose(&call.principal, command).await {
+        Err(ProposeError::Unauthorized(Denial::Operations(denied))) => {
+            return build_txn_response(
+                &api,
+                &call,
+                Err(denials_to_json(&op_indexes, &denied)),
+                None,
+            );
+        }
+        result => result?,
+    };
     match reply {
         Reply::Transacted(found) => build_txn_response(&api, &call, Ok(&found), None),
         Reply::Aborted(failed) => {
@@ -149,6 +163,13 @@ fn is_result_visible(call: &ApiCall, found: &TxnOutcome) -> bool {
 /// Converts failures to JSON, with each operation's index in the client's original list.
 fn failures_to_json(op_indexes: &[usize], failures: &[TxnFailure]) -> Vec<TxnErrorJson> {
     failures.iter().filter_map(|f| failure_to_json(op_indexes, f.index, &f.conflict)).collect()
+}
+
+fn denials_to_json(op_indexes: &[usize], denied: &[(usize, Denial)]) -> Vec<TxnErrorJson> {
+    denied
+        .iter()
+        .filter_map(|(index, denial)| failure_to_json(op_indexes, *index, denial))
+        .collect()
 }
 
 fn failure_to_json(

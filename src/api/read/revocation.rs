@@ -6,7 +6,7 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use futures_util::{Stream, StreamExt as _, stream};
 use lictor_base::model::principal::Principal;
-use lictor_state::acl::{Authorizer, TokenResolution, TokenWatch};
+use lictor_state::acl::{Authorizer, Denial, TokenResolution, TokenWatch};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -75,7 +75,7 @@ pub(crate) fn while_allowed<S: Stream<Item: Send> + Send + 'static>(
         let item = tokio::select! {
             biased;
             item = items.next() => item,
-            _ = token.wait_until(is_denied) => return Err(ApiError::Denied),
+            _ = token.wait_until(is_denied) => return Err(Denial::Undisclosed.into()),
         };
         let Some(item) = item else { return Ok(None) };
         let acl = token.resolve().await?;

@@ -1,6 +1,9 @@
 //! Provides the ACL checks that handlers use to deny requests and filter results.
 //!
-//! Writes and single-item reads fail with 403 (`or_deny`, `deny_unless`). Lists omit items that the
+//! The leader authorizes commands, and the agent task its local changes. Handlers check reads and the
+//! remaining actions.
+//!
+//! Actions and single-item reads fail with 403 (`or_deny`, `deny_unless`). Lists omit items that the
 //! caller may not see (`can_see_*`), as if they did not exist. A response header reports the
 //! omission to callers that have a token.
 
@@ -9,6 +12,7 @@ use std::sync::atomic::Ordering;
 use lictor_base::model::check::Check;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_state::acl::Denial;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::catalog::Instance;
 
@@ -18,23 +22,18 @@ use crate::request::call::ApiCall;
 /// Converts the boolean result of an ACL check into a `Result`.
 pub(crate) trait PermissionExt {
     /// Returns a 403 error if the ACL check was false, e.g.
-    /// `call.acl.can_write_key(&key).or_deny("key:write",
+    /// `call.acl.can_read_key(&key).or_deny("key:read",
     /// &key)?`. The message contains `permission` and the resource's `name`, so pass only a name
     /// that the caller already knows, or `""` for a resource without one.
     ///
     /// # Errors
-    /// Returns `ApiError::MissingPermission` if `self` is false.
+    /// Returns [`ApiError::Denied`] if `self` is false.
     fn or_deny(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), ApiError>;
 }
 
 impl PermissionExt for bool {
     fn or_deny(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), ApiError> {
-        if self {
-            return Ok(());
-        }
-        let name = String::from_utf8_lossy(name.as_ref());
-        let on = if name.is_empty() { String::new() } else { format!(" on {name:?}") };
-        Err(ApiError::MissingPermission { permission, on })
+        Ok(Denial::require(self, permission, name)?)
     }
 }
 
@@ -43,7 +42,7 @@ impl PermissionExt for bool {
 /// # Errors
 /// Returns [`ApiError::Denied`] if `is_allowed` is false.
 pub(crate) fn deny_unless(is_allowed: bool) -> Result<(), ApiError> {
-    if is_allowed { Ok(()) } else { Err(ApiError::Denied) }
+    Ok(Denial::unless(is_allowed)?)
 }
 
 impl ApiCall {
@@ -90,15 +89,6 @@ impl ApiCall {
             None => self.acl.can_write_acl(),
         };
         self.record_if_hidden_by_acl(is_allowed)
-    }
-
-    /// Checks that the caller may modify a prepared query.
-    ///
-    /// # Errors
-    /// Returns [`ApiError::Denied`] if the permission is missing.
-    pub(crate) fn authorize_query_write(&self, query: &PreparedQuery) -> Result<(), ApiError> {
-        // As in Consul, knowing the ID of an unnamed query is enough to modify it.
-        deny_unless(query.name_for_acl_rules().is_none_or(|name| self.acl.can_write_query(name)))
     }
 
     /// Returns whether the caller may read the check's node and its service, if it has one.

@@ -14,12 +14,8 @@ pub(crate) mod unread_body;
 
 pub(crate) mod guard;
 
-pub(crate) mod authorize;
-
 pub(crate) mod cross_site;
 
 pub(crate) mod selection;
 
 pub mod filter;
-
-mod machine;

@@ -49,6 +49,8 @@ async fn server_with_secrets() -> TestApi {
         let output = send_and_render(&server, line, Some("master")).await;
         assert!(output.starts_with("200\n"), "{line}: {output}");
     }
+    // The server proposes the bootstrap on its own authority.
+    server.principals.lock().unwrap().clear();
     server
 }
 

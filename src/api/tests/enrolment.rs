@@ -36,7 +36,7 @@ async fn enrolled_cluster() -> TestApi {
 }
 
 async fn apply(server: &TestApi, command: Command) {
-    let reply = server.proposer.propose(&Principal::from_secret(None), command).await.unwrap();
+    let reply = server.proposer.propose(&Principal::Agent, command).await.unwrap();
     assert!(reply.into_result().unwrap());
 }
 

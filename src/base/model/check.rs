@@ -258,6 +258,16 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// ID prefix of the check that marks a service as in maintenance.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
+/// Returns whether a check of `service` uses an ID that belongs to the node: `serfHealth`, or the
+/// maintenance check of the node or of another service.
+#[must_use]
+pub fn is_reserved_check_id(id: &CheckId, service: &ServiceId) -> bool {
+    let id = id.folded();
+    id.eq_ignore_ascii_case(SERF_HEALTH)
+        || id == NODE_MAINTENANCE
+        || id.strip_prefix(SERVICE_MAINTENANCE_PREFIX).is_some_and(|it| it != service.folded())
+}
+
 /// Returns the maintenance reason from a check's notes, or `None` if no reason was given.
 #[must_use]
 pub fn maintenance_reason(notes: &str) -> Option<&str> {

@@ -6,20 +6,29 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 /// The originator of a read or write.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// The type cannot be deserialized, because `Agent` and `Dns` have permissions without a token. A
+/// request yields a principal only through [`Principal::from_secret`] or [`RemotePrincipal`].
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
-    /// The agent itself, for example when it registers its services or, as the leader, expires
-    /// sessions.
+    /// The agent itself, for example when it registers its node or, as the leader, expires
+    /// sessions. A server needs no token for this; a client agent uses its agent token.
     Agent,
-    /// The local agent, registering a service or check whose definition has no ACL token. The
-    /// agent's default token is used.
-    Services,
     /// A client that presented a token.
     Token(TokenSecret),
     /// A client without a token. The agent's default token applies.
     Anonymous,
     /// The agent's DNS server, which reads the catalog with the ACL token configured for DNS.
     Dns,
+}
+
+/// A principal as another agent sends it: a token, or none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RemotePrincipal {
+    Token(TokenSecret),
+    /// The aliases are the internal principals that agents before version 0.8.0 send.
+    #[serde(alias = "Agent", alias = "Services", alias = "Dns")]
+    Anonymous,
 }
 
 /// The secret of an ACL token (Consul's `SecretID`). `Debug` redacts it, since the secret alone
@@ -55,7 +64,25 @@ impl Principal {
     pub fn secret(&self) -> Option<&str> {
         match self {
             Self::Token(TokenSecret(secret)) => Some(secret),
-            Self::Agent | Self::Services | Self::Anonymous | Self::Dns => None,
+            Self::Agent | Self::Anonymous | Self::Dns => None,
+        }
+    }
+}
+
+impl From<&Principal> for RemotePrincipal {
+    fn from(principal: &Principal) -> Self {
+        match principal {
+            Principal::Token(secret) => Self::Token(secret.clone()),
+            Principal::Agent | Principal::Anonymous | Principal::Dns => Self::Anonymous,
+        }
+    }
+}
+
+impl From<&RemotePrincipal> for Principal {
+    fn from(principal: &RemotePrincipal) -> Self {
+        match principal {
+            RemotePrincipal::Token(secret) => Self::from_secret(Some(secret.as_str())),
+            RemotePrincipal::Anonymous => Self::Anonymous,
         }
     }
 }

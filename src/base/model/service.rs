@@ -19,6 +19,12 @@ use crate::model::number::{Priority, Revision, Weights};
 /// look for it.
 pub const CONSUL_SERVICE: &str = "consul";
 
+/// Returns whether `id` is the service ID that lictor uses itself, which belongs to the node.
+#[must_use]
+pub fn is_reserved_service_id(id: &ServiceId) -> bool {
+    id.folded() == CONSUL_SERVICE
+}
+
 /// A service metadata key that the leader sets on each server's `consul` service. It distinguishes
 /// that service from one that an agent registers with the same ID.
 const SERVER_META_KEY: &str = "raft_version";

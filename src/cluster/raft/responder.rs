@@ -1,6 +1,10 @@
 //! Delivers a command's result to its proposer.
 
+use std::sync::Arc;
+
+use lictor_state::catalog::Catalog;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio_util::sync::DropGuard;
 
 use crate::raft::types::TypeConfig;
 
@@ -11,6 +15,16 @@ pub(in crate::raft) struct CommandResponder<T> {
     /// One permit per byte of the command, from the semaphore that limits the total size of
     /// uncommitted commands.
     permit: OwnedSemaphorePermit,
+    unapplied: UnappliedCommand,
+}
+
+/// What the leader's write gate tracks about a command until openraft has applied or discarded it.
+#[derive(Default)]
+pub(in crate::raft) struct UnappliedCommand {
+    /// The catalog after the command. The gate has only a weak reference.
+    pub(in crate::raft) _predicted: Option<Arc<Catalog>>,
+    /// Wakes the gate when it is dropped.
+    pub(in crate::raft) _applied: Option<DropGuard>,
 }
 
 /// Receives a command's result together with its in-flight permit.
@@ -19,7 +33,11 @@ pub(in crate::raft) type ResponseReceiver<T> = oneshot::Receiver<(T, OwnedSemaph
 impl<T> CommandResponder<T> {
     pub(in crate::raft) fn new(permit: OwnedSemaphorePermit) -> (Self, ResponseReceiver<T>) {
         let (sender, response) = oneshot::channel();
-        (Self { sender, permit }, response)
+        (Self { sender, permit, unapplied: UnappliedCommand::default() }, response)
+    }
+
+    pub(in crate::raft) fn with_unapplied_command(self, unapplied: UnappliedCommand) -> Self {
+        Self { unapplied, ..self }
     }
 }
 
@@ -27,6 +45,7 @@ impl<T: Send + 'static> openraft::raft::responder::Responder<TypeConfig, T>
     for CommandResponder<T>
 {
     fn on_complete(self, result: T) {
+        drop(self.unapplied);
         // If the proposer was cancelled, the send fails and releases the permit.
         let _ = self.sender.send((result, self.permit));
     }

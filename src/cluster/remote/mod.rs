@@ -45,9 +45,7 @@ pub use self::cache::{CatalogCache, CatalogCacheOptions, RemoteQueryError, Subsc
 pub use self::excerpts::ExcerptStore;
 pub use self::message::{decode_message, encode_message};
 pub use self::prefetch::{PrefetchScope, PrefetchState};
-pub use self::proposer::{
-    ClientRequest, RemoteProposer, decode_client_request, handle_client_request,
-};
+pub use self::proposer::{RemoteProposer, handle_client_request};
 pub use self::replication::{ReplicationClient, ReplicationRequest};
 pub use self::resolve::{CrossDcQuery, ResolveRequest};
 pub use self::route::ServerRoute;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
-use lictor_base::model::principal::Principal;
+use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::session::SessionId;
 use lictor_state::catalog::{Command, ExcerptKey, Reply};
 use lictor_state::cluster::{
@@ -38,8 +38,8 @@ pub struct RemoteProposer {
 
 /// The body of an [`RpcMethod::ClientRequest`] call.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct ClientRequest {
-    pub principal: Principal,
+struct ClientRequest {
+    principal: RemotePrincipal,
     #[serde(rename = "order")]
     kind: ClientRequestKind,
 }
@@ -92,7 +92,7 @@ impl RemoteProposer {
         principal: &Principal,
         kind: ClientRequestKind,
     ) -> Result<ClientResponse, ProposeError> {
-        let principal = (self.map_principal)(principal);
+        let principal = RemotePrincipal::from(&(self.map_principal)(principal));
         let is_idempotent = matches!(kind, ClientRequestKind::Renew(_));
         let body = encode_message(&ClientRequest { principal, kind });
         let deadline = Instant::now() + self.hold_timeout;
@@ -223,40 +223,25 @@ impl Proposer for RemoteProposer {
     }
 }
 
-/// Decodes the body of an [`RpcMethod::ClientRequest`] call.
-///
-/// A request without a token is anonymous, whichever principal it claims. The agent's own
-/// principals bypass ACLs, which is only safe for requests from within this process.
+/// Executes a client agent's [`RpcMethod::ClientRequest`] on a server.
 ///
 /// # Errors
 /// Returns `RpcError::Refused` if the body is malformed.
-pub fn decode_client_request(body: &[u8]) -> Result<ClientRequest, RpcError> {
-    let ClientRequest { principal, kind } = decode_message(body)?;
-    Ok(ClientRequest { principal: Principal::from_secret(principal.secret()), kind })
-}
-
-/// Executes a client agent's [`RpcMethod::ClientRequest`] on a server, if `authorize` allows it.
 pub async fn handle_client_request(
     proposer: &dyn Proposer,
     reader: &ViewReader,
-    ClientRequest { principal, kind }: ClientRequest,
-    authorize: impl Fn(&Principal, Option<&Command>) -> bool + Send,
-) -> Bytes {
-    let is_allowed = match &kind {
-        ClientRequestKind::Write(command) => authorize(&principal, Some(command)),
-        ClientRequestKind::Renew(_) | ClientRequestKind::ChangePeers(_) => {
-            authorize(&principal, None)
-        }
-    };
-    if !is_allowed {
-        metrics::counter!("consul.rpc.request_error").increment(1);
-        return encode_message(&Err::<ClientResponse, _>(ProposeError::Denied));
-    }
+    body: &[u8],
+) -> Result<Bytes, RpcError> {
+    let ClientRequest { principal, kind } = decode_message(body)?;
+    let principal = Principal::from(&principal);
     let result = match kind {
         ClientRequestKind::Write(command) if *command == Command::Unknown => {
             Err(ProposeError::Peers(
                 "the server is older than this agent, and does not support this write".to_owned(),
             ))
+        }
+        ClientRequestKind::Write(command) if !is_proposed_by_client_agents(&command) => {
+            Err(ProposeError::Denied)
         }
         ClientRequestKind::Write(command) => proposer.propose(&principal, *command).await.map(Some),
         ClientRequestKind::Renew(session) => {
@@ -272,7 +257,32 @@ pub async fn handle_client_request(
     // The write has already been applied to this server's catalog, so the current revision includes
     // it.
     let revision = reader.load().revision();
-    encode_message(&result.map(|reply| ClientResponse { reply, revision }))
+    let result = result.map_err(|error| match error {
+        ProposeError::Unauthorized(_) => ProposeError::Denied,
+        other => other,
+    });
+    Ok(encode_message(&result.map(|reply| ClientResponse { reply, revision })))
+}
+
+/// Returns whether a server accepts this command from a client agent. The others come from HTTP
+/// handlers, which run on servers and validate them. This applies even without ACLs: a client agent
+/// could otherwise replace the cluster CA and issue itself a server certificate.
+fn is_proposed_by_client_agents(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Register(_)
+            | Command::Welcome(_)
+            | Command::Deregister(_)
+            | Command::KvSet(_)
+            | Command::KvAcquire(_)
+            | Command::KvRelease(_)
+            | Command::KvDelete(_)
+            | Command::KvDeleteTree(_)
+            | Command::UpdateCoordinate(_)
+            | Command::SessionCreate(_)
+            | Command::SessionDestroy(_)
+            | Command::Transact(_)
+    )
 }
 
 /// Timeout for a write. It covers the time that a server may spend forwarding the write to the
@@ -281,20 +291,37 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
+    use lictor_state::catalog::command::{JoinTokenRevoke, MachineRemove};
+    use lictor_state::catalog::fixture::enrolment::{authority, enrolment, join_token};
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn caller_cannot_claim_a_principal_that_bypasses_acls() {
         let token = Principal::from_secret(Some("secret"));
         for (claimed, expected) in [
-            (Principal::Agent, Principal::Anonymous),
-            (Principal::Services, Principal::Anonymous),
-            (Principal::Dns, Principal::Anonymous),
-            (token.clone(), token),
+            (json!("Agent"), Principal::Anonymous),
+            (json!("Services"), Principal::Anonymous),
+            (json!("Dns"), Principal::Anonymous),
+            (json!({ "Token": "secret" }), token),
         ] {
-            let kind = ClientRequestKind::ChangePeers(PeerChange::Lead(None));
-            let body = encode_message(&ClientRequest { principal: claimed, kind });
-            assert_eq!(decode_client_request(&body).unwrap().principal, expected);
+            let decoded: RemotePrincipal = decode_message(&encode_message(&claimed)).unwrap();
+            assert_eq!(Principal::from(&decoded), expected);
+        }
+    }
+
+    #[test]
+    fn client_agents_cannot_send_pki_commands() {
+        let (token, founder) = (join_token("new", 1), enrolment("s1", None));
+        for command in [
+            Command::AuthoritySet(Box::new(authority(1))),
+            Command::JoinTokenRevoke(JoinTokenRevoke { secret_hash: token.secret_hash }),
+            Command::JoinTokenCreate(Box::new(token)),
+            Command::MachineRemove(MachineRemove { node: founder.node.clone() }),
+            Command::Enrol(Box::new(founder)),
+        ] {
+            assert!(!is_proposed_by_client_agents(&command));
         }
     }
 }

@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
-use lictor_base::model::principal::Principal;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind};
-use lictor_state::catalog::Command;
 use lictor_state::cluster::{
     Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
 };
@@ -97,18 +95,6 @@ impl ServerRpcHandler {
         };
         Err(RpcError::Refused(reason.to_owned()))
     }
-
-    /// Returns whether `principal` may propose `command`. Requests without a command require
-    /// `operator` write access.
-    fn is_request_allowed(&self, principal: &Principal, command: Option<&Command>) -> bool {
-        let Ok(acl) = self.dns.token.tokens().authorizer(principal) else { return false };
-        match command {
-            Some(command) => {
-                lictor_api::is_command_allowed(&acl, &self.reader.load(), principal, command)
-            }
-            None => acl.can_write_operator(),
-        }
-    }
 }
 
 impl RpcHandler for ServerRpcHandler {
@@ -147,28 +133,9 @@ impl ServerRpcHandler {
                     || RpcError::Refused("this server has no `primary_datacenter`".to_owned());
                 primary.unwrap_or_else(|| Err(no_primary()))
             }),
-            RpcMethod::ClientRequest => {
-                let authorize = |principal: &Principal, command: Option<&Command>| {
-                    self.is_request_allowed(principal, command)
-                };
-                Box::pin(async move {
-                    let client_request = remote::decode_client_request(&body)?;
-                    if let Some(lookup) =
-                        self.dns.token.tokens().fetch_token(&client_request.principal)
-                    {
-                        // This only loads the token into the cache. A failure can be ignored,
-                        // because `authorize` checks the token afterwards.
-                        let _ = lookup.await;
-                    }
-                    Ok(remote::handle_client_request(
-                        &self.raft,
-                        &self.reader,
-                        client_request,
-                        authorize,
-                    )
-                    .await)
-                })
-            }
+            RpcMethod::ClientRequest => Box::pin(async move {
+                remote::handle_client_request(&self.raft, &self.reader, &body).await
+            }),
             RpcMethod::Resolve => {
                 Box::pin(async move { self.dns.answer_forwarded_query(&body).await })
             }

@@ -64,15 +64,12 @@ impl ClusterDiagnostics {
     }
 
     /// Returns the missing ACL rules known to this server, for an API request that another agent
-    /// received. `principal` needs ACL read access.
+    /// received. `client` needs ACL read access.
     pub(super) async fn serve_missing_rules(
         &self,
         tokens: &dyn TokenResolver,
-        principal: &Principal,
+        client: Principal,
     ) -> Result<Vec<MissingRule>, RpcError> {
-        // Rebuild the principal from its token secret, so that an RPC caller cannot claim to be
-        // `Principal::Agent`, which bypasses ACLs.
-        let client = Principal::from_secret(principal.secret());
         if let Some(lookup) = tokens.fetch_token(&client) {
             // This only loads the token into the cache. A failure can be ignored, because the token
             // is checked below.
@@ -91,8 +88,9 @@ impl ClusterDiagnostics {
         local_node: &NodeName,
         client: Principal,
     ) -> (Vec<MissingRule>, Vec<NodeName>) {
-        let (lists, unreachable) =
-            self.query_all_servers(local_node, &DiagnosticsRequest::MissingRules(client)).await;
+        let (lists, unreachable) = self
+            .query_all_servers(local_node, &DiagnosticsRequest::MissingRules((&client).into()))
+            .await;
         let all = MissingRules::default();
         lists
             .into_iter()

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::principal::Principal;
+use lictor_base::model::principal::RemotePrincipal;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_state::acl::{MissingRule, MissingRules, TokenResolver};
@@ -34,7 +34,7 @@ pub(in crate::server) struct ClusterDiagnostics {
     /// check cannot evict them.
     member_history: ChangeHistory,
     /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
-    pub(in crate::server) local_missing: MissingRules,
+    local_missing: MissingRules,
     /// Missing ACL rules that client agents have reported to this server.
     reported_missing: MissingRules,
     reader: ViewReader,
@@ -50,7 +50,7 @@ enum DiagnosticsRequest {
     /// agent checks the token of its own API client.
     History,
     /// Requests the missing ACL rules. The principal needs ACL read access.
-    MissingRules(Principal),
+    MissingRules(RemotePrincipal),
     /// Reports a client agent's missing ACL rules, with the counts since its last report.
     Report(Vec<MissingRule>),
 }
@@ -59,12 +59,13 @@ impl ClusterDiagnostics {
     pub(in crate::server) fn new(
         reader: &ViewReader,
         proposer: Arc<dyn Proposer>,
+        local_missing: MissingRules,
         endpoint: &RpcEndpoint,
     ) -> Arc<Self> {
         Arc::new(Self {
             started: clock::now(),
             member_history: ChangeHistory::default(),
-            local_missing: MissingRules::default(),
+            local_missing,
             reported_missing: MissingRules::default(),
             reader: reader.clone(),
             proposer,
@@ -81,7 +82,7 @@ impl ClusterDiagnostics {
         match decode_message(body)? {
             DiagnosticsRequest::History => Ok(encode_message(&self.local_history())),
             DiagnosticsRequest::MissingRules(principal) => {
-                Ok(encode_message(&self.serve_missing_rules(tokens, &principal).await?))
+                Ok(encode_message(&self.serve_missing_rules(tokens, (&principal).into()).await?))
             }
             DiagnosticsRequest::Report(rules) => {
                 self.record_rules_from_client_agent(rules);

@@ -28,15 +28,14 @@ use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
 use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
-    AccessLevel, AgentTokenKind, Authorizer, DefaultPolicy, NamedResource, RuleSet, RuleSettings,
-    TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
+    AccessLevel, AgentTokenKind, Authorizer, DefaultPolicy, MissingRules, NamedResource, RuleSet,
+    RuleSettings, TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
 };
 use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::publish::ViewReader;
 use metrics::{Counter, Histogram};
 use tokio::time::Instant;
 
-use crate::server::catalog_access::CatalogAccess;
 use crate::server::clock;
 pub(in crate::server) use crate::server::tokens::secondary::SecondaryTokenResolver;
 pub(in crate::server) use crate::server::tokens::store::AgentTokenStore;
@@ -79,16 +78,14 @@ impl CatalogTokenResolver {
         node: &NodeName,
         reader: ViewReader,
         cache: Option<CatalogCache>,
-        catalog: &CatalogAccess,
+        agent_tokens: &AgentTokenStore,
+        missing_rules: &MissingRules,
     ) -> Self {
         let rules = RuleSettings {
             datacenter: config.datacenter.clone(),
             default: config.acl.default_policy,
             enable_key_list_policy: config.acl.enable_key_list_policy,
-            missing_rules: config
-                .settings
-                .log_missing_rules
-                .then(|| catalog.diagnostics.local_missing.clone()),
+            missing_rules: config.settings.log_missing_rules.then(|| missing_rules.clone()),
         };
         let recovery = RuleSet::new(DefaultPolicy::Deny)
             .with_exact_rule(NamedResource::Agent, node.folded(), AccessLevel::Write)
@@ -98,7 +95,7 @@ impl CatalogTokenResolver {
             catalog_cache: cache,
             config: config.acl.clone(),
             rules,
-            agent_tokens: catalog.tokens.clone(),
+            agent_tokens: agent_tokens.clone(),
             data_dir: config.data_dir.clone(),
             recovery: Authorizer::from_rules(recovery),
             authorizers: Mutex::default(),
@@ -265,7 +262,7 @@ impl TokenResolver for CatalogTokenResolver {
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
         let agent_tokens = self.agent_tokens.load();
         let secret = match principal {
-            Principal::Agent | Principal::Services => return None,
+            Principal::Agent => return None,
             Principal::Dns if self.config.dns_reads_all => return None,
             Principal::Token(secret) => Some(secret),
             Principal::Anonymous => agent_tokens.default.as_ref(),

@@ -55,21 +55,18 @@ impl AgentTokenStore {
         }
     }
 
-    /// Returns the identity under which this agent sends a write to a server. With ACLs enabled,
-    /// the agent's own writes use the `agent` token or else the `default` token, and its service
-    /// registrations use them in the opposite order, as in Consul. Other principals are returned
-    /// unchanged.
+    /// Returns the identity under which this client agent sends a write to a server. As in Consul,
+    /// its own writes use the `agent` token, or else the `default` token.
     pub(in crate::server) fn principal_with_agent_token(&self, principal: &Principal) -> Principal {
+        if !self.0.is_acl_enabled {
+            return Principal::Anonymous;
+        }
         let tokens = self.load();
-        let (first, second) = match principal {
-            _ if !self.0.is_acl_enabled => return Principal::Agent,
-            Principal::Agent => (&tokens.agent, &tokens.default),
-            Principal::Services => (&tokens.default, &tokens.agent),
-            Principal::Token(_) | Principal::Anonymous | Principal::Dns => {
-                return principal.clone();
-            }
+        let secret = match principal {
+            Principal::Agent => tokens.agent.as_ref().or(tokens.default.as_ref()),
+            Principal::Anonymous | Principal::Dns => tokens.default.as_ref(),
+            Principal::Token(secret) => Some(secret),
         };
-        let secret = first.as_ref().or(second.as_ref());
         Principal::from_secret(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
     }
 

@@ -15,6 +15,8 @@ pub mod auth_method;
 
 mod bind_name;
 
+mod denial;
+
 mod rule_set;
 
 mod rules;
@@ -42,6 +44,7 @@ use std::sync::{Arc, LazyLock};
 use lictor_base::model::name::{NodeName, ServiceName};
 
 pub use self::bind_name::BindNameTemplate;
+pub use self::denial::Denial;
 pub use self::dns_permissions::{CatalogRules, DnsPermissions};
 pub use self::grants::{RuleSettings, TokenGrants};
 pub use self::hcl_string::quote_hcl_string;
@@ -116,6 +119,18 @@ impl Authorizer {
     #[must_use]
     pub fn reuse_previous_if_equal(self, previous: &Self) -> Self {
         if self.has_same_rules(previous) { previous.clone() } else { self }
+    }
+
+    /// Returns the same permissions without `log_missing_rules`, for an access that is also checked
+    /// elsewhere.
+    #[must_use]
+    pub fn without_missing_rule_log(self) -> Self {
+        match &self.0 {
+            AuthorizerKind::Rules(rules) => {
+                rules.without_missing_rule_log().map_or(self, Self::from_rules)
+            }
+            AuthorizerKind::AllowAll => self,
+        }
     }
 
     /// Returns whether this authorizer never denies or filters anything.

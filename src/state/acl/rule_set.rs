@@ -269,6 +269,11 @@ impl RuleSet {
         Self { missing_rules: Some((missing.clone(), accessor)), ..self }
     }
 
+    /// Returns a copy that records no missing rules, or `None` if this rule set records none either.
+    pub(in crate::acl) fn without_missing_rule_log(&self) -> Option<Self> {
+        self.missing_rules.is_some().then(|| Self { missing_rules: None, ..self.clone() })
+    }
+
     /// Checks permission to list the keys under a prefix. The caller must still check read access
     /// to each key.
     pub(in crate::acl) fn allows_listing_keys(&self, prefix: &[u8]) -> bool {

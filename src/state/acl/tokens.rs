@@ -5,6 +5,7 @@ use std::pin::Pin;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::uuid_text::UuidText;
+use serde::{Deserialize, Serialize};
 
 use crate::acl::Authorizer;
 
@@ -114,7 +115,7 @@ impl AgentTokenKind {
 }
 
 /// The error for a secret that cannot be resolved. Clients search for these exact messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TokenError {
     /// No token has this secret.
     #[error("ACL not found")]

@@ -56,10 +56,8 @@ impl Command {
         if has_check_history { level.max(CommandLevel::SELECTION) } else { level }
     }
 
-    /// Returns whether the command changes the cluster CA, join tokens or machines. Only servers
-    /// may propose such a command.
-    #[must_use]
-    pub fn is_pki_command(&self) -> bool {
+    /// Returns whether the command changes the cluster CA, join tokens or machines.
+    pub(in crate::catalog) fn is_pki_command(&self) -> bool {
         matches!(
             self,
             Self::AuthoritySet(_)

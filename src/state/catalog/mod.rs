@@ -30,6 +30,8 @@ pub mod reply;
 
 pub mod apply;
 
+pub mod authorize;
+
 pub mod lookup;
 
 pub mod row;

@@ -8,6 +8,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::Denial;
 use crate::catalog::{Command, Reply};
 use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
 
@@ -18,9 +19,8 @@ pub type ProposeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ProposeErr
 /// An agent's interface for writing to the replicated catalog and for waiting until its local view
 /// is fresh enough for a read.
 ///
-/// Each write carries its caller (`Principal`), so that a server that receives it over RPC can
-/// check its ACL token. A write that originates on the server itself is not checked again, because
-/// the API handler has already authorized it.
+/// Each write carries its caller. The leader authorizes it with
+/// [`WriteAuthorizer`](crate::catalog::authorize::WriteAuthorizer), whichever agent proposed it.
 pub trait Proposer: Send + Sync + 'static {
     /// Replicates and applies a command. On success, the write is durable and visible in the local
     /// view.
@@ -100,6 +100,10 @@ pub enum ProposeError {
         bytes_max: usize,
     },
     /// The token does not allow the request.
+    #[error(transparent)]
+    Unauthorized(#[from] Denial),
+    /// `Unauthorized` without its reason. Servers send this to client agents, because those before
+    /// version 0.8.0 cannot decode the other.
     #[error("Permission denied")]
     Denied,
     /// The servers refused the request, for example because a Raft membership change is not

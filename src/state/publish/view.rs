@@ -38,6 +38,12 @@ pub struct ViewPublisher {
 }
 
 impl ViewPublisher {
+    /// Returns the view that readers currently see.
+    #[must_use]
+    pub fn load(&self) -> Guard<Arc<View>> {
+        self.shared.current.load()
+    }
+
     /// Makes `view` the catalog that readers see, then wakes the blocking queries that watch any of
     /// `topics`.
     pub fn publish_and_wake_topics<'a>(

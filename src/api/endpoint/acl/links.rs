@@ -13,7 +13,6 @@ use uuid::Uuid;
 use crate::Api;
 use crate::error::ApiError;
 use crate::json::acl::input::AclLinkInput;
-use crate::request::call::ApiCall;
 
 pub(super) fn generate_uuid() -> Result<UuidText, ApiError> {
     UuidText::new(&Uuid::new_v4().to_string())
@@ -66,13 +65,12 @@ pub(super) fn find_policy_by_name(view: &View, name: &str) -> Option<Arc<AclPoli
 /// before storing a token or role, because the catalog drops links to policies that it lacks.
 pub(super) async fn store_linked_builtin_policy(
     api: &Api,
-    call: &ApiCall,
     links: &[UuidText],
 ) -> Result<(), ApiError> {
     let unstored = api.services.reader.load().unstored_read_only_policy();
     let Some(policy) = unstored.filter(|it| links.contains(&it.id)) else { return Ok(()) };
-    let command = Command::AclPolicySet(Box::new(AclPolicy::clone(&policy)));
-    api.propose_unconditional(call, command).await
+    // A login has no token, and storing the policy grants nothing.
+    api.propose_as_server(Command::AclPolicySet(Box::new(AclPolicy::clone(&policy)))).await
 }
 
 /// Resolves policy links (by ID or name) to policy IDs, without duplicates.

@@ -137,10 +137,10 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         method: Some(method.name.clone()),
         ..AclToken::new(generate_uuid()?, TokenSecret::new(generate_uuid()?.as_str()))
     };
-    store_linked_builtin_policy(&api, &call, &token.policies).await?;
+    store_linked_builtin_policy(&api, &token.policies).await?;
     let accessor = token.accessor.clone();
     let login = AclLogin { token, method: method.modify_revision };
-    api.propose_unconditional(&call, Command::AclLogin(Box::new(login))).await?;
+    api.propose_as_server(Command::AclLogin(Box::new(login))).await?;
     stored_token_response(&api, &call, &accessor, SecretVisibility::Visible)
 }
 

@@ -112,7 +112,7 @@ async fn store_role(
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    store_linked_builtin_policy(api, call, &role.policies).await?;
+    store_linked_builtin_policy(api, &role.policies).await?;
     api.propose_unconditional(call, Command::AclRoleSet(Box::new(role))).await?;
     let view = api.services.reader.load_full();
     let stored = view.acl_role(&id).ok_or(TokenError::Unknown)?;

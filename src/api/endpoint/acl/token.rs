@@ -66,7 +66,7 @@ pub(super) async fn bootstrap_acl(
     };
     let accessor = token.accessor.clone();
     let command = AclBootstrap { token, after: last_bootstrap };
-    api.propose_unconditional(&call, Command::AclBootstrap(Box::new(command))).await?;
+    api.propose_as_server(Command::AclBootstrap(Box::new(command))).await?;
     stored_token_response(&api, &call, &accessor, SecretVisibility::Bootstrap)
 }
 
@@ -402,7 +402,7 @@ async fn store_token(
         ..token
     };
     drop(view);
-    store_linked_builtin_policy(api, call, &token.policies).await?;
+    store_linked_builtin_policy(api, &token.policies).await?;
     let accessor = token.accessor.clone();
     api.propose_unconditional(call, Command::AclTokenSet(Box::new(token))).await?;
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)

@@ -13,7 +13,6 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::object::{JsonObject, parse_json};
-use crate::request::authorize::{authorize_check_change, authorize_check_registration};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
@@ -48,12 +47,10 @@ pub(crate) async fn register_check(
     let body = read_json_body_bytes(body).await?;
     let decoded = lictor_config::check_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
-    let node = &api.options.node;
-    authorize_check_registration(&call.acl, &api.services.agent.local(), node, &definition)?;
     if api.services.tokens.is_acl_enabled() {
         definition.set_default_alias_token(call.principal.secret().unwrap_or_default());
     }
-    api.services.agent.register_check(definition).await?;
+    api.services.agent.on_behalf_of(&call.acl).register_check(definition).await?;
     Ok(empty_ok_response())
 }
 
@@ -64,8 +61,7 @@ pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response
         return Err(ApiError::Refused("CheckID missing".to_owned()));
     }
     let Ok(id) = CheckId::new(&text) else { return Ok(empty_ok_response()) };
-    authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &id)?;
-    match api.services.agent.deregister_check(&id).await {
+    match api.services.agent.on_behalf_of(&call.acl).deregister_check(&id).await {
         Ok(()) | Err(AgentError::UnknownCheck(_)) => Ok(empty_ok_response()),
         Err(error) => Err(ApiError::Agent(error)),
     }
@@ -121,8 +117,13 @@ async fn set_ttl_status(
     // check.
     let no_ttl = || ApiError::Agent(AgentError::NotTtl(id.to_owned()));
     let parsed = CheckId::new(id).map_err(|_| no_ttl())?;
-    authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;
-    match api.services.agent.update_ttl(&parsed, status, output.to_owned()).await {
+    match api
+        .services
+        .agent
+        .on_behalf_of(&call.acl)
+        .update_ttl(&parsed, status, output.to_owned())
+        .await
+    {
         Ok(()) => Ok(empty_ok_response()),
         Err(AgentError::UnknownCheck(_)) => Err(no_ttl()),
         Err(error) => Err(ApiError::Agent(error)),

@@ -131,8 +131,7 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// Enables or disables maintenance mode, which excludes the whole node from service discovery.
 async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let reason = maintenance_reason_if_enabling(&call)?;
-    call.acl.can_write_node(&api.options.node).or_deny("node:write", api.options.node.as_str())?;
-    api.services.agent.set_node_maintenance(reason).await?;
+    api.services.agent.on_behalf_of(&call.acl).set_node_maintenance(reason).await?;
     Ok(empty_ok_response())
 }
 

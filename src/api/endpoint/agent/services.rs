@@ -12,7 +12,6 @@ use crate::endpoint::agent::maintenance_reason_if_enabling;
 use crate::error::ApiError;
 use crate::json::service::AgentServiceJson;
 use crate::read::blocking::wait_for_change;
-use crate::request::authorize::{authorize_service_change, authorize_service_registration};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
@@ -97,12 +96,6 @@ pub(crate) async fn register_service(
     let decoded = lictor_config::service_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let replace_checks = call.bool_param("replace-existing-checks")?;
-    authorize_service_registration(
-        &call.acl,
-        &api.services.agent.local(),
-        &api.options.node,
-        &definition,
-    )?;
     if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
         // The definition has no token, so the agent will use the caller's token to sync this
         // service to the catalog. The same permission is needed for both registrations.
@@ -111,7 +104,7 @@ pub(crate) async fn register_service(
     for check in &mut definition.checks {
         check.set_default_alias_token(&definition.token);
     }
-    api.services.agent.register_service(definition, replace_checks).await?;
+    api.services.agent.on_behalf_of(&call.acl).register_service(definition, replace_checks).await?;
     Ok(empty_ok_response())
 }
 
@@ -122,8 +115,7 @@ pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Respon
         return Err(ApiError::Refused("ServiceID missing".to_owned()));
     }
     let Ok(id) = ServiceId::new(&text) else { return Ok(empty_ok_response()) };
-    authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;
-    match api.services.agent.deregister_service(&id).await {
+    match api.services.agent.on_behalf_of(&call.acl).deregister_service(&id).await {
         Ok(()) | Err(AgentError::UnknownService(_)) => Ok(empty_ok_response()),
         Err(error) => Err(ApiError::Agent(error)),
     }
@@ -135,8 +127,7 @@ pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<R
     let reason = maintenance_reason_if_enabling(&call)?;
     let unknown = |_| ApiError::Agent(AgentError::UnknownService(text.clone()));
     let id = ServiceId::new(&text).map_err(unknown)?;
-    authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;
-    api.services.agent.set_service_maintenance(&id, reason).await?;
+    api.services.agent.on_behalf_of(&call.acl).set_service_maintenance(&id, reason).await?;
     Ok(empty_ok_response())
 }
 

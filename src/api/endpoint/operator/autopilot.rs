@@ -43,7 +43,6 @@ pub(crate) async fn set_autopilot_config(
     call: ApiCall,
     body: Body,
 ) -> Result<Response, ApiError> {
-    call.acl.can_write_operator().or_deny("operator:write", "")?;
     call.require_local_datacenter(&api.options)?;
     let body = read_json_body_bytes(body).await?;
     let settings = parse_autopilot_config(&body).map_err(|error| match error {

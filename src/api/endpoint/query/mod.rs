@@ -64,7 +64,6 @@ async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
         let text = "ID must be empty when creating a new prepared query";
         return Err(ApiError::Refused(text.to_owned()));
     }
-    call.authorize_query_write(&input.query)?;
     let query = validate_query(input)?;
     let id = query.id.clone();
     api.propose_unconditional(&call, Command::PreparedQueryCreate(Box::new(query))).await?;
@@ -113,9 +112,10 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     let body = if body.is_empty() { &b"null"[..] } else { &body };
     let input = parse_prepared_query(body, body_id)?;
     let id = id.map_err(invalid_id_error)?;
-    call.authorize_query_write(&input.query)?;
-    let existing = find_existing_query(&api, &id)?;
-    call.authorize_query_write(&existing)?;
+    // Like Consul, report an unknown ID before an invalid query.
+    if api.services.reader.load().prepared_query(&id).is_none() {
+        return Err(ApiError::Rejected(Rejection::PreparedQueryUnknown(id)));
+    }
     api.propose_unconditional(
         &call,
         Command::PreparedQueryUpdate(Box::new(validate_query(input)?)),
@@ -131,8 +131,6 @@ async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     };
     call.require_local_datacenter(&api.options)?;
     let id = PreparedQueryId::new(id).map_err(invalid_id_error)?;
-    let existing = find_existing_query(&api, &id)?;
-    call.authorize_query_write(&existing)?;
     api.propose_unconditional(&call, Command::PreparedQueryDelete(PreparedQueryDelete { id }))
         .await?;
     Ok(empty_ok_response())
@@ -297,11 +295,6 @@ async fn read_view_ignoring_wait_params(
 fn resolve_query_by_name(view: &View, name: &str) -> Result<ResolvedQuery, ApiError> {
     let refused = |error: TemplateError| ApiError::Refused(error.to_string());
     view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(query_not_found_error)
-}
-
-fn find_existing_query(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, ApiError> {
-    let found = api.services.reader.load().prepared_query(id).cloned();
-    found.ok_or_else(|| ApiError::Rejected(Rejection::PreparedQueryUnknown(id.clone())))
 }
 
 /// Validates a prepared query and its template before it is proposed to Raft.

@@ -10,14 +10,18 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::yield_now;
 
 use crate::raft::responder::CommandResponder;
-use crate::raft::types::{EncodedCommand, Raft, TypeConfig};
+use crate::raft::types::{EncodedCommand, LeaderId, Raft, TypeConfig};
 
 /// The queue of commands to submit to openraft. It is bounded by the semaphore permits that each
 /// command holds.
 pub(super) struct CommandQueue(UnboundedSender<PendingCommand>);
 
-/// A command and the responder that receives its result.
-type PendingCommand = (EncodedCommand, CommandResponder<ClientWriteResult<TypeConfig>>);
+pub(super) struct PendingCommand {
+    pub(super) encoded: EncodedCommand,
+    pub(super) responder: CommandResponder<ClientWriteResult<TypeConfig>>,
+    /// The only leader that may append the command, if it was authorized against that leader's log.
+    pub(super) leader: Option<LeaderId>,
+}
 
 pub(super) type CommandReceiver = UnboundedReceiver<PendingCommand>;
 
@@ -29,12 +33,8 @@ impl CommandQueue {
 
     /// Queues a command. If the receiver has exited, the responder is dropped, which notifies the
     /// proposer.
-    pub(super) fn push(
-        &self,
-        encoded: EncodedCommand,
-        responder: CommandResponder<ClientWriteResult<TypeConfig>>,
-    ) {
-        let _ = self.0.send((encoded, responder));
+    pub(super) fn push(&self, command: PendingCommand) {
+        let _ = self.0.send(command);
     }
 }
 
@@ -43,9 +43,13 @@ pub(super) async fn submit_queued_commands(raft: &Raft, receiver: &mut CommandRe
     while let Some(first) = receiver.recv().await {
         yield_now().await;
         let mut next = Some(first);
-        while let Some((encoded, responder)) = next {
+        while let Some(PendingCommand { encoded, responder, leader }) = next {
+            let mut write = raft.write(encoded).responder(responder);
+            if let Some(leader) = leader {
+                write = write.with_leader(leader);
+            }
             // If openraft has stopped, it drops the responder, which notifies the proposer.
-            let _ = raft.client_write_ff(encoded, Some(responder)).await;
+            let _ = write.await;
             next = receiver.try_recv().ok();
         }
     }

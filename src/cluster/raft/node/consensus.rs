@@ -19,6 +19,7 @@ use crate::raft::log::LogStore;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::background::spawn_consensus_tasks;
 use crate::raft::node::command_queue::CommandQueue;
+use crate::raft::node::gate::WriteGate;
 use crate::raft::node::peers::finish_joint_consensus;
 use crate::raft::node::retention::run_log_purger;
 use crate::raft::node::start::{RaftStorage, consensus_error};
@@ -36,6 +37,7 @@ pub(super) struct Consensus {
     pub(super) metrics_rx: MetricsReceiver,
     pub(super) log: LogStore,
     pub(super) mirror_writer: Arc<MirrorWriter>,
+    pub(super) gate: WriteGate,
     pub(super) command_queue: CommandQueue,
     /// The index of the last log entry in the catalog `View` that readers currently see.
     pub(super) published_index: watch::Receiver<u64>,
@@ -91,6 +93,7 @@ impl Consensus {
             metrics_rx,
             log,
             mirror_writer,
+            gate: WriteGate::default(),
             command_queue,
             published_index,
             initial_voters: voters,

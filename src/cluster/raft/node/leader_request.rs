@@ -35,6 +35,14 @@ pub(super) trait LeaderRequest: Serialize + DeserializeOwned + Send + Sync {
     const IS_IDEMPOTENT: bool;
     type Result: Serialize + DeserializeOwned + Send;
 
+    /// Runs on a server that is about to forward the request to the leader.
+    fn prepare_forwarding(
+        &self,
+        _node: &RaftNode,
+    ) -> impl Future<Output = Result<(), ProposeError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Executes the request on this server, which is expected to be the leader.
     fn execute(
         &self,
@@ -61,6 +69,10 @@ pub(super) struct BarrierRequest {
     /// Whether a quorum must confirm the leadership first. If `false`, the leader's lease is
     /// enough.
     is_linearizable: bool,
+}
+
+impl BarrierRequest {
+    pub(super) const LEASE: Self = Self { is_linearizable: false };
 }
 
 impl LeaderRequest for BarrierRequest {
@@ -108,7 +120,7 @@ impl LeaderRequest for RenewSessionRequest {
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<()>, ProposeError> {
         // Confirm the leadership first, so that a deposed leader cannot report the session as
         // renewed.
-        let outcome = BarrierRequest { is_linearizable: false }.execute(node).await?;
+        let outcome = BarrierRequest::LEASE.execute(node).await?;
         if let LeaderResponse::Done { .. } = outcome {
             node.inner.renewals.record_renewal(self.session);
         }
@@ -186,7 +198,10 @@ impl RaftNode {
         }
         let leader = self.inner.consensus.load().remote_leader(self.inner.id);
         let attempt = match leader {
-            Some(leader) => self.forward_to_leader(&leader, request).await,
+            Some(leader) => match request.prepare_forwarding(self).await {
+                Ok(()) => self.forward_to_leader(&leader, request).await,
+                Err(error) => AttemptOutcome::from_server_result(Err(error)),
+            },
             None => AttemptOutcome::from_server_result(request.execute(self).await),
         };
         match attempt {
@@ -249,7 +264,7 @@ impl RaftNode {
 
     /// Waits until readers of the local catalog can see the log entry at `index`. Returns `false`
     /// on timeout or failure.
-    async fn wait_until_entry_visible(&self, index: u64) -> bool {
+    pub(super) async fn wait_until_entry_visible(&self, index: u64) -> bool {
         if index <= *self.inner.consensus.load().published_index.borrow() {
             return true;
         }

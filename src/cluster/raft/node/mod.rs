@@ -13,6 +13,8 @@ mod leader_request;
 
 mod propose;
 
+mod gate;
+
 mod levels;
 
 mod command_queue;
@@ -56,6 +58,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
+use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, PeerReport, ProposeError, ProposeFuture, Proposer,
@@ -106,6 +109,8 @@ pub struct RaftOptions {
     pub multiplier_min: u32,
     /// The clock used to timestamp commands.
     pub clock: fn() -> Now,
+    /// Resolves the tokens of writes.
+    pub tokens: Arc<dyn TokenResolver>,
 }
 
 /// A cloneable handle to a running Raft node.
@@ -152,6 +157,7 @@ struct RaftNodeInner {
     /// How long a write or read waits for a leader.
     leader_timeout: Duration,
     clock: fn() -> Now,
+    tokens: Arc<dyn TokenResolver>,
     /// The sessions renewed while this server is the leader.
     renewals: SessionRenewals,
     /// Background tasks that run until shutdown.
@@ -364,8 +370,18 @@ impl Proposer for RaftNode {
         Box::pin(self.propose_command(principal, command))
     }
 
-    fn renew_session<'a>(&'a self, _: &'a Principal, session: SessionId) -> ProposeFuture<'a, ()> {
-        Box::pin(async move { self.send_to_leader(&RenewSessionRequest { session }).await })
+    fn renew_session<'a>(
+        &'a self,
+        principal: &'a Principal,
+        session: SessionId,
+    ) -> ProposeFuture<'a, ()> {
+        Box::pin(async move {
+            self.authorize_after_barrier(principal, |writer, catalog| {
+                writer.require_session(catalog, session)
+            })
+            .await?;
+            self.send_to_leader(&RenewSessionRequest { session }).await
+        })
     }
 
     fn read_barrier(&self, consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
@@ -389,10 +405,13 @@ impl Proposer for RaftNode {
 
     fn change_raft_peers<'a>(
         &'a self,
-        _: &'a Principal,
+        principal: &'a Principal,
         change: PeerChange,
     ) -> ProposeFuture<'a, ()> {
-        Box::pin(async move { self.send_to_leader(&PeerChangeRequest(change)).await })
+        Box::pin(async move {
+            self.authorize_after_barrier(principal, |writer, _| writer.require_operator()).await?;
+            self.send_to_leader(&PeerChangeRequest(change)).await
+        })
     }
 
     fn cluster_status(&self) -> ClusterStatus {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::principal::Principal;
+use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, RpcMethod};
 use openraft::ServerState;
@@ -10,12 +10,13 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::ClientWriteResult;
 use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use crate::raft::health::restart_required_error;
 use crate::raft::node::RaftNode;
+use crate::raft::node::command_queue::PendingCommand;
 use crate::raft::node::consensus::Consensus;
+use crate::raft::node::gate::{Admission, GateCaller};
 use crate::raft::node::leader_request::{LeaderRequest, LeaderResponse};
 use crate::raft::responder::{CommandResponder, ResponseReceiver};
 use crate::raft::telemetry::record_propose_time;
@@ -24,11 +25,22 @@ use crate::raft::types::{EncodedCommand, TypeConfig};
 /// A request to commit a command on behalf of a principal.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CommandRequest {
-    /// The identity on whose behalf the command runs, which would let the leader check its ACLs.
-    /// Currently the server that receives the client's request checks them instead.
-    principal: Principal,
+    principal: RemotePrincipal,
+    /// Whether the leader must authorize the token in `principal`. It is `false` for a server's own
+    /// commands, and for all from a server before version 0.8.0, which authorizes them itself.
+    #[serde(default)]
+    needs_authorization: bool,
+    /// Whether this server created the request.
+    #[serde(skip)]
+    is_local: bool,
     #[serde(rename = "proposal")]
     command: EncodedCommand,
+}
+
+impl CommandRequest {
+    fn principal(&self) -> Principal {
+        if self.needs_authorization { Principal::from(&self.principal) } else { Principal::Agent }
+    }
 }
 
 impl LeaderRequest for CommandRequest {
@@ -37,12 +49,20 @@ impl LeaderRequest for CommandRequest {
     const IS_IDEMPOTENT: bool = false;
     type Result = Reply;
 
+    async fn prepare_forwarding(&self, node: &RaftNode) -> Result<(), ProposeError> {
+        if self.needs_authorization {
+            // Boxed, because the read barrier of a denial would enlarge the future of every write.
+            Box::pin(node.authorize_before_forwarding(&self.principal(), self.command.command()))
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<Reply>, ProposeError> {
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
-        node.reserve_capacity_and_commit(
-            &monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?,
-        )
-        .await
+        let encoded = monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?;
+        let caller = GateCaller { principal: &self.principal(), is_forwarded: !self.is_local };
+        node.reserve_capacity_and_commit(caller, &encoded).await
     }
 }
 
@@ -76,14 +96,22 @@ impl RaftNode {
         let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
         let encoded =
             self.inner.monitor.downgrade_command_for_peers(&self.inner.consensus, encoded).await?;
-        self.send_to_leader(&CommandRequest { principal: principal.clone(), command: encoded })
-            .await
+        // Resolve the default token here, because the leader's may differ.
+        let secret = self.inner.tokens.token_secret_for_principal(principal);
+        let request = CommandRequest {
+            needs_authorization: secret.is_some(),
+            principal: secret.map_or(RemotePrincipal::Anonymous, RemotePrincipal::Token),
+            is_local: true,
+            command: encoded,
+        };
+        self.send_to_leader(&request).await
     }
 
     /// Waits until the command fits within the size limit for all uncommitted commands, reserves
-    /// disk space for it, and commits it.
+    /// disk space for it, authorizes it and commits it.
     async fn reserve_capacity_and_commit(
         &self,
+        caller: GateCaller<'_>,
         encoded: &EncodedCommand,
     ) -> Result<LeaderResponse<Reply>, ProposeError> {
         let inner = &self.inner;
@@ -108,21 +136,29 @@ impl RaftNode {
         // Check the disk space after acquiring the permits, because it may have run out during a
         // long wait.
         inner.health.reserve_space(encoded.bytes().len())?;
-        self.commit_command(&consensus, encoded.with_timestamp((inner.clock)()), permit).await
+        let (responder, response) = CommandResponder::new(permit);
+        let submit = |Admission { leader, unapplied }| {
+            consensus.command_queue.push(PendingCommand {
+                encoded: encoded.with_timestamp((inner.clock)()),
+                responder: responder.with_unapplied_command(unapplied),
+                leader,
+            });
+        };
+        if !self.admit_command(&consensus, caller, encoded.command(), submit).await? {
+            return Ok(LeaderResponse::NotLeader);
+        }
+        self.complete_command(&consensus, response).await
     }
 
-    /// Submits a command to openraft, and waits until it is committed and applied. Cancelling the
-    /// caller does not cancel the command.
-    async fn commit_command(
+    /// Waits until a submitted command is committed and applied. Cancelling the caller does not
+    /// cancel the command.
+    async fn complete_command(
         &self,
         consensus: &Consensus,
-        encoded: EncodedCommand,
-        permits: OwnedSemaphorePermit,
+        response: ResponseReceiver<ClientWriteResult<TypeConfig>>,
     ) -> Result<LeaderResponse<Reply>, ProposeError> {
         metrics::counter!("consul.raft.apply").increment(1);
         let started = Instant::now();
-        let (responder, response) = CommandResponder::new(permits);
-        consensus.command_queue.push(encoded, responder);
         let Some(written) = self.wait_for_commit(consensus, response).await? else {
             return Err(self.dropped_command_error(consensus).await);
         };

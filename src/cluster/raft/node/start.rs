@@ -186,6 +186,7 @@ pub(in crate::raft) async fn start_with_storage(
             is_stopping: AtomicBool::new(false),
             leader_timeout: options.leader_timeout,
             clock: options.clock,
+            tokens: options.tokens,
             renewals: SessionRenewals::default(),
             tasks: Mutex::default(),
             terminated: CancellationToken::new(),

@@ -39,6 +39,7 @@ fn test_options(data_dir: Option<&Path>) -> RaftOptions {
         bootstrap: true,
         leader_timeout: Duration::from_millis(300),
         multiplier_min: 1,
+        tokens: Arc::new(lictor_state::acl::AclsDisabled),
         clock: || Now(7),
     }
 }

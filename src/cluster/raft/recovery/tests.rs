@@ -122,6 +122,7 @@ async fn start_server(
         bootstrap,
         leader_timeout: Duration::from_millis(if bootstrap { 300 } else { 20_000 }),
         multiplier_min: 1,
+        tokens: Arc::new(lictor_state::acl::AclsDisabled),
         clock: || Now(7),
     };
     let node = start(options, publisher).await?;

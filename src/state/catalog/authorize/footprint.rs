@@ -1,0 +1,87 @@
+//! Classifies commands by the authorization decisions that they can change.
+//!
+//! The leader authorizes a command while earlier ones are still being replicated. Their footprints
+//! determine whether it can ignore them, can predict their effects, or must wait for them.
+
+use lictor_base::model::number::Revision;
+use lictor_base::model::uuid_text::UuidText;
+
+use crate::catalog::apply::apply;
+use crate::catalog::operation::TxnOperation;
+use crate::catalog::reply::Changes;
+use crate::catalog::{Catalog, Command, Reply};
+
+/// The part of the state that authorization reads and a command may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Footprint<'a> {
+    /// Nothing that authorization reads, such as keys.
+    Nothing,
+    /// Nodes, services, checks, sessions and prepared queries. The effect depends on nothing else,
+    /// so [`predict`] computes it.
+    Catalog,
+    /// The same rows, but the effect may depend on keys and on revisions.
+    Transaction,
+    /// The permissions of the token with this accessor ID.
+    Token(&'a UuidText),
+    /// The permissions of any token, and any row.
+    Everything,
+}
+
+impl Command {
+    #[must_use]
+    pub fn footprint(&self) -> Footprint<'_> {
+        match self {
+            Self::Transact(transaction) if transaction.operations.iter().any(changes_catalog) => {
+                Footprint::Transaction
+            }
+            Self::Transact(_)
+            | Self::KvSet(_)
+            | Self::KvAcquire(_)
+            | Self::KvRelease(_)
+            | Self::KvDelete(_)
+            | Self::KvDeleteTree(_)
+            | Self::ReapTombstones(_)
+            | Self::UpdateCoordinate(_)
+            | Self::AutopilotSet(_)
+            | Self::StagePart(_)
+            | Self::DropStaged(_)
+            | Self::ZoneUpdate(_)
+            | Self::DnsSettingsChanged(_) => Footprint::Nothing,
+            Self::Register(_)
+            | Self::Welcome(_)
+            | Self::Deregister(_)
+            | Self::SessionCreate(_)
+            | Self::SessionDestroy(_)
+            | Self::PreparedQueryCreate(_)
+            | Self::PreparedQueryUpdate(_)
+            | Self::PreparedQueryDelete(_) => Footprint::Catalog,
+            Self::AclTokenSet(token) => Footprint::Token(&token.accessor),
+            Self::AclLogin(login) => Footprint::Token(&login.token.accessor),
+            Self::AclTokenDelete(delete) => Footprint::Token(&delete.id),
+            _ => Footprint::Everything,
+        }
+    }
+}
+
+/// Returns the catalog after a command whose footprint is [`Footprint::Catalog`]. Its revisions,
+/// timestamps and keys are not exact, and authorization reads none of them.
+#[must_use]
+pub fn predict(catalog: &Catalog, command: &Command) -> Catalog {
+    apply_to_copy(catalog, command).0
+}
+
+pub(super) fn apply_to_copy(catalog: &Catalog, command: &Command) -> (Catalog, Reply, Changes) {
+    let (mut copy, tables) = (catalog.clone(), catalog.table_revisions());
+    let revision = Revision(tables.applied.0.saturating_add(1));
+    let (reply, changes) = apply(&mut copy, revision, tables.clock, command);
+    (copy, reply, changes)
+}
+
+fn changes_catalog(operation: &TxnOperation) -> bool {
+    matches!(
+        operation,
+        TxnOperation::Register { .. }
+            | TxnOperation::Deregister { .. }
+            | TxnOperation::SessionDestroy(_)
+    )
+}
