@@ -149,7 +149,13 @@ impl Simulation {
             self.start_agents(&agent_history, &stop, &mut clients).await?;
         }
         let applications = script.has_applications.then(|| {
-            ApiWorkload::start(&self.hosts(), &self.all_hosts(), &self.recorder, self.rng.fork())
+            ApiWorkload::start(
+                &self.hosts(),
+                &self.all_hosts(),
+                script.protection,
+                &self.recorder,
+                self.rng.fork(),
+            )
         });
         let expected = self.apply_steps(script, applications.as_ref()).await;
         applications.iter().for_each(ApiWorkload::stop_changes);

@@ -107,6 +107,7 @@ impl Site {
                 self.join_tokens = Some([invite(server, false).await, invite(server, true).await]);
             }
         }
+        create("/v1/acl/policy", json!({"Name": "intruder", "Rules": INTRUDER_RULES})).await;
         create("/v1/acl/policy", json!({"Name": "app", "Rules": APP_RULES})).await;
         create("/v1/acl/token", json!({"SecretID": APP_TOKEN, "Policies": [{"Name": "app"}]}))
             .await;
@@ -157,6 +158,9 @@ const APP_RULES: &str = r#"
     session_prefix "" { policy = "write" }  node_prefix "" { policy = "read" }
     node_prefix "m" { policy = "write" }
 "#;
+
+const INTRUDER_RULES: &str =
+    r#"service "intruder" { policy = "write" }  key_prefix "intruder/" { policy = "write" }"#;
 
 /// The shortest lifetime that lictor allows, so that every run has renewals and expiries.
 const CERTIFICATE_TTL: &str = "10s";

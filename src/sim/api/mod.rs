@@ -3,11 +3,14 @@
 //!
 //! - [`services`]: each agent's DNS has exactly the passing instances that the agents own.
 //! - [`locks`]: a lock has at most one holder, and is not held forever.
+//! - [`owners`]: a token changes only what it owns, and nothing after its deletion.
 //! - [`watches`]: a blocking query misses no change, and its index never falls.
 
 mod services;
 
 mod locks;
+
+mod owners;
 
 mod watches;
 
@@ -25,6 +28,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::locks::LockHistory;
+use self::owners::OwnerHistory;
 use self::services::{OwnedInstance, SERVICES};
 use self::watches::WatchHistory;
 use crate::sim::agents::file_service_name;
@@ -32,6 +36,7 @@ use crate::sim::client::HistoryRecorder;
 use crate::sim::convergence::resolve_addresses;
 use crate::sim::hosts::{HostId, Hosts};
 use crate::sim::script::{NodeAction, ScriptAction};
+use crate::sim::site::Protection;
 
 /// The running applications. Dropping this stops them.
 pub(super) struct ApiWorkload {
@@ -48,6 +53,7 @@ struct Shared {
     quiet: CancellationToken,
     instances: Mutex<BTreeMap<(HostId, &'static str), OwnedInstance>>,
     locks: Mutex<LockHistory>,
+    owners: Mutex<OwnerHistory>,
     watches: Mutex<WatchHistory>,
     report: Mutex<ApiReport>,
 }
@@ -64,6 +70,7 @@ impl ApiWorkload {
     pub(super) fn start(
         hosts: &Hosts,
         machines: &[HostId],
+        protection: Protection,
         recorder: &HistoryRecorder,
         mut rng: Rng,
     ) -> Self {
@@ -73,6 +80,7 @@ impl ApiWorkload {
             quiet: CancellationToken::new(),
             instances: Mutex::default(),
             locks: Mutex::default(),
+            owners: Mutex::default(),
             watches: Mutex::default(),
             report: Mutex::default(),
         });
@@ -94,6 +102,9 @@ impl ApiWorkload {
             tasks.spawn(locks::run_contender(Arc::clone(&shared), rng.fork()));
         }
         tasks.spawn(watches::run_writer(Arc::clone(&shared), rng.fork()));
+        if protection != Protection::None {
+            tasks.spawn(owners::run_intruder(Arc::clone(&shared), rng.fork()));
+        }
         Self { shared, _tasks: tasks }
     }
 
@@ -119,6 +130,7 @@ impl ApiWorkload {
         violations.extend(locks::find_abandoned_lock(catalog));
         if !has_restore {
             violations.extend(lock(&shared.locks).find_overlap());
+            violations.extend(lock(&shared.owners).find_violations(catalog));
         }
         let files = shared.hosts.agents.numbers().map(|number| {
             (file_service_name(number), BTreeSet::from([shared.hosts.agents.ip(number)]))
