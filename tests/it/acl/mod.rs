@@ -4,6 +4,8 @@ mod datacenters;
 
 mod endpoints;
 
+mod ownership;
+
 mod revocation;
 
 mod secrets;
