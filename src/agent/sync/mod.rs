@@ -235,20 +235,6 @@ pub(crate) fn plan_sync(
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
         let mut service = to_catalog_service(&local.definition, tags, before);
         service.locality = service.locality.or_else(|| desired.node_info.locality.clone());
-        let mut checks = checks.remove(&Some(id.clone())).unwrap_or_default();
-        // Maintenance must take effect even if the service's token can no longer write. A new
-        // instance gets the check with its registration, so that it is never healthy in between.
-        if before.is_some_and(|before| before.name == service.name)
-            && let Some(at) =
-                checks.iter().position(|it| is_service_maintenance_check(desired.local, &it.id))
-        {
-            diff.commands.push(build_register_command(
-                desired,
-                None,
-                None,
-                vec![checks.remove(at)],
-            ));
-        }
         // `service` has the same create and modify revisions as the catalog's entry, so the two
         // structs can be compared as a whole, including any fields that are added later.
         let is_same = before.is_some_and(|before| {
@@ -257,14 +243,22 @@ pub(crate) fn plan_sync(
                     && !scope.reregistered.contains(id)
                     && old_servers::lacks_only_dropped_fields(before, &service))
         });
-        if !is_same || !checks.is_empty() {
-            let service = (!is_same).then_some(service);
-            let mut chunks = split_checks_by_command_size(checks).into_iter();
-            let first_chunk = chunks.next().unwrap_or_default();
-            diff.commands.push(build_register_command(desired, None, service, first_chunk));
-            diff.overflow_commands
-                .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
+        if is_same {
+            continue;
         }
+        // The checks share the service's command, so that a new instance is never healthy without
+        // them. Maintenance of an existing one must take effect even if that command is denied.
+        let is_existing = before.is_some_and(|before| before.name == service.name);
+        let (separate, own) =
+            checks.remove(&Some(id.clone())).into_iter().flatten().partition(|check| {
+                is_existing && is_service_maintenance_check(desired.local, &check.id)
+            });
+        checks.insert(Some(id.clone()), separate);
+        let mut chunks = split_checks_by_command_size(own).into_iter();
+        let first_chunk = chunks.next().unwrap_or_default();
+        diff.commands.push(build_register_command(desired, None, Some(service), first_chunk));
+        diff.overflow_commands
+            .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
     }
     for checks in group_by_token(desired.local, checks.into_values().flatten()) {
         let chunks = split_checks_by_command_size(checks).into_iter();

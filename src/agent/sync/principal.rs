@@ -3,7 +3,8 @@
 //! | command | token |
 //! |---|---|
 //! | a definition with a token | that token |
-//! | a service's maintenance check | the service's token if it suffices, else as below |
+//! | a maintenance check | its service's token if that suffices, else as below |
+//! | an alias check, or a service that has a token only in a check | that token if it suffices, else as below |
 //! | any other definition, or a removal | the default token if it suffices, else the agent's rights |
 //! | the node | the agent's rights |
 //!
@@ -12,7 +13,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::Check;
+use lictor_base::model::definition::Probe;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
@@ -21,7 +22,6 @@ use lictor_state::catalog::command::{Deregistration, DeregistrationTarget, Regis
 use lictor_state::catalog::{Command, View};
 
 use crate::LocalView;
-use crate::maintenance::is_service_maintenance_check;
 
 /// The state from which the tokens of a sync are selected.
 pub(super) struct PrincipalSelector<'a> {
@@ -30,16 +30,22 @@ pub(super) struct PrincipalSelector<'a> {
     pub(super) view: Arc<View>,
 }
 
+enum TokenUse {
+    Required,
+    /// The token is used only if it allows the command.
+    Preferred,
+}
+
 impl PrincipalSelector<'_> {
     pub(super) async fn select(&self, command: &Command) -> Principal {
         let is_node = matches!(command, Command::Register(it) if it.node_info.is_some());
         if is_node || !self.tokens.is_acl_enabled() {
             return Principal::Agent;
         }
-        if let Some(own) = self.definition_token(command)
-            && (!self.is_maintenance(command) || self.is_allowed(&own, command).await)
-        {
-            return own;
+        match self.definition_token(command) {
+            Some((own, TokenUse::Required)) => return own,
+            Some((own, TokenUse::Preferred)) if self.is_allowed(&own, command).await => return own,
+            Some(_) | None => {}
         }
         // A server's own rights are unlimited, so it never needs the default token.
         let default = self.tokens.token_secret_for_principal(&Principal::Anonymous);
@@ -80,40 +86,36 @@ impl PrincipalSelector<'_> {
     }
 
     /// Returns the token of the service that a command concerns, or else that of its checks.
-    fn definition_token(&self, command: &Command) -> Option<Principal> {
-        let (service, check) = match command {
-            Command::Register(registration) => {
-                let check = registration.checks.first();
-                let service = registration.service.as_ref().map(|service| &service.id);
-                (service.or_else(|| check?.service_id.as_ref()), check.map(|check| &check.id))
+    fn definition_token(&self, command: &Command) -> Option<(Principal, TokenUse)> {
+        let to_principal =
+            |secret: &str| (!secret.is_empty()).then(|| Principal::from_secret(Some(secret)));
+        let service_token = |id| to_principal(&self.local.services.get(id)?.definition.token);
+        let registration = match command {
+            Command::Register(registration) => registration,
+            Command::Deregister(Deregistration {
+                node,
+                target: DeregistrationTarget::Check(id),
+            }) => {
+                let check = self.view.node(node.folded())?.checks.get(id);
+                let service = check.filter(|check| check.is_maintenance())?.service.as_ref()?;
+                return Some((service_token(&service.id)?, TokenUse::Preferred));
             }
-            _ => (Some(&self.removed_maintenance_check(command)?.service.as_ref()?.id), None),
+            _ => return None,
         };
-        let service = service.and_then(|id| Some(&self.local.services.get(id)?.definition.token));
-        let check = check.and_then(|id| Some(&self.local.checks.get(id)?.definition.token));
-        let secret = [service, check].into_iter().flatten().find(|token| !token.is_empty())?;
-        Some(Principal::from_secret(Some(secret)))
-    }
-
-    /// Returns whether a command only starts or ends the maintenance of a service.
-    fn is_maintenance(&self, command: &Command) -> bool {
-        let Command::Register(registration) = command else {
-            return self.removed_maintenance_check(command).is_some();
+        let check = registration.checks.first().and_then(|check| self.local.checks.get(&check.id));
+        let check = check.map(|check| &check.definition);
+        let check_token = || to_principal(&check?.token);
+        if let Some(service) = &registration.service {
+            let own = service_token(&service.id).map(|token| (token, TokenUse::Required));
+            return own.or_else(|| Some((check_token()?, TokenUse::Preferred)));
+        }
+        let (service, probe) = (check?.service_id.as_ref(), &check?.probe);
+        let (token, is_optional) = match service.and_then(service_token) {
+            Some(token) => (token, *probe == Probe::Maintenance),
+            // An alias check may have inherited its token from a request, only to read its target.
+            None => (check_token()?, probe.alias_target().is_some()),
         };
-        registration.service.is_none()
-            && registration
-                .checks
-                .iter()
-                .all(|check| is_service_maintenance_check(&self.local, &check.id))
-    }
-
-    fn removed_maintenance_check(&self, command: &Command) -> Option<&Arc<Check>> {
-        let Command::Deregister(Deregistration { node, target: DeregistrationTarget::Check(id) }) =
-            command
-        else {
-            return None;
-        };
-        self.view.node(node.folded())?.checks.get(id).filter(|check| check.is_maintenance())
+        Some((token, if is_optional { TokenUse::Preferred } else { TokenUse::Required }))
     }
 
     /// Returns whether the servers would authorize `command`, as far as this agent can tell.

@@ -167,7 +167,10 @@ async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiErro
             Err(error) if text.is_empty() => return Err(error),
             // A malformed session ID cannot be the lock's holder, so the release fails. Like
             // Consul, respond with `false` instead of an error, because lock libraries expect that.
-            Err(_) => return json(call.pretty, &false),
+            Err(_) => {
+                call.acl.can_write_key(&key).or_deny("key:write", &key)?;
+                return json(call.pretty, &false);
+            }
         }
     } else {
         Command::KvSet(KvSet { key, value, flags, cas })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lictor_state::catalog::Catalog;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use tokio_util::sync::DropGuard;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::raft::types::TypeConfig;
 
@@ -23,8 +23,8 @@ pub(in crate::raft) struct CommandResponder<T> {
 pub(in crate::raft) struct UnappliedCommand {
     /// The catalog after the command. The gate has only a weak reference.
     pub(in crate::raft) _predicted: Option<Arc<Catalog>>,
-    /// Wakes the gate when it is dropped.
-    pub(in crate::raft) _applied: Option<DropGuard>,
+    /// The command's entries in the gate's counters.
+    pub(in crate::raft) _counts: [Option<TaskTrackerToken>; 2],
 }
 
 /// Receives a command's result together with its in-flight permit.

@@ -104,6 +104,10 @@ impl TokenResolver for SecondaryTokenResolver {
         self.local.watch_agent_tokens()
     }
 
+    fn is_primary_token(&self, principal: &Principal) -> bool {
+        std::ptr::eq(self.select_local_or_primary_resolver(principal), &raw const self.primary)
+    }
+
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
         self.local.token_secret_for_principal(principal)
     }

@@ -51,6 +51,11 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether this agent has resolved the principal's token in the primary datacenter.
+    fn is_primary_token(&self, _principal: &Principal) -> bool {
+        false
+    }
+
     /// Returns the secret of the token that applies to `principal`, or `None` if it needs no token.
     fn token_secret_for_principal(&self, _principal: &Principal) -> Option<TokenSecret> {
         None

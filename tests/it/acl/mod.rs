@@ -2,6 +2,8 @@
 
 mod datacenters;
 
+mod definitions;
+
 mod endpoints;
 
 mod ownership;

@@ -23,7 +23,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
@@ -43,6 +43,8 @@ pub(super) struct GateCaller<'a> {
     pub(super) principal: &'a Principal,
     /// Whether another server has authorized the command against its own, possibly older, catalog.
     pub(super) is_forwarded: bool,
+    /// Whether that server has resolved the token in the primary datacenter.
+    pub(super) is_primary_token: bool,
 }
 
 /// The permission to append one command to the log.
@@ -52,20 +54,19 @@ pub(super) struct Admission {
     pub(super) unapplied: UnappliedCommand,
 }
 
-/// The latest admitted command of each footprint. Its `CancellationToken` is cancelled once it has
-/// been applied, and so have all earlier commands.
+/// The unapplied commands of one term, counted by footprint.
 #[derive(Default)]
 struct AdmittedCommands {
     term: u64,
     /// Whether the published catalog includes all entries of earlier terms.
     is_caught_up: bool,
-    /// The latest command that may change the permissions of any token.
-    permissions: Option<CancellationToken>,
-    /// The latest change to each token, by accessor ID.
-    tokens: BTreeMap<UuidText, CancellationToken>,
-    /// The latest command that may change nodes, services, checks, sessions or prepared queries.
-    catalog: Option<CancellationToken>,
-    /// The catalog after that command, if it was predicted and the command is still unapplied.
+    /// The commands that may change the permissions of any token.
+    permissions: TaskTracker,
+    /// The changes to each token, by accessor ID.
+    tokens: BTreeMap<UuidText, TaskTracker>,
+    /// The commands that may change nodes, services, checks, sessions or prepared queries.
+    catalog: TaskTracker,
+    /// The catalog after the last of those, if it was predicted and is still unapplied.
     predicted: Weak<Catalog>,
     /// The number of commands since the prediction started from the published catalog.
     prediction_length: usize,
@@ -85,7 +86,7 @@ impl RaftNode {
             submit(Admission { leader: None, unapplied: UnappliedCommand::default() });
             return Ok(true);
         }
-        self.fetch_foreign_token(caller.principal).await;
+        self.fetch_primary_token(caller.principal).await;
         let result = {
             let mut admission = pin!(self.admit_in_order(consensus, caller, command, submit));
             loop {
@@ -115,7 +116,6 @@ impl RaftNode {
         let check = |writer: &WriteAuthorizer, catalog: &Catalog| {
             writer.authorize(catalog, command).map(drop)
         };
-        self.fetch_foreign_token(principal).await;
         match self.authorize_locally(principal, check) {
             Ok(()) => Ok(()),
             // The leader may have granted more than this server knows.
@@ -132,7 +132,7 @@ impl RaftNode {
     ) -> Result<(), ProposeError> {
         if self.inner.tokens.token_secret_for_principal(principal).is_some() {
             self.wait_for_read_barrier(false).await?;
-            self.fetch_foreign_token(principal).await;
+            self.fetch_primary_token(principal).await;
         }
         Ok(self.authorize_locally(principal, check)?)
     }
@@ -174,20 +174,22 @@ impl RaftNode {
             after = self.authorize_in_order(&mut admitted, caller, command).await?;
         }
         let leader = Some(LeaderId { term, node_id: self.inner.id });
-        submit(Admission { leader, unapplied: admitted.record(command, after) });
+        let unapplied = admitted.record(command, after, || self.is_append_certain(consensus));
+        submit(Admission { leader, unapplied });
         Ok(true)
     }
 
     async fn wait_for_permission_changes(&self, admitted: &mut AdmittedCommands, secret: &str) {
-        wait_until_applied(&mut admitted.permissions).await;
-        admitted.tokens.retain(|_, applied| !applied.is_cancelled());
+        wait_until_applied(&admitted.permissions).await;
+        admitted.tokens.retain(|_, unapplied| !unapplied.is_empty());
         if admitted.tokens.is_empty() {
             return;
         }
         let token =
             self.inner.publisher.load().acl_token_by_secret(SecretHash::from_secret(secret));
-        wait_until_applied(&mut token.and_then(|it| admitted.tokens.get(&it.accessor).cloned()))
-            .await;
+        if let Some(unapplied) = token.and_then(|token| admitted.tokens.get(&token.accessor)) {
+            wait_until_applied(unapplied).await;
+        }
     }
 
     /// Authorizes the next command of the log. Returns the catalog after it, if that is needed to
@@ -202,7 +204,11 @@ impl RaftNode {
             Ok(writer) if caller.is_forwarded => writer.without_missing_rule_log(),
             // The primary datacenter is unreachable, and only the forwarding server has the token
             // in its cache.
-            Err(Denial::Token(TokenError::Denied)) if caller.is_forwarded => return Ok(None),
+            Err(Denial::Token(TokenError::Denied))
+                if caller.is_forwarded && caller.is_primary_token =>
+            {
+                return Ok(None);
+            }
             resolved => resolved?,
         };
         let footprint = command.footprint();
@@ -211,13 +217,20 @@ impl RaftNode {
         }
         let predicted = admitted.predicted.upgrade();
         if predicted.is_none() {
-            wait_until_applied(&mut admitted.catalog).await;
+            wait_until_applied(&admitted.catalog).await;
             admitted.prediction_length = 0;
         }
         let view = self.inner.publisher.load();
         let before = predicted.as_deref().unwrap_or(&view);
         let after = writer.authorize(before, command)?;
         Ok(after.or_else(|| (footprint == Footprint::Catalog).then(|| predict(before, command))))
+    }
+
+    /// Returns whether openraft will append a command that is submitted now. It rejects commands, in
+    /// the same term, while no quorum has responded for `election_timeout_max`.
+    fn is_append_certain(&self, consensus: &Consensus) -> bool {
+        let metrics = consensus.metrics_rx.borrow_watched();
+        self.inner.time_since_last_contact(&metrics) < consensus.timing.election_timeout_min()
     }
 
     /// Confirms the leadership, and waits until the published catalog has all committed entries.
@@ -229,7 +242,7 @@ impl RaftNode {
     }
 
     /// Loads a token of the primary datacenter into the cache.
-    async fn fetch_foreign_token(&self, principal: &Principal) {
+    pub(super) async fn fetch_primary_token(&self, principal: &Principal) {
         if let Some(lookup) = self.inner.tokens.fetch_token(principal) {
             // Resolving the token reports a failure.
             let _ = lookup.await;
@@ -239,37 +252,44 @@ impl RaftNode {
 
 impl AdmittedCommands {
     /// Records an admitted command. `after` is the catalog after it, if that is already known.
-    fn record(&mut self, command: &Command, after: Option<Catalog>) -> UnappliedCommand {
-        let footprint = command.footprint();
-        if footprint == Footprint::Nothing {
-            return UnappliedCommand::default();
-        }
-        let applied = CancellationToken::new();
-        let mut catalog = None;
-        if let Footprint::Token(accessor) = footprint {
-            self.tokens.retain(|_, applied| !applied.is_cancelled());
-            self.tokens.insert(accessor.clone(), applied.clone());
-        } else {
-            if footprint == Footprint::Everything {
-                self.permissions = Some(applied.clone());
+    fn record(
+        &mut self,
+        command: &Command,
+        after: Option<Catalog>,
+        is_append_certain: impl FnOnce() -> bool,
+    ) -> UnappliedCommand {
+        let (mut predicted, mut permissions) = (None, None);
+        match command.footprint() {
+            Footprint::Nothing => return UnappliedCommand::default(),
+            Footprint::Token(accessor) => {
+                self.tokens.retain(|_, unapplied| !unapplied.is_empty());
+                let token = self.tokens.entry(accessor.clone()).or_default().token();
+                return UnappliedCommand { _predicted: None, _counts: [Some(token), None] };
             }
-            if footprint == Footprint::Catalog && self.prediction_length < PREDICTION_LENGTH_MAX {
+            Footprint::Everything => permissions = Some(self.permissions.token()),
+            Footprint::Catalog
+                if self.prediction_length < PREDICTION_LENGTH_MAX && is_append_certain() =>
+            {
                 let after = after.or_else(|| Some(predict(&*self.predicted.upgrade()?, command)));
-                catalog = after.map(Arc::new);
+                predicted = after.map(Arc::new);
                 self.prediction_length += 1;
             }
-            self.catalog = Some(applied.clone());
-            self.predicted = catalog.as_ref().map(Arc::downgrade).unwrap_or_default();
+            Footprint::Catalog | Footprint::Transaction => {}
         }
-        UnappliedCommand { _predicted: catalog, _applied: Some(applied.drop_guard()) }
+        self.predicted = predicted.as_ref().map(Arc::downgrade).unwrap_or_default();
+        UnappliedCommand {
+            _predicted: predicted,
+            _counts: [Some(self.catalog.token()), permissions],
+        }
     }
 }
 
-async fn wait_until_applied(command: &mut Option<CancellationToken>) {
-    if let Some(applied) = command {
-        applied.cancelled().await;
+async fn wait_until_applied(commands: &TaskTracker) {
+    if !commands.is_empty() {
+        // A closed tracker still accepts tokens.
+        commands.close();
+        commands.wait().await;
     }
-    *command = None;
 }
 
 /// The number of commands after which the prediction restarts from the published catalog. The two

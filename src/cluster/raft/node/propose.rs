@@ -30,6 +30,9 @@ pub(super) struct CommandRequest {
     /// commands, and for all from a server before version 0.8.0, which authorizes them itself.
     #[serde(default)]
     needs_authorization: bool,
+    /// Whether the sender has resolved the token in the primary datacenter.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_primary_token: bool,
     /// Whether this server created the request.
     #[serde(skip)]
     is_local: bool,
@@ -61,7 +64,11 @@ impl LeaderRequest for CommandRequest {
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<Reply>, ProposeError> {
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
         let encoded = monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?;
-        let caller = GateCaller { principal: &self.principal(), is_forwarded: !self.is_local };
+        let caller = GateCaller {
+            principal: &self.principal(),
+            is_forwarded: !self.is_local,
+            is_primary_token: self.is_primary_token,
+        };
         node.reserve_capacity_and_commit(caller, &encoded).await
     }
 }
@@ -96,11 +103,13 @@ impl RaftNode {
         let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
         let encoded =
             self.inner.monitor.downgrade_command_for_peers(&self.inner.consensus, encoded).await?;
+        self.fetch_primary_token(principal).await;
         // Resolve the default token here, because the leader's may differ.
         let secret = self.inner.tokens.token_secret_for_principal(principal);
         let request = CommandRequest {
             needs_authorization: secret.is_some(),
             principal: secret.map_or(RemotePrincipal::Anonymous, RemotePrincipal::Token),
+            is_primary_token: self.inner.tokens.is_primary_token(principal),
             is_local: true,
             command: encoded,
         };

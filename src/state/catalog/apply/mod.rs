@@ -43,6 +43,7 @@ pub use self::autopilot::AutopilotSet;
 pub use self::excerpt::{advance_cache_revision, update_cached_node, update_cached_token_grants};
 pub use self::macros::CommandMetricNames;
 use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
+pub(super) use self::registration::has_node_attributes;
 use self::serial::DnsTables;
 pub use self::serial::{DnsSettingsChanged, is_newer_serial};
 use crate::acl::auth_method::{AuthMethod, BindingRule};

@@ -130,6 +130,9 @@ fn upsert_node(
         remove_node(catalog, revision, &old, changes);
     }
     let before = catalog.nodes.get(name).map(|entry| Arc::clone(&entry.node));
+    if before.as_ref().is_some_and(|before| has_node_attributes(before, name, node_info)) {
+        return;
+    }
     let mut after = Node {
         name: name.clone(),
         id: node_info.id.clone(),
@@ -142,14 +145,9 @@ fn upsert_node(
     };
     if let Some(before) = before {
         after.create_revision = before.create_revision;
-        after.modify_revision = before.modify_revision;
         if after.id.is_empty() {
             after.id.clone_from(&before.id);
         }
-        if after == *before && after.name.is_equal_including_case(&before.name) {
-            return;
-        }
-        after.modify_revision = revision;
     } else {
         changes.history.push(HistoryEntry::for_node(name, "registered"));
     }
@@ -158,6 +156,21 @@ fn upsert_node(
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, name, changes);
     record_service_changes(catalog, name, None, changes);
+}
+
+/// Returns whether registering `name` with `attributes` leaves every byte of `node` unchanged.
+pub(in crate::catalog) fn has_node_attributes(
+    node: &Node,
+    name: &NodeName,
+    attributes: &NodeAttributes,
+) -> bool {
+    let NodeAttributes { id, address, tagged_addresses, meta, locality } = attributes;
+    node.name.is_equal_including_case(name)
+        && (id.is_empty() || node.id == *id)
+        && node.address == *address
+        && node.tagged_addresses == *tagged_addresses
+        && node.meta == *meta
+        && node.locality == *locality
 }
 
 fn upsert_service(

@@ -1,67 +1,134 @@
-//! Authorizes a registration or deregistration by the rows that it changes.
+//! Authorizes a registration or deregistration by the rows that it names and those that it changes.
 //!
 //! A node owns its attributes and its own checks. A service name owns its instances and their
 //! checks. The IDs that lictor itself uses need write access to the node as well.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, is_reserved_check_id};
-use lictor_base::model::name::{CheckId, NodeName, ServiceId};
-use lictor_base::model::service::{Service, is_reserved_service_id};
+use lictor_base::model::check::{Check, SERVICE_MAINTENANCE_PREFIX, is_reserved_check_id};
+use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
+use lictor_base::model::service::is_reserved_service_id;
 
 use crate::acl::Denial;
+use crate::catalog::apply::has_node_attributes;
 use crate::catalog::authorize::WriteAuthorizer;
 use crate::catalog::authorize::footprint::apply_to_copy;
 use crate::catalog::command::{Deregistration, DeregistrationTarget, Registration};
 use crate::catalog::row::RowKey;
-use crate::catalog::{Catalog, Command, Rejection, Reply};
+use crate::catalog::{Catalog, Command};
 
-/// Applies `command` to a copy of `before`. Returns the copy, and whether the token may cause the
-/// difference.
-pub(super) fn apply_and_authorize(
+/// Returns the catalog after `command`, if the token may cause the difference.
+pub(super) fn authorize_and_apply(
     writer: &WriteAuthorizer,
     before: &Catalog,
     command: &Command,
-) -> (Catalog, Result<(), Denial>) {
-    let (after, reply, changes) = apply_to_copy(before, command);
-    let registration = match command {
-        Command::Register(registration) | Command::Welcome(registration) => Some(&**registration),
-        _ => None,
-    };
-    let effects = RowEffects { writer, before, after: &after, registration };
-    let mut rows = changes.rows;
-    let result = match (command, registration, reply) {
-        (_, Some(registration), Reply::Rejected(rejection)) => {
-            effects.authorize_rejected(registration, &rejection)
+) -> Result<Catalog, Denial> {
+    // Check the named rows first, so that a caller without access cannot make the leader compute an
+    // expensive change.
+    let rules = OwnerRules { writer, before, named_node: None };
+    let mut named_checks = BTreeSet::new();
+    match command {
+        Command::Register(registration) | Command::Welcome(registration) => {
+            let rules = OwnerRules { named_node: Some(&registration.node), ..rules };
+            rules.authorize_registration(registration, matches!(command, Command::Welcome(_)))?;
+            named_checks.extend(registration.checks.iter().map(|check| &check.id));
         }
-        (_, Some(Registration { node, service, checks, .. }), _) => {
-            rows.extend(service.iter().map(|it| RowKey::Service(node.clone(), it.id.clone())));
-            rows.extend(checks.iter().map(|it| RowKey::Check(node.clone(), it.id.clone())));
-            Ok(())
-        }
-        (Command::Deregister(deregistration), None, _) => effects.require_target(deregistration),
-        (_, None, _) => Ok(()),
-    };
-    let result = result.and_then(|()| rows.iter().try_for_each(|row| effects.authorize_row(row)));
-    (after, result)
+        Command::Deregister(deregistration) => rules.authorize_deregistration(deregistration)?,
+        _ => {}
+    }
+    let (after, changes) = apply_to_copy(before, command);
+    let rules = OwnerRules { writer: &writer.clone().without_missing_rule_log(), ..rules };
+    for row in &changes.rows {
+        rules.authorize_changed_row(row, &after, &named_checks)?;
+    }
+    Ok(after)
 }
 
-/// The catalog before and after one command.
-struct RowEffects<'a> {
+/// Decides who may change a row of the catalog `before`.
+#[derive(Clone, Copy)]
+struct OwnerRules<'a> {
     writer: &'a WriteAuthorizer,
     before: &'a Catalog,
-    after: &'a Catalog,
-    /// The command, if it is a registration.
-    registration: Option<&'a Registration>,
+    /// The node that a denial may name, because the caller has named it.
+    named_node: Option<&'a NodeName>,
 }
 
-impl RowEffects<'_> {
-    fn authorize_row(&self, row: &RowKey) -> Result<(), Denial> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CheckOwner<'a> {
+    Node,
+    Instance(&'a ServiceId, &'a ServiceName),
+}
+
+impl OwnerRules<'_> {
+    fn authorize_registration(
+        &self,
+        Registration { node, node_info, service, checks }: &Registration,
+        skips_node_update: bool,
+    ) -> Result<(), Denial> {
+        let entry = self.before.node(node.folded());
+        let attributes = node_info.as_ref().filter(|_| !skips_node_update);
+        if !entry
+            .is_some_and(|it| attributes.is_none_or(|new| has_node_attributes(&it.node, node, new)))
+        {
+            self.require_node(node)?;
+        }
+        if let Some(service) = service {
+            self.authorize_service(node, &service.id, Some(&service.name))?;
+        }
+        for check in checks {
+            let Some(id) = &check.service_id else {
+                self.authorize_check(node, &check.id, Some(CheckOwner::Node))?;
+                continue;
+            };
+            let new = service.as_ref().filter(|service| service.id == *id).map(|it| &it.name);
+            let name = new.or_else(|| service_name(self.before, node, id)).ok_or_else(|| {
+                Denial::UnknownTarget(format!("Unknown service '{id}' for check '{}'", check.id))
+            })?;
+            self.authorize_check(node, &check.id, Some(CheckOwner::Instance(id, name)))?;
+        }
+        Ok(())
+    }
+
+    fn authorize_deregistration(
+        &self,
+        Deregistration { node, target }: &Deregistration,
+    ) -> Result<(), Denial> {
+        if self.writer.acl.can_write_node(node) {
+            return Ok(());
+        }
+        match target {
+            DeregistrationTarget::Node => Err(Denial::Undisclosed),
+            DeregistrationTarget::Service(id) if service_name(self.before, node, id).is_none() => {
+                Err(Denial::UnknownTarget(format!("Unknown service '{id}'")))
+            }
+            DeregistrationTarget::Check(id) if find_check(self.before, node, id).is_none() => {
+                Err(Denial::UnknownTarget(format!("Unknown check '{id}'")))
+            }
+            DeregistrationTarget::Service(id) => self.authorize_service(node, id, None),
+            DeregistrationTarget::Check(id) => self.authorize_check(node, id, None),
+        }
+    }
+
+    fn authorize_changed_row(
+        &self,
+        row: &RowKey,
+        after: &Catalog,
+        named_checks: &BTreeSet<&CheckId>,
+    ) -> Result<(), Denial> {
         match row {
-            RowKey::Node(node) => self.authorize_node(node),
-            RowKey::Service(node, id) => self.authorize_service(node, id),
-            RowKey::Check(node, id) => self.authorize_check(node, id),
-            // Indexes, and the cascades that the module's documentation lists.
+            RowKey::Node(node) => self.authorize_node(node, after),
+            RowKey::Service(node, id) => {
+                self.authorize_service(node, id, service_name(after, node, id))
+            }
+            RowKey::Check(node, id) => match find_check(after, node, id) {
+                // A session check that follows its session.
+                Some(check) if check.session_name().is_some() && !named_checks.contains(id) => {
+                    Ok(())
+                }
+                check => self.authorize_check(node, id, check.map(CheckOwner::from_check)),
+            },
+            // Indexes, and the other cascades that the module's documentation lists.
             RowKey::Tables
             | RowKey::ServiceRevision(_)
             | RowKey::Coordinates(_)
@@ -74,9 +141,8 @@ impl RowEffects<'_> {
         }
     }
 
-    fn authorize_node(&self, name: &NodeName) -> Result<(), Denial> {
-        let [before, after] =
-            [self.before, self.after].map(|it| it.node(name.folded()).map(|entry| &entry.node));
+    fn authorize_node(&self, name: &NodeName, after: &Catalog) -> Result<(), Denial> {
+        let [before, after] = [self.before, after].map(|it| Some(&it.node(name.folded())?.node));
         // The row also changes with the node's services and checks. `apply` replaces the node's
         // attributes exactly if a byte of them differs.
         if before.zip(after).is_some_and(|(before, after)| Arc::ptr_eq(before, after)) {
@@ -88,106 +154,83 @@ impl RowEffects<'_> {
         Denial::unless(machine.zip(after).is_none_or(|(it, node)| it.may_use_node_id(&node.id)))
     }
 
-    fn authorize_service(&self, node: &NodeName, id: &ServiceId) -> Result<(), Denial> {
-        let [before, after] =
-            [self.before, self.after].map(|it| it.node(node.folded())?.services.get(id));
-        if let Some(after) = after {
-            self.require_service(node, after)?;
+    /// Authorizes giving an instance the service name `after`, or deleting it.
+    fn authorize_service(
+        &self,
+        node: &NodeName,
+        id: &ServiceId,
+        after: Option<&ServiceName>,
+    ) -> Result<(), Denial> {
+        if let Some(name) = after {
+            Denial::require(self.can_register(node, name), "service:write", name.as_str())?;
         }
-        if let Some(before) = before.filter(|it| after.is_none_or(|after| after.name != it.name)) {
-            let is_owner = self.writer.can_register(self.before, node, &before.name);
+        if let Some(name) = service_name(self.before, node, id).filter(|name| after != Some(name)) {
+            let is_owner = self.can_register(node, name);
             Denial::unless(is_owner || (after.is_none() && self.writer.acl.can_write_node(node)))?;
         }
         if is_reserved_service_id(id) { self.require_node(node) } else { Ok(()) }
     }
 
-    fn authorize_check(&self, node: &NodeName, id: &CheckId) -> Result<(), Denial> {
-        let [before, after] =
-            [self.before, self.after].map(|it| it.node(node.folded())?.checks.get(id));
-        let is_named =
-            || self.registration.is_some_and(|it| it.checks.iter().any(|it| it.id == *id));
-        if before.is_some() && after.is_some_and(|it| it.session_name().is_some()) && !is_named() {
-            return Ok(());
-        }
-        let owner =
-            |check: &Check| check.service.as_ref().map(|it| (it.id.clone(), it.name.clone()));
-        if let Some(after) = after {
-            match owner(after) {
-                Some((_, name)) => {
-                    Denial::unless(self.writer.can_register(self.before, node, &name))?;
-                }
-                None => self.require_node(node)?,
-            }
-        }
-        if let Some(before) =
-            before.filter(|it| after.is_none_or(|after| owner(after) != owner(it)))
-        {
-            let is_owner = owner(before)
-                .is_some_and(|(_, name)| self.writer.can_register(self.before, node, &name));
-            Denial::unless(is_owner || self.writer.acl.can_write_node(node))?;
-        }
-        let is_reserved = before.into_iter().chain(after).any(|check| {
-            check.service.as_ref().is_some_and(|service| is_reserved_check_id(id, &service.id))
-        });
-        if is_reserved { self.require_node(node) } else { Ok(()) }
-    }
-
-    /// Checks that the caller may learn why the catalog rejects a registration.
-    fn authorize_rejected(
+    /// Authorizes giving a check the owner `after`, or deleting it.
+    fn authorize_check(
         &self,
-        Registration { node, service, checks, .. }: &Registration,
-        rejection: &Rejection,
+        node: &NodeName,
+        id: &CheckId,
+        after: Option<CheckOwner<'_>>,
     ) -> Result<(), Denial> {
-        let unknown = match rejection {
-            Rejection::ServiceUnknown { service_id, .. } => Some(service_id),
-            _ => None,
-        };
-        if unknown.is_none() || self.before.node(node.folded()).is_none() {
-            self.require_node(node)?;
+        let can_write_node = || self.writer.acl.can_write_node(node);
+        match after {
+            Some(CheckOwner::Instance(service, name)) if is_reserved_check_id(id, service) => {
+                self.require_node(node)?;
+                Denial::unless(self.can_register(node, name))?;
+            }
+            // An agent must be able to put an instance into maintenance without its token.
+            Some(CheckOwner::Instance(_, name)) => {
+                let is_maintenance = id.folded().starts_with(SERVICE_MAINTENANCE_PREFIX);
+                Denial::unless(
+                    self.can_register(node, name) || (is_maintenance && can_write_node()),
+                )?;
+            }
+            Some(CheckOwner::Node) => self.require_node(node)?,
+            None => {}
         }
-        service.iter().try_for_each(|service| self.require_service(node, service))?;
-        let Some(id) = unknown else { return Ok(()) };
-        let check = checks.iter().find(|check| check.service_id.as_ref() == Some(id));
-        let check = check.map_or("", |check| check.id.as_str());
-        Err(Denial::UnknownTarget(format!("Unknown service '{id}' for check '{check}'")))
+        let before = find_check(self.before, node, id).map(CheckOwner::from_check);
+        Denial::unless(match before.filter(|before| after != Some(*before)) {
+            Some(CheckOwner::Instance(service, name)) if !is_reserved_check_id(id, service) => {
+                self.can_register(node, name) || can_write_node()
+            }
+            Some(_) => can_write_node(),
+            None => true,
+        })
     }
 
-    /// Deregistering an absent target changes no row, and needs write access to the node.
-    fn require_target(
-        &self,
-        Deregistration { node, target }: &Deregistration,
-    ) -> Result<(), Denial> {
-        let entry = self.before.node(node.folded());
-        let denial = match target {
-            DeregistrationTarget::Node if entry.is_none() => Denial::Undisclosed,
-            DeregistrationTarget::Service(id)
-                if entry.is_none_or(|it| !it.services.contains_key(id)) =>
-            {
-                Denial::UnknownTarget(format!("Unknown service '{id}'"))
-            }
-            DeregistrationTarget::Check(id)
-                if entry.is_none_or(|it| !it.checks.contains_key(id)) =>
-            {
-                Denial::UnknownTarget(format!("Unknown check '{id}'"))
-            }
-            _ => return Ok(()),
-        };
-        if self.writer.acl.can_write_node(node) { Ok(()) } else { Err(denial) }
-    }
-
-    /// Names the node in a denial only if the caller has: a rename also deletes another node.
     fn require_node(&self, node: &NodeName) -> Result<(), Denial> {
         let is_allowed = self.writer.acl.can_write_node(node);
-        match self.registration.filter(|it| it.node == *node) {
-            Some(registration) => {
-                Denial::require(is_allowed, "node:write", registration.node.as_str())
-            }
+        match self.named_node {
+            Some(named) => Denial::require(is_allowed, "node:write", named.as_str()),
             None => Denial::unless(is_allowed),
         }
     }
 
-    fn require_service(&self, node: &NodeName, service: &Service) -> Result<(), Denial> {
-        let is_allowed = self.writer.can_register(self.before, node, &service.name);
-        Denial::require(is_allowed, "service:write", service.name.as_str())
+    fn can_register(&self, node: &NodeName, service: &ServiceName) -> bool {
+        self.writer.can_register(self.before, node, service)
     }
+}
+
+impl<'a> CheckOwner<'a> {
+    fn from_check(check: &'a Check) -> Self {
+        check.service.as_ref().map_or(Self::Node, |it| Self::Instance(&it.id, &it.name))
+    }
+}
+
+fn service_name<'a>(
+    catalog: &'a Catalog,
+    node: &NodeName,
+    id: &ServiceId,
+) -> Option<&'a ServiceName> {
+    Some(&catalog.node(node.folded())?.services.get(id)?.name)
+}
+
+fn find_check<'a>(catalog: &'a Catalog, node: &NodeName, id: &CheckId) -> Option<&'a Check> {
+    Some(catalog.node(node.folded())?.checks.get(id)?)
 }

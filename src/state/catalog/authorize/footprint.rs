@@ -7,9 +7,10 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::catalog::apply::apply;
+use crate::catalog::command::{KvDelete, KvSet};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::reply::Changes;
-use crate::catalog::{Catalog, Command, Reply};
+use crate::catalog::{Catalog, Command};
 
 /// The part of the state that authorization reads and a command may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub enum Footprint<'a> {
     /// Nodes, services, checks, sessions and prepared queries. The effect depends on nothing else,
     /// so [`predict`] computes it.
     Catalog,
-    /// The same rows, but the effect may depend on keys and on revisions.
+    /// The same rows, changed by a transaction with conditions on keys or revisions.
     Transaction,
     /// The permissions of the token with this accessor ID.
     Token(&'a UuidText),
@@ -32,7 +33,8 @@ impl Command {
     pub fn footprint(&self) -> Footprint<'_> {
         match self {
             Self::Transact(transaction) if transaction.operations.iter().any(changes_catalog) => {
-                Footprint::Transaction
+                let is_predictable = transaction.operations.iter().all(is_unconditional);
+                if is_predictable { Footprint::Catalog } else { Footprint::Transaction }
             }
             Self::Transact(_)
             | Self::KvSet(_)
@@ -70,11 +72,23 @@ pub fn predict(catalog: &Catalog, command: &Command) -> Catalog {
     apply_to_copy(catalog, command).0
 }
 
-pub(super) fn apply_to_copy(catalog: &Catalog, command: &Command) -> (Catalog, Reply, Changes) {
+pub(super) fn apply_to_copy(catalog: &Catalog, command: &Command) -> (Catalog, Changes) {
     let (mut copy, tables) = (catalog.clone(), catalog.table_revisions());
     let revision = Revision(tables.applied.0.saturating_add(1));
-    let (reply, changes) = apply(&mut copy, revision, tables.clock, command);
-    (copy, reply, changes)
+    let (_, changes) = apply(&mut copy, revision, tables.clock, command);
+    (copy, changes)
+}
+
+/// Returns whether the success of an operation depends on neither keys nor revisions.
+fn is_unconditional(operation: &TxnOperation) -> bool {
+    matches!(
+        operation,
+        TxnOperation::Register { cas: None, .. }
+            | TxnOperation::Deregister { cas: None, .. }
+            | TxnOperation::SessionDestroy(_)
+            | TxnOperation::KvSet(KvSet { cas: None, .. })
+            | TxnOperation::KvDelete(KvDelete { cas: None, .. })
+    )
 }
 
 fn changes_catalog(operation: &TxnOperation) -> bool {

@@ -5,8 +5,8 @@
 //! that it names. The caller needs write access to the old and the new owner of each row, except in
 //! these cascades:
 //!
-//! - Write access to a node allows deleting its services and checks. Deleting the node also deletes
-//!   its coordinates.
+//! - Write access to a node allows deleting its services and checks, and putting its services into
+//!   maintenance. Deleting the node also deletes its coordinates.
 //! - A session ends if its node is deleted, or if one of its checks fails or is deleted.
 //! - The end of a session releases or deletes its keys, and deletes its prepared queries.
 //! - A session check follows the sessions that have its session name.
@@ -78,8 +78,7 @@ impl WriteAuthorizer {
         }
         match command {
             Command::Register(_) | Command::Welcome(_) | Command::Deregister(_) => {
-                let (after, result) = effects::apply_and_authorize(self, catalog, command);
-                return result.map(|()| Some(after));
+                return effects::authorize_and_apply(self, catalog, command).map(Some);
             }
             Command::Transact(transaction) => {
                 let denied = self.find_denied_operations(catalog, &transaction.operations);
@@ -136,7 +135,7 @@ impl WriteAuthorizer {
 
     /// Returns the position and the denial of each operation that the token may not perform.
     ///
-    /// Each operation sees the effects of the earlier ones, as if all conditions held. A transaction
+    /// Each operation sees the effects of the earlier allowed ones, as if all conditions held. A transaction
     /// is atomic, so it has either those effects or none.
     #[must_use]
     pub fn find_denied_operations(
@@ -199,9 +198,8 @@ impl WriteAuthorizer {
                 Command::Deregister(subject.to_deregistration())
             }
         };
-        let (after, result) = effects::apply_and_authorize(self, draft, &command);
-        *draft = after;
-        result
+        *draft = effects::authorize_and_apply(self, draft, &command)?;
+        Ok(())
     }
 
     fn require_key(&self, key: &KvKey) -> Result<(), Denial> {

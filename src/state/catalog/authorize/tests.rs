@@ -66,6 +66,7 @@ fn machine_registers_only_its_services_on_its_node() {
         ("m1", "m1", with_service("new", "web-2"), true),
         ("m1", "m1", with_check("new", Some("web")), true),
         ("m1", "m1", with_check("new", None), true),
+        ("m1", "m1", with_check("_service_maintenance:db", Some("db")), true),
         ("m2", "m2", with_id("unused"), false),
         ("m2", "m2", with_id("m2"), false),
         ("m1", "m1", with_service("new", "db"), false),
@@ -96,12 +97,12 @@ fn denial_names_only_what_the_caller_has_named() {
         ("m1", with_id("taken"), node.clone()),
         ("m1", with_service("consul", "web"), node.clone()),
         ("m1", with_check("_service_maintenance:db", Some("web")), node.clone()),
-        ("m1", with_check("_NODE_maintenance", Some("web")), node),
+        ("m1", with_check("_NODE_maintenance", Some("web")), node.clone()),
         ("m1", with_service("db", "db"), lacks(r#"'service:write' on "db""#)),
         ("m1", with_service("db", "web"), denied.clone()),
         ("m1", with_check("db-check", Some("db")), denied.clone()),
-        ("m1", with_check("db-check", Some("web")), denied.clone()),
-        ("m1", with_check("serfHealth", Some("web")), denied),
+        ("m1", with_check("db-check", Some("web")), denied),
+        ("m1", with_check("serfHealth", Some("web")), node),
         ("m1", with_check("c", Some("none")), "Unknown service 'none' for check 'c'".to_owned()),
     ] {
         let command = register(name, fields);
