@@ -52,7 +52,7 @@ fn check(owner: &Owner) {
     // The agents have all permissions, so a write that borrows their rights is not stopped.
     let acl = format!(
         r#"acl {{ enabled = true default_policy = "deny"
-        tokens {{ master = "{MANAGEMENT_TOKEN}" agent = "{MANAGEMENT_TOKEN}" }} }}"#
+        tokens {{ master = "{MANAGEMENT_TOKEN}" default = "{MANAGEMENT_TOKEN}" }} }}"#
     );
     let server = TestAgent::dev().args(["-hcl", &acl]).start();
     let table = EndpointTable::load_and_set_up(server.http);
@@ -144,13 +144,21 @@ impl Names {
         for node in nodes.iter().map(|node| &node[0]).filter(|node| *node != "secret-db1") {
             let checks =
                 if node == "ext" { vec!["db-check"] } else { vec!["db-check", "serfHealth"] };
-            let session = put(server, "session/create", json!({"Node": node, "Checks": checks}));
+            let session = put(
+                server,
+                "session/create",
+                json!({"Node": node, "Checks": checks, "NodeChecks": []}),
+            );
             let id = session["ID"].as_str().unwrap();
             assert_eq!(put(server, &format!("kv/db/{node}?acquire={id}"), Value::Null), true);
         }
         let own = ["own", "", "192.0.2.2"].map(str::to_owned);
         Self {
-            nodes: nodes.into_iter().map(|node| node.try_into().unwrap()).chain([own]).collect(),
+            nodes: nodes
+                .into_iter()
+                .map(|node| node.try_into().unwrap())
+                .chain([own.clone(), own])
+                .collect(),
             sessions: list("session/list", &["ID"]).concat(),
             queries: list("query", &["ID"]).concat(),
         }
