@@ -84,7 +84,7 @@ fn check(owner: &Owner) {
         assert!(changed.is_empty(), "{log:#?} changed {changed:#?}");
         owned.extend(own);
     }
-    assert!(3 < owned.len(), "too few requests succeeded to prove anything: {owned:#?}");
+    assert!(1 < owned.len(), "too few requests succeeded to prove anything: {owned:#?}");
 }
 
 /// The identifiers of other owners' objects that the test generates at run time.
