@@ -2,6 +2,7 @@
 //! the only member.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,8 @@ pub(in crate::server) struct PoolHandle {
     seed_ports: Arc<[u16]>,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<String>>>,
+    /// Whether a server has reported that this machine was removed from the cluster.
+    is_removed: Arc<AtomicBool>,
 }
 
 impl PoolHandle {
@@ -62,7 +65,15 @@ impl PoolHandle {
         let Some(sockets) = sockets else {
             let members = watch::channel(Arc::new(vec![own])).1;
             let started = clock::monotonic();
-            return Ok(Self { kind, pool: None, members, started, seed_ports, join_error });
+            return Ok(Self {
+                kind,
+                pool: None,
+                members,
+                started,
+                seed_ports,
+                join_error,
+                is_removed: Arc::default(),
+            });
         };
         let (join, timing, datacenter, file) = match kind {
             PoolKind::Lan => {
@@ -97,6 +108,7 @@ impl PoolHandle {
             started: clock::monotonic(),
             seed_ports,
             join_error,
+            is_removed: Arc::default(),
         })
     }
 
@@ -135,7 +147,7 @@ impl PoolHandle {
 
     /// Returns whether another server is alive. In the WAN pool, only servers in other datacenters
     /// count.
-    pub(super) fn has_other_servers(&self) -> bool {
+    pub(in crate::server) fn has_other_servers(&self) -> bool {
         contains_other_server(&self.members.borrow(), self.kind)
     }
 
@@ -190,6 +202,15 @@ impl PoolHandle {
     /// Returns why the latest attempt to join the `retry_join` addresses failed.
     pub(super) fn join_error(&self) -> Option<String> {
         lock(&self.join_error).clone()
+    }
+
+    /// Records whether the servers refuse this machine's key. Returns the previous value.
+    pub(in crate::server) fn set_removed(&self, is_removed: bool) -> bool {
+        self.is_removed.swap(is_removed, Ordering::Relaxed)
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
     }
 
     /// Joins the seed addresses that do not belong to a live member of the pool. `known` collects

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use lictor_base::model::enrolment::EnrolmentError;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_cluster::leader::ClusterTag;
 
@@ -11,6 +12,8 @@ use crate::server::cluster::pool::PoolHandle;
 /// A known reason why this agent cannot use the catalog. `Display` includes the underlying error.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::server) enum Unavailability {
+    /// An operator has removed or replaced this machine.
+    Removed,
     /// Fewer servers than `bootstrap_expect` have joined.
     AwaitingServers { known: usize, expected: usize },
     /// This client agent ignores the live servers, because it belongs to another cluster.
@@ -27,6 +30,9 @@ impl Unavailability {
         pool: &PoolHandle,
         remote: Option<&RemoteCatalog>,
     ) -> Option<Self> {
+        if pool.is_removed() {
+            return Some(Self::Removed);
+        }
         if remote.and_then(RemoteCatalog::notice).is_some() {
             return Some(Self::OtherCluster);
         }
@@ -49,6 +55,7 @@ impl Unavailability {
                      joined (`bootstrap_expect`); start the others and join them"
                 );
             }
+            Self::Removed => return EnrolmentError::Removed.to_string(),
             Self::OtherCluster => "this agent belongs to another cluster than the live servers",
             // These errors arrive as strings, some of them from the other agent.
             Self::JoinFailed(error) if error.contains("`encrypt`") => {
@@ -93,7 +100,7 @@ impl fmt::Display for Unavailability {
         formatter.write_str(&self.summary())?;
         match self {
             Self::JoinFailed(error) | Self::RpcFailed(error) => write!(formatter, " ({error})"),
-            Self::AwaitingServers { .. } | Self::OtherCluster => Ok(()),
+            Self::Removed | Self::AwaitingServers { .. } | Self::OtherCluster => Ok(()),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::enrolment::{AgentCredentials, IssuedCertificate};
+use lictor_base::model::enrolment::{AgentCredentials, EnrolmentError, IssuedCertificate};
 use lictor_base::model::gossip_key::KeyringOperation;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
@@ -213,9 +213,12 @@ impl CertificateRenewer {
         let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
         let Some(stored) = stored else { return };
         let mut current = stored.clone();
-        let servers = live_servers(&self.members.members());
-        // A partial view during an outage does not replace the addresses.
-        if !servers.is_empty() && self.catalog.proposer.leader_contact().has_leader {
+        let (servers, proposer) = (live_servers(&self.members.members()), &self.catalog.proposer);
+        // A partial view does not replace the addresses: neither during an outage, nor before a
+        // restarted server has joined the gossip pool.
+        let is_joined =
+            self.members.has_other_servers() || proposer.cluster_status().peers.len() <= 1;
+        if !servers.is_empty() && is_joined && proposer.leader_contact().has_leader {
             current.servers = servers;
         }
         let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
@@ -256,10 +259,20 @@ impl CertificateRenewer {
         while let Some((server, response)) = responses.next().await {
             match response {
                 Ok(grant) if generation_min <= grant.certificate.generation => {
+                    // Recovery from an older backup undoes a removal.
+                    self.members.set_removed(false);
                     return self.install(grant.certificate);
                 }
                 Ok(_) => result = result.or(Err(format!("{server} has an outdated CA"))),
-                Err(error) => result = result.or(Err(error.to_string())),
+                Err(error) => {
+                    let reason = error.to_string();
+                    if reason == EnrolmentError::Removed.to_string()
+                        && !self.members.set_removed(true)
+                    {
+                        tracing::error!("{reason}");
+                    }
+                    result = result.or(Err(reason));
+                }
             }
         }
         result
@@ -288,7 +301,9 @@ impl CertificateRenewer {
         let mut servers = live_servers(members.get(1..).unwrap_or_default());
         if servers.is_empty() {
             let stored = self.credentials.iter().filter_map(|it| it.membership.as_ref());
-            servers.extend(stored.flat_map(|membership| &membership.servers));
+            let own = live_servers(members.get(..1).unwrap_or_default());
+            let stored = stored.flat_map(|membership| &membership.servers);
+            servers.extend(stored.filter(|server| !own.contains(server)));
         }
         let first = new_rng().usize(..servers.len().max(1));
         servers.rotate_left(first);

@@ -127,8 +127,8 @@ pub enum EnrolmentError {
     #[error("the join token is for a server; create one for a client agent with `lictor invite`")]
     NeedsClientToken,
     #[error(
-        "the node name is already in use; choose another with `-node`, or free it with `lictor \
-         operator machine remove`"
+        "the node name is already in use; choose another with `-node`, or take it over with a \
+         token from `lictor invite -replace NAME`"
     )]
     NameTaken,
     #[error(
@@ -140,6 +140,7 @@ pub enum EnrolmentError {
          empty one"
     )]
     KeyTaken,
+    /// Agents recognize this error by its message, so that must be the same in all versions.
     #[error(
         "this machine was removed from the cluster; start it with an empty data directory and a \
          new join token"
