@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::api::enrolment::{MachineEntry, role_label, services_label};
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, print_error};
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 use crate::cli::table::{render_with_header, row};
@@ -17,9 +17,9 @@ pub(in crate::cli) enum MachineCommand {
         after_help = "lictor operator machine list\nlictor operator machine list -format json"
     )]
     List(ListingFlags),
-    /// Removes a machine, and revokes its key and its agent token
+    /// Removes machines, and revokes their keys and agent tokens
     #[command(
-        after_help = "lictor operator machine remove web-3\nlictor operator machine remove -token-file management.token web-3"
+        after_help = "lictor operator machine remove web-3\nlictor operator machine remove -token-file management.token web-3 web-4"
     )]
     Remove(RemoveFlags),
 }
@@ -27,7 +27,7 @@ pub(in crate::cli) enum MachineCommand {
 /// Flags of `lictor operator machine remove`.
 #[derive(Args)]
 pub(in crate::cli) struct RemoveFlags {
-    /// The machine's node name
+    /// The machines' node names
     #[arg(value_name = "NODE")]
     names: Vec<String>,
     /// Connection flags.
@@ -57,16 +57,26 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
 }
 
 fn remove(flags: &RemoveFlags, output: &mut Output) -> Result<(), CliError> {
-    let [name] = flags.names.as_slice() else {
-        return Err(CliError::Message("A single node name must be specified".to_owned()));
-    };
+    if flags.names.is_empty() {
+        return Err(CliError::Message("A node name must be specified".to_owned()));
+    }
     let client = AgentClient::new(&flags.client, output)?;
-    let path = format!("/v1/operator/machine/{}", endpoint::percent_encode(name));
-    client.fetch(&ApiRequest::delete("Error removing the machine", path))?;
-    output.print_line(&format!("Removed machine {name:?}"))?;
-    output.print_diagnostic(
+    let mut failures = 0;
+    for name in &flags.names {
+        let path = format!("/v1/operator/machine/{}", endpoint::percent_encode(name));
+        match client.fetch(&ApiRequest::delete("Error removing the machine", path)) {
+            Ok(_) => output.print_line(&format!("Removed machine {name:?}"))?,
+            Err(error) => {
+                print_error(&error, output);
+                failures += 1;
+            }
+        }
+    }
+    if failures < flags.names.len() {
+        output.print_diagnostic(
         "note: the machine still has the gossip key; if it is no longer trusted, see `lictor help \
          security`",
     );
-    Ok(())
+    }
+    if failures == 0 { Ok(()) } else { Err(CliError::Silent(1)) }
 }
