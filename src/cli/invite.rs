@@ -5,6 +5,7 @@
 use clap::Args;
 use lictor_base::model::enrolment::join_token_id;
 use lictor_base::model::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, JoinSecret};
+use lictor_base::model::name::{NameError, NodeName};
 
 use crate::cli::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};
 use crate::cli::arguments::reject_extra_args;
@@ -29,6 +30,9 @@ pub(super) struct Flags {
     /// Services that the machines may register, such as `web,api*`; all by default
     #[arg(long, value_name = "NAMES")]
     services: Vec<String>,
+    /// Removes this machine, which must be down, and gives its name to the token's machine
+    #[arg(long, value_name = "NODE", value_parser = parse_node_name)]
+    replace: Option<NodeName>,
     /// Lists the join tokens, without their secrets
     #[arg(long)]
     list: bool,
@@ -59,7 +63,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 
 fn reject_conflicting_flags(flags: &Flags) -> Result<(), CliError> {
     let has_services = !flags.services.is_empty();
-    let is_create = flags.server || flags.uses.is_some() || flags.ttl.is_some() || has_services;
+    let is_create = flags.server
+        || flags.uses.is_some()
+        || flags.ttl.is_some()
+        || has_services
+        || flags.replace.is_some();
     let actions = [is_create, flags.list, flags.revoke.is_some()];
     let message = if 1 < actions.into_iter().filter(|is_set| *is_set).count() {
         "-list and -revoke cannot be combined with each other or with the flags of a new token"
@@ -79,19 +87,25 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
     // Empty names are sent and refused: `-services "$UNSET"` must not allow all services.
     let services: Vec<&str> =
         flags.services.iter().flat_map(|names| names.split(',')).map(str::trim).collect();
-    let body = serde_json::json!({
+    let mut body = serde_json::json!({
         "SecretHash": secret.hash(),
         "Server": flags.server,
         "Uses": flags.uses,
         "TTL": flags.ttl,
         "Services": services,
     });
+    // Older servers reject the field.
+    if let Some(node) = &flags.replace {
+        body["Replace"] = node.as_str().into();
+    }
     let (context, body) = ("Error creating the join token", body.to_string().into_bytes());
     let CreatedJoinToken { entry, servers, ca_hash } =
         client.fetch_json(&ApiRequest::put(context, "/v1/operator/join-token", body))?;
     let is_local_only = servers.iter().all(|server| server.ip().is_loopback());
-    output
-        .print_text(&Invitation { secret, ca_hash, is_server: flags.server, servers }.encode())?;
+    let node = flags.replace.clone();
+    output.print_text(
+        &Invitation { secret, ca_hash, is_server: flags.server, servers, node }.encode(),
+    )?;
     // Scripts get no note, so that `2>&1` also captures only the token.
     if output.is_stderr_terminal() {
         let JoinTokenEntry { id, uses, expiration_time, .. } = entry;
@@ -99,6 +113,9 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
         output.print_diagnostic(&format!(
             "note: join token {id} is valid for {uses} {role}{plural} until {expiration_time}"
         ));
+        if let Some(node) = &flags.replace {
+            output.print_diagnostic(&format!("note: the previous machine `{node}` was removed"));
+        }
         if is_local_only {
             output.print_diagnostic(
                 "warning: the servers advertise loopback addresses, so other hosts cannot join",
@@ -106,6 +123,10 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
         }
     }
     Ok(())
+}
+
+fn parse_node_name(text: &str) -> Result<NodeName, NameError> {
+    NodeName::new(text)
 }
 
 fn list(client: &AgentClient, format: OutputFormat, output: &mut Output) -> Result<(), CliError> {

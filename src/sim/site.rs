@@ -121,7 +121,7 @@ async fn invite(server: &AgentHandle, is_server: bool) -> String {
     let created = put_until_accepted(server, OPERATOR_TOKEN, "/v1/operator/join-token", body).await;
     let ca_hash = serde_json::from_value(created["CAHash"].clone()).unwrap();
     let servers = serde_json::from_value(created["Servers"].clone()).unwrap();
-    Invitation { secret, ca_hash, is_server, servers }.encode()
+    Invitation { secret, ca_hash, is_server, servers, node: None }.encode()
 }
 
 /// Repeats a PUT request until it succeeds, since a new leader first has to store its tokens.

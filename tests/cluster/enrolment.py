@@ -286,6 +286,55 @@ class JoinTokens(ClusterTest):
         self.wait_for_web(kept)
 
 
+class Replacement(ClusterTest):
+    def wait_for_token(self, admin, flags):
+        """Returns a replacement token. The command is refused until gossip reports the old machine as failed."""
+        results = []
+
+        def invite():
+            results.append(admin.run(f"lictor invite {flags}", self.token))
+            return results[-1].returncode == 0
+
+        until(invite, f"a token for {flags}")
+        return results[-1].stdout.strip()
+
+    def test_other_host_takes_over_the_name_of_a_server(self):
+        self.create_cluster()
+        old, new = self.servers[1], self.stranger
+        self.assertIn("still alive", self.first.run(f"lictor invite -server -replace {old.name}", self.token).stderr)
+        old.kill()
+        token = self.wait_for_token(self.first, f"-server -replace {old.name}")
+        self.assert_refused(new, f"{SERVER} -node other -join-token {token}", "replaces the machine `server-2`")
+        new.start(f"{SERVER} -join-token {token}")
+        self.wait_for_voters()
+        self.assertRegex(self.admin("operator raft list-peers"), rf"{old.name} .* {new.address}:8300")
+        self.wait_for_web(new, *self.clients)
+
+        # The old machine learns why it cannot return, and does not disturb its successor.
+        old.start()
+        until(lambda: "was removed from the cluster" in old.log(), "the old server to report its removal")
+        self.wait_for_writes(new, *self.clients)
+        self.wait_for_voters()
+
+    def test_wiped_first_server_and_client_return_under_their_names(self):
+        self.create_cluster()
+        admin, client = self.servers[1], self.clients[0]
+        for host, flags, command in [(self.first, "-server", SERVER), (client, "", f"{AGENT} {service('web')}")]:
+            host.kill()
+            host.output(f"rm -rf {DATA_DIR}/*")
+            host.start(f"{command} -join-token {self.wait_for_token(admin, f'{flags} -replace {host.name}')}")
+        self.wait_for_voters()
+        self.wait_for_web(*self.members)
+
+    def test_removal_of_several_machines_continues_after_an_error(self):
+        self.init()
+        self.enrol_clients()
+        removal = self.first.run("lictor operator machine remove client-1 unknown client-2", self.token)
+        self.assertEqual((removal.returncode, removal.stdout.count("Removed machine")), (1, 2))
+        for client in self.clients:
+            until(lambda c=client: "was removed" in c.run("lictor status").stderr, f"the cause at {client.name}")
+
+
 class Certificates(ClusterTest):
     def wait_for_generation(self, generation, *hosts):
         for host in hosts:

@@ -8,18 +8,22 @@ use lictor_base::model::enrolment::{Authority, Digest, JoinToken, Machine, join_
 use lictor_base::model::limits::{
     JOIN_TOKEN_SERVICES_MAX, JOIN_TOKEN_TTL_DEFAULT, JOIN_TOKEN_TTL_MIN,
 };
-use lictor_base::model::name::ServiceName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::time::{GoDuration, Now};
 use serde::Serialize;
 
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
 
-/// Parses and validates the body of a request that creates a join token at `now`.
+/// Parses and validates the body of a request that creates a join token at `now`. Also returns the
+/// machine that the token replaces, if any.
 ///
 /// # Errors
 /// Returns an error if a field is unknown, has the wrong type or is out of range.
-pub(crate) fn read_join_token(body: &[u8], now: Now) -> Result<JoinToken, ApiError> {
+pub(crate) fn read_join_token(
+    body: &[u8],
+    now: Now,
+) -> Result<(JoinToken, Option<NodeName>), ApiError> {
     let invalid = |message: &str| ApiError::Invalid(format!("Bad request: {message}"));
     let value = parse_json(body)?;
     let object = JsonObject::from_value(&value, "JoinToken")?.reject_unknown_fields(&[
@@ -28,6 +32,7 @@ pub(crate) fn read_join_token(body: &[u8], now: Now) -> Result<JoinToken, ApiErr
         "Uses",
         "TTL",
         "Services",
+        "Replace",
     ])?;
     let secret_hash = object.get_str("SecretHash")?.parse::<Digest>().ok();
     let secret_hash = secret_hash
@@ -55,7 +60,14 @@ pub(crate) fn read_join_token(body: &[u8], now: Now) -> Result<JoinToken, ApiErr
             "{pattern:?} in Services is neither a service name nor a prefix followed by `*`"
         )));
     }
-    Ok(JoinToken {
+    let replaced = object.get_value("Replace").map(|_| object.get_str("Replace")).transpose()?;
+    let replaced = replaced.map(NodeName::new).transpose();
+    let replaced =
+        replaced.map_err(|error| invalid(&format!("Replace is not a node name: {error}")))?;
+    if replaced.is_some() && uses_max != 1 {
+        return Err(invalid("Uses must be 1 with Replace"));
+    }
+    let token = JoinToken {
         secret_hash,
         is_server,
         uses_max,
@@ -64,7 +76,8 @@ pub(crate) fn read_join_token(body: &[u8], now: Now) -> Result<JoinToken, ApiErr
         created: now,
         expires: now.after(ttl),
         is_revoked: false,
-    })
+    };
+    Ok((token, replaced))
 }
 
 fn is_service_pattern(pattern: &str) -> bool {

@@ -149,6 +149,30 @@ async fn only_machine_removal_deletes_an_agent_token() {
 }
 
 #[tokio::test]
+async fn replacement_frees_the_name_of_a_machine_that_is_down() {
+    let server = enrolled_cluster().await;
+    let first =
+        format!(r#"{{"SecretHash": "{}", "Uses": 2, "Services": ["web"]}}"#, Digest([1; 32]));
+    fetch(&server, &format!("PUT /v1/operator/join-token {first}")).await;
+    for number in [2, 3] {
+        apply(&server, enrol(number, Some(Digest([1; 32])))).await;
+    }
+    for (fields, status, message) in [
+        (r#", "Replace": "n2""#, "400", "still alive"),
+        (r#", "Replace": "n1""#, "400", "is a server"),
+        (r#", "Replace": "n3", "Server": true"#, "400", "is a client agent"),
+        (r#", "Replace": "n3", "Uses": 2"#, "400", "Uses must be 1"),
+        (r#", "Replace": """#, "400", "not a node name"),
+        (r#", "Replace": "n4""#, "404", "No machine"),
+    ] {
+        assert_refused(&server, &create(fields), status, message).await;
+    }
+    assert_eq!(fetch(&server, &create(r#", "Replace": "N3""#)).await["Services"], json!(["web"]));
+    let machines = fetch(&server, "GET /v1/operator/machines").await;
+    assert_eq!(machines.as_array().unwrap().len(), 2, "{machines}");
+}
+
+#[tokio::test]
 async fn rotation_trusts_the_old_ca_for_one_certificate_ttl_unless_immediate() {
     let server = enrolled_cluster().await;
     let first = fetch(&server, "GET /v1/operator/ca").await;

@@ -51,7 +51,7 @@ pub(in crate::server) async fn enrol_at_first_start(
             let invitation = source.read().map_err(ServerError::Enrolment)?;
             let (secret, is_server) = (invitation.secret.clone(), config.server);
             let request = CertificateRequest {
-                node,
+                node: select_node_name(config, node, &invitation)?,
                 signing_request: authority::signing_request(&credentials.key)?,
                 proof: RequestProof::Join { secret, node_id, is_server },
             };
@@ -79,6 +79,23 @@ pub(in crate::server) async fn enrol_at_first_start(
     accept_certificate(&mut credentials, grant.certificate);
     save_credentials(path, &credentials).map_err(ServerError::File)?;
     Ok(true)
+}
+
+/// Returns the name of the machine that the token replaces, if any, instead of the host name.
+fn select_node_name(
+    config: &Config,
+    own: NodeName,
+    invitation: &Invitation,
+) -> Result<NodeName, ServerError> {
+    match (&invitation.node, &config.node_name) {
+        (Some(replaced), Some(configured)) if replaced != configured => {
+            Err(ServerError::Enrolment(format!(
+                "the join token replaces the machine `{replaced}`, but `node_name` is `{configured}`"
+            )))
+        }
+        (Some(replaced), None) => Ok(replaced.clone()),
+        _ => Ok(own),
+    }
 }
 
 /// Returns the stored credentials, or stores a new key. A retry after a crash or a lost response

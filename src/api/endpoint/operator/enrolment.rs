@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use lictor_base::model::enrolment::{Authority, Digest};
+use lictor_base::model::enrolment::{Authority, Digest, JoinToken, Machine};
 use lictor_base::model::invitation::INVITATION_SERVERS_MAX;
+use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::tls::authority::{authority_hash, rotate_authority};
 use lictor_state::catalog::command::{JoinTokenRevoke, MachineRemove};
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::{ClusterStatus, ReadConsistency};
+use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer, ReadConsistency};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -39,23 +40,70 @@ pub(super) fn routes() -> Routes {
         .route("/v1/operator/ca/rotate", put(rotate_ca))
 }
 
-/// Stores a join token. The caller generates the secret and sends only its hash.
+/// Stores a join token. The caller generates the secret and sends only its hash. With `Replace`,
+/// also frees the name of that machine.
 async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.acl.can_write_acl().or_deny("acl:write", "")?;
     let body = read_json_body_bytes(body).await?;
-    let token = read_join_token(&body, api.services.backend.now())?;
+    let (mut token, replaced) = read_join_token(&body, api.services.backend.now())?;
     let view = load_view_for_write(&api, &call).await?;
     if !view.pki().has_machines() {
         let text = "Join tokens require a cluster that was created with `lictor agent -init`";
         return Err(ApiError::Invalid(text.to_owned()));
     }
     let ca_hash = hash_ca(require_ca(&view)?)?;
+    let replaced =
+        replaced.map(|name| find_replaceable_machine(&api, &view, &name, &token)).transpose()?;
+    if let Some(machine) = replaced.filter(|_| token.services.is_empty()) {
+        token.services.clone_from(&machine.services);
+    }
     if !api.propose(&call, Command::JoinTokenCreate(Box::new(token.clone()))).await? {
         return Err(ApiError::Invalid("A join token with this SecretHash exists".to_owned()));
     }
-    let servers = select_server_addresses(api.services.proposer.cluster_status());
+    // The removal comes last, because it cannot be undone. The caller discards the secret if it fails.
+    if let Some(machine) = replaced {
+        if let Some(peer) = find_raft_peer(&api, &machine.node) {
+            api.services
+                .proposer
+                .change_raft_peers(&call.principal, PeerChange::Remove(peer.id))
+                .await?;
+        }
+        remove_machine_and_member(&api, &call, &machine.node).await?;
+    }
+    let mut cluster = api.services.proposer.cluster_status();
+    cluster.peers.retain(|peer| replaced.is_none_or(|machine| machine.node != peer.node));
+    let servers = select_server_addresses(cluster);
     let token = JoinTokenJson::new(&token, token.created);
     json(call.pretty, &CreatedJoinTokenJson { token, servers, ca_hash })
+}
+
+/// Returns the machine `name`, if its agent is down and `token` enrols the same role.
+fn find_replaceable_machine<'a>(
+    api: &Api,
+    view: &'a View,
+    name: &NodeName,
+    token: &JoinToken,
+) -> Result<&'a Machine, ApiError> {
+    let text = name.as_str();
+    let machine = view.pki().machine(name).ok_or_else(|| {
+        ApiError::NotFound(format!(
+            "No machine is named {text:?}; if it was removed, any join token can enrol that name"
+        ))
+    })?;
+    let is_alive = |member: &Member| member.name == *name && member.status == MemberStatus::Alive;
+    let reason = match (machine.is_server, token.is_server) {
+        (true, false) => "is a server; replace it with `-server`",
+        (false, true) => "is a client agent; replace it without `-server`",
+        _ if api.services.backend.members().iter().any(is_alive) => {
+            "is still alive; stop its agent, and wait until `lictor members` shows that"
+        }
+        _ => return Ok(machine),
+    };
+    Err(ApiError::Invalid(format!("{text:?} {reason}")))
+}
+
+fn find_raft_peer(api: &Api, node: &NodeName) -> Option<RaftPeer> {
+    api.services.proposer.cluster_status().peers.into_iter().find(|peer| peer.node == *node)
 }
 
 /// Returns the RPC addresses for a join token: the leader, the other voters, then the non-voters.
@@ -115,25 +163,33 @@ async fn remove_machine(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let node = NodeName::new(&name).ok().filter(|node| view.pki().machine(node).is_some());
     let node = node.ok_or_else(|| ApiError::NotFound(format!("No machine is named {name:?}")))?;
     // Revoking a peer's key would cut off a server that still counts towards the quorum.
-    let peers = api.services.proposer.cluster_status().peers;
-    if let Some(peer) = peers.iter().find(|peer| peer.node == node) {
+    if let Some(peer) = find_raft_peer(&api, &node) {
         return Err(ApiError::Invalid(format!(
             "{name:?} is still a Raft peer; run `lictor leave` on it, or stop it and run `lictor \
              operator raft remove-peer -address {}`",
             peer.address
         )));
     }
+    remove_machine_and_member(&api, &call, &node).await?;
+    json(call.pretty, &true)
+}
+
+async fn remove_machine_and_member(
+    api: &Api,
+    call: &ApiCall,
+    node: &NodeName,
+) -> Result<(), ApiError> {
     let command = Command::MachineRemove(MachineRemove { node: node.clone() });
-    api.propose_unconditional(&call, command).await?;
+    api.propose_unconditional(call, command).await?;
     let backend = &api.services.backend;
-    let member = backend.members().into_iter().find(|member| member.name == node);
+    let member = backend.members().into_iter().find(|member| member.name == *node);
     // The removal is committed, so a gossip failure must not be reported as a failed request.
     if let Some(member) = member
         && let Err(error) = backend.force_leave(member.name, true).await
     {
         tracing::warn!(node = node.as_str(), error, "cannot prune a removed machine from gossip");
     }
-    json(call.pretty, &true)
+    Ok(())
 }
 
 async fn get_ca(api: Api, call: ApiCall) -> Result<Response, ApiError> {
@@ -190,8 +246,6 @@ async fn load_view_for_write(api: &Api, call: &ApiCall) -> Result<Arc<View>, Api
 
 #[cfg(test)]
 mod tests {
-    use lictor_state::cluster::RaftPeer;
-
     use super::*;
 
     #[test]

@@ -4,7 +4,8 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 1 | role: 0 for a client agent, 1 for a server |
+//! | 1 | role: 0 for a client agent, 1 for a server; 2 and 3 if a node name follows |
+//! | 1 + length, optional | length and UTF-8 bytes of the node name |
 //! | 16 | secret |
 //! | 32 | hash of the CA certificate |
 //! | 7 or 19, for each server | IP version (4 or 6), address, big-endian port |
@@ -21,6 +22,7 @@ use data_encoding::BASE32_NOPAD;
 use serde::{Deserialize, Serialize};
 
 use crate::model::enrolment::Digest;
+use crate::model::name::NodeName;
 
 /// The content of a join token: everything that a new agent needs to find, verify and enrol with a
 /// server.
@@ -34,6 +36,8 @@ pub struct Invitation {
     pub is_server: bool,
     /// The RPC addresses of one to [`INVITATION_SERVERS_MAX`] servers.
     pub servers: Vec<SocketAddr>,
+    /// The name that the agent takes, if the token replaces a machine.
+    pub node: Option<NodeName>,
 }
 
 /// The random secret of a join token. Servers store only its hash. `Debug` redacts it.
@@ -56,7 +60,12 @@ impl Invitation {
     /// [`INVITATION_SERVERS_MAX`] are omitted.
     #[must_use]
     pub fn encode(&self) -> String {
-        let mut bytes = vec![u8::from(self.is_server)];
+        let mut bytes = vec![u8::from(self.is_server) + 2 * u8::from(self.node.is_some())];
+        if let Some(name) = self.node.as_ref().map(NodeName::as_str) {
+            // `NAME_BYTES_MAX` fits in one byte.
+            bytes.push(u8::try_from(name.len()).unwrap_or(u8::MAX));
+            bytes.extend(name.bytes());
+        }
         bytes.extend(self.secret.0);
         bytes.extend(self.ca_hash.0);
         for server in self.servers.iter().take(INVITATION_SERVERS_MAX) {
@@ -74,9 +83,9 @@ impl Invitation {
         if checksum(rest) != *stored_checksum {
             return None;
         }
-        let is_server = match take_bytes::<1>(&mut rest)? {
-            [0] => false,
-            [1] => true,
+        let (is_server, node) = match take_bytes::<1>(&mut rest)? {
+            [role @ (0 | 1)] => (role == 1, None),
+            [role @ (2 | 3)] => (role == 3, Some(take_name(&mut rest)?)),
             _ => return None,
         };
         let secret = JoinSecret(take_bytes(&mut rest)?);
@@ -85,7 +94,7 @@ impl Invitation {
         while servers.len() < INVITATION_SERVERS_MAX {
             servers.push(take_address(&mut rest)?);
             if rest.is_empty() {
-                return Some(Self { secret, ca_hash, is_server, servers });
+                return Some(Self { secret, ca_hash, is_server, servers, node });
             }
         }
         None
@@ -129,6 +138,12 @@ fn encode_with_checksum(mut bytes: Vec<u8>) -> String {
 fn checksum(bytes: &[u8]) -> [u8; 4] {
     let [first, second, third, fourth, ..] = Digest::of(bytes).0;
     [first, second, third, fourth]
+}
+
+fn take_name(rest: &mut &[u8]) -> Option<NodeName> {
+    let [length] = take_bytes(rest)?;
+    let name = rest.split_off(..usize::from(length))?;
+    NodeName::new(str::from_utf8(name).ok()?).ok()
 }
 
 fn take_address(rest: &mut &[u8]) -> Option<SocketAddr> {

@@ -1,6 +1,7 @@
 //! Tests the text format of join tokens.
 
 use super::*;
+use crate::model::limits::NAME_BYTES_MAX;
 
 /// The text of `invitation(&["10.0.0.1:8300"])`. Issued tokens must survive an upgrade.
 const TOKEN: &str = "lictor1_aedqobyha4dqobyha4dqobyha4dqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqsciebiaaaajansolhv4z";
@@ -11,6 +12,7 @@ fn invitation(servers: &[&str]) -> Invitation {
         ca_hash: Digest([9; 32]),
         is_server: true,
         servers: servers.iter().map(|server| server.parse().unwrap()).collect(),
+        node: None,
     }
 }
 
@@ -29,6 +31,15 @@ fn both_roles_and_address_families_round_trip() {
     for is_server in [false, true] {
         let servers = ["[2001:db8::1]:65535", "10.0.0.1:1"];
         let original = Invitation { is_server, ..invitation(&servers) };
+        assert_eq!(parse(&original.encode()), Ok(original));
+    }
+}
+
+#[test]
+fn node_name_of_any_length_round_trips() {
+    for (is_server, name) in [(false, "Web-1".to_owned()), (true, "n".repeat(NAME_BYTES_MAX))] {
+        let node = Some(NodeName::new(&name).unwrap());
+        let original = Invitation { is_server, node, ..invitation(&["10.0.0.1:1"]) };
         assert_eq!(parse(&original.encode()), Ok(original));
     }
 }
