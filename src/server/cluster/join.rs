@@ -81,7 +81,7 @@ impl PoolJoiner {
     /// return at new addresses under the same host names.
     pub(super) async fn run(self, stop: CancellationToken) {
         let work = async {
-            let mut discovery = SeedDiscovery::new(&self.settings.providers);
+            let mut discovery = SeedDiscovery::new(&self.settings);
             let has_entries = !self.settings.retry_join_entries().is_empty();
             if has_entries && self.retry_join(&mut discovery).await {
                 let mut pool = self.pool.clone();

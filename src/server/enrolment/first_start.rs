@@ -153,7 +153,7 @@ async fn join_cluster(
     request: &CertificateRequest,
 ) -> Result<CertificateGrant, CertificateError> {
     let mut reported = Vec::new();
-    let mut discovery = SeedDiscovery::new(&config.join.providers);
+    let mut discovery = SeedDiscovery::new(&config.join);
     let trust = ServerTrust::CaHash(invitation.ca_hash);
     loop {
         let mut reasons = Vec::new();

@@ -15,7 +15,7 @@ mod sigv4;
 
 use std::time::Duration;
 
-use lictor_config::{JoinProvider, SeedAddress};
+use lictor_config::{JoinProvider, JoinSettings, SeedAddress};
 use tokio::time::{Instant, timeout};
 
 /// The providers of one gossip pool, with their latest results.
@@ -34,8 +34,8 @@ struct CachedProvider {
 }
 
 impl SeedDiscovery {
-    pub(in crate::server) fn new(providers: &[JoinProvider]) -> Self {
-        let providers = providers.iter().map(|provider| CachedProvider {
+    pub(in crate::server) fn new(settings: &JoinSettings) -> Self {
+        let providers = settings.providers.iter().map(|provider| CachedProvider {
             provider: provider.clone(),
             queried_at: None,
             seeds: Vec::new(),
@@ -120,12 +120,17 @@ mod tests {
         JoinProvider::Exec { program: "sh".to_owned(), args }
     }
 
+    fn discovery_with(script: &str, retry_interval: Duration) -> SeedDiscovery {
+        let providers = vec![shell(script)];
+        SeedDiscovery::new(&JoinSettings { providers, retry_interval, ..JoinSettings::default() })
+    }
+
     #[tokio::test]
     async fn result_is_cached_and_survives_a_failure() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("addresses");
         let script = format!("echo progress >&2; cat '{}'", file.display());
-        let mut discovery = SeedDiscovery::new(&[shell(&script)]);
+        let mut discovery = discovery_with(&script, Duration::ZERO);
         fs::write(&file, "b:2 a\nb:2\n").unwrap();
         let first = ["a", "b:2"].map(|text| SeedAddress::parse(text).unwrap());
         assert_eq!(discovery.discover(Duration::MAX).await, first);
