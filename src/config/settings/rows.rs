@@ -53,7 +53,7 @@ settings! {
         /// agents to join, or [providers](clusters.md#cloud-auto-join) of them, retrying until
         /// one responds; also used whenever no other server is left
         "retry_join": Texts, "none", Restart;
-        /// maximum delay between `retry_join` attempts, capped at 4 s
+        /// maximum delay between `retry_join` attempts, capped at 4 s, and between provider queries
         "retry_interval": Duration, "`30s`", Restart;
         /// exit if the agent has not joined after this many `retry_interval` periods
         "retry_max": Integer, "0: no limit", Restart;
@@ -65,7 +65,7 @@ settings! {
         "start_join_wan": Texts, "none", Restart;
         /// servers of other datacenters to join, or providers of them, retrying until one responds
         "retry_join_wan": Texts, "none", Restart;
-        /// maximum delay between `retry_join_wan` attempts, capped at 4 s
+        /// maximum delay between `retry_join_wan` attempts, capped at 4 s, and between provider queries
         "retry_interval_wan": Duration, "`30s`", Restart;
         /// continue without the other datacenters after this many `retry_interval_wan` periods
         "retry_max_wan": Integer, "0: no limit", Restart;

@@ -15,18 +15,22 @@ mod sigv4;
 
 use std::time::Duration;
 
+use lictor_base::supervise::process::new_rng;
 use lictor_config::{JoinProvider, JoinSettings, SeedAddress};
 use tokio::time::{Instant, timeout};
 
 /// The providers of one gossip pool, with their latest results.
 pub(in crate::server) struct SeedDiscovery {
     providers: Vec<CachedProvider>,
+    /// The limit of the backoff.
+    retry_interval: Duration,
 }
 
 struct CachedProvider {
     provider: JoinProvider,
     /// When the latest query ended.
     queried_at: Option<Instant>,
+    backoff: Backoff,
     /// The result of the latest successful query, which stays in use while the provider fails.
     seeds: Vec<SeedAddress>,
     /// Why the latest query yielded no address.
@@ -38,17 +42,20 @@ impl SeedDiscovery {
         let providers = settings.providers.iter().map(|provider| CachedProvider {
             provider: provider.clone(),
             queried_at: None,
+            backoff: Backoff::default(),
             seeds: Vec::new(),
             error: None,
         });
-        Self { providers: providers.collect() }
+        Self { providers: providers.collect(), retry_interval: settings.retry_interval }
     }
 
-    /// Returns the addresses of all providers. Queries those whose result is older than `age_max`.
-    pub(in crate::server) async fn discover(&mut self, age_max: Duration) -> Vec<SeedAddress> {
+    /// Returns the addresses of all providers. Queries each at most once per `interval_min`, and
+    /// less often while it fails or returns the same addresses.
+    pub(in crate::server) async fn discover(&mut self, interval_min: Duration) -> Vec<SeedAddress> {
         let mut seeds = Vec::new();
         for cached in &mut self.providers {
-            if cached.queried_at.is_none_or(|at| age_max <= at.elapsed()) {
+            let interval = cached.backoff.interval(interval_min, self.retry_interval);
+            if cached.queried_at.is_none_or(|at| interval <= at.elapsed()) {
                 cached.refresh().await;
             }
             seeds.extend_from_slice(&cached.seeds);
@@ -68,12 +75,14 @@ impl SeedDiscovery {
 impl CachedProvider {
     /// Queries the provider, and logs the result if it has changed.
     async fn refresh(&mut self) {
+        let mut resets_backoff = self.queried_at.is_none();
         let error = match query_provider(&self.provider, QUERY_TIMEOUT).await {
             Ok(mut seeds) => {
                 seeds.sort_by_cached_key(ToString::to_string);
                 seeds.dedup();
                 seeds.truncate(SEEDS_MAX);
                 if seeds != self.seeds {
+                    resets_backoff = true;
                     let count = seeds.len();
                     tracing::info!(count, "discovered addresses with `{}`", self.provider);
                 }
@@ -89,6 +98,25 @@ impl CachedProvider {
         }
         self.error = error;
         self.queried_at = Some(Instant::now());
+        let doublings = if resets_backoff { 0 } else { self.backoff.doublings.saturating_add(1) };
+        self.backoff = Backoff { doublings, jitter: new_rng().f64() };
+    }
+}
+
+/// Spaces out the queries of a provider. A cloud account's rate limit is shared by all its agents.
+#[derive(Clone, Copy, Default)]
+struct Backoff {
+    /// The number of consecutive queries that failed or returned the previous addresses.
+    doublings: u32,
+    /// From 0 to 1. Drawn once per query, so that frequent polling does not select a low value.
+    jitter: f64,
+}
+
+impl Backoff {
+    /// Returns the time between two queries. `min` takes precedence over `max`.
+    fn interval(self, min: Duration, max: Duration) -> Duration {
+        let interval = min.saturating_mul(2_u32.saturating_pow(self.doublings)).min(max);
+        interval.saturating_sub((interval / JITTER_DIVISOR).mul_f64(self.jitter)).max(min)
     }
 }
 
@@ -102,6 +130,9 @@ async fn query_provider(
     };
     result.map_err(|_| format!("timed out after {limit:?}"))?
 }
+
+/// Jitter shortens an interval by at most the interval divided by this value.
+const JITTER_DIVISOR: u32 = 4;
 
 /// The time limit for one query, including all its requests.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -141,6 +172,30 @@ mod tests {
         fs::remove_file(&file).unwrap();
         assert_eq!(discovery.discover(Duration::ZERO).await, second);
         assert_eq!(discovery.errors(), ["`exec=sh`: the program failed (exit status: 1)"]);
+    }
+
+    #[test]
+    fn interval_doubles_up_to_the_retry_interval() {
+        let intervals = |min, jitter| {
+            let (min, max) = (Duration::from_secs(min), Duration::from_secs(30));
+            [0, 1, 2, 3, 4, u32::MAX]
+                .map(|doublings| Backoff { doublings, jitter }.interval(min, max).as_millis())
+        };
+        assert_eq!(intervals(3, 0.0), [3_000, 6_000, 12_000, 24_000, 30_000, 30_000]);
+        assert_eq!(intervals(3, 1.0), [3_000, 4_500, 9_000, 18_000, 22_500, 22_500]);
+        assert_eq!(intervals(60, 1.0), [60_000; 6]);
+    }
+
+    #[tokio::test]
+    async fn only_changed_addresses_reset_the_backoff() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("addresses");
+        let mut discovery = discovery_with(&format!("cat '{}'", file.display()), Duration::MAX);
+        for (output, doublings) in [("a", 0), ("a", 1), ("exec=invalid", 2), ("a", 3), ("b", 0)] {
+            fs::write(&file, output).unwrap();
+            discovery.discover(Duration::ZERO).await;
+            assert_eq!(discovery.providers[0].backoff.doublings, doublings, "{output}");
+        }
     }
 
     #[tokio::test]
