@@ -72,7 +72,8 @@ fn aws_prefers_entry_then_environment_then_shared_file() {
         let env = ["env", &file, &id, "AWS_SECRET_ACCESS_KEY=HUNTER", "AWS_PROFILE=ops"];
         let entry = aws.entry(&format!("region=denied-1 {keys}"));
         let agent = joining_agent(&entry).with_wrapper(env).start();
-        agent.wait_for_line("403 Forbidden (UnauthorizedOperation)");
+        let line = agent.wait_for_line("403 Forbidden (UnauthorizedOperation)");
+        assert!(line.contains("tag_key=role"), "{line}");
         assert!(aws.wait_for_api_request().contains(&format!("Credential={expected}/")));
         assert!(aws.requests.lock().unwrap().iter().all(|request| request.starts_with("POST")));
         assert_no_secrets(agent);

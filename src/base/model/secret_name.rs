@@ -24,6 +24,10 @@ pub const SECRET_NAME_SUFFIXES: [&str; 17] = [
 #[must_use]
 pub fn is_secret_name(name: impl AsRef<[u8]>) -> bool {
     let name = name.as_ref();
+    // In `provider=aws`, this is the name of an EC2 tag.
+    if name.eq_ignore_ascii_case(b"tag_key") {
+        return false;
+    }
     SECRET_NAME_SUFFIXES.iter().any(|suffix| {
         let end = name.get(name.len().saturating_sub(suffix.len())..);
         end.is_some_and(|end| end.eq_ignore_ascii_case(suffix.as_bytes()))

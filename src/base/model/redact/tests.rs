@@ -29,6 +29,7 @@ token lacks permission 'key:write' on "app/name"
 invalid token: expired; cannot read /etc/a.key: no such file
 service:auth:1 getty@tty1 http://auth:8080/@me http://[::1]/@me
 the bearer token needs basic authentication
+provider=aws tag_key=role secret_access_key=«x» my_tag_key=«y»
 keys=3 ACLTokenTTL=30s token=
 100% é %zz %e2%82
 "#;
