@@ -80,6 +80,50 @@ fn aws_prefers_entry_then_environment_then_shared_file() {
     }
 }
 
+#[test]
+fn aws_falls_back_to_imdsv1_unless_that_is_disabled() {
+    for (token_status, variable, expected) in [
+        (None, "A=", "found no address"),
+        (Some(403), "A=", "found no address"),
+        (Some(400), "A=", "provides none: status 400"),
+        (Some(403), "AWS_EC2_METADATA_V1_DISABLED=true", "403 Forbidden; IMDSv1 is disabled"),
+    ] {
+        let aws = MockAws::with_responder(move |request| match request.split(' ').next() {
+            Some("PUT") => Some((token_status?, "")),
+            Some("POST") => Some((200, "<DescribeInstancesResponse/>")),
+            _ if request.contains("x-aws-ec2-metadata-token") => Some((401, "")),
+            _ => Some(respond(&format!("{request}x-aws-ec2-metadata-token: HUNTER1\r\n"))),
+        });
+        let agent = joining_agent(&aws.entry("")).with_wrapper(["env", variable]).start();
+        let line = agent.wait_for_line("cannot discover");
+        assert!(line.contains(expected), "{line}");
+    }
+}
+
+#[test]
+fn aws_does_not_replace_another_identity_with_the_instance_role() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config");
+    fs::write(&file, "[default]\nregion = a\n[profile ops]\nrole_arn = HUNTER\n").unwrap();
+    let file = format!("AWS_CONFIG_FILE={}", file.display());
+    for (variable, expected) in [
+        ("AWS_EC2_METADATA_DISABLED=True", "`AWS_EC2_METADATA_DISABLED` is set"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE=HUNTER", "selects a web identity"),
+        ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/HUNTER", "selects a container's role"),
+        ("AWS_SECRET_ACCESS_KEY=HUNTER", "without `AWS_ACCESS_KEY_ID`"),
+        ("AWS_PROFILE=ops", "`ops` sets `role_arn`"),
+        ("AWS_PROFILE=typo", "`typo`, which was not found"),
+    ] {
+        let aws = MockAws::start();
+        let agent = joining_agent(&aws.entry("region=eu-west-3"));
+        let agent = agent.with_wrapper(["env", &file, variable]).start();
+        let line = agent.wait_for_line("cannot discover");
+        assert!(line.contains(expected), "{line}");
+        assert!(aws.requests.lock().unwrap().is_empty(), "{variable}");
+        assert_no_secrets(agent);
+    }
+}
+
 /// Configures a dev server, which becomes ready whether or not it has joined.
 fn joining_agent(entry: &str) -> AgentBuilder {
     TestAgent::dev().args(["-node", "n2", "-log-level", "debug", "-retry-join", entry])
@@ -106,13 +150,20 @@ struct MockAws {
 
 impl MockAws {
     fn start() -> Self {
+        Self::with_responder(|request| Some(respond(request)))
+    }
+
+    /// If `responder` returns `None`, the connection closes without a response.
+    fn with_responder(
+        responder: impl Fn(&str) -> Option<(u16, &'static str)> + Send + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mock = Self { address: listener.local_addr().unwrap(), requests: Arc::default() };
         let requests = Arc::clone(&mock.requests);
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let Some(request) = read_request(&stream) else { continue };
-                let (status, body) = respond(&request);
+                let Some((status, body)) = responder(&request) else { continue };
                 requests.lock().unwrap().push(request);
                 let head = format!("connection: close\r\ncontent-length: {}", body.len());
                 let _ = write!(stream, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}");
