@@ -11,7 +11,7 @@ use std::time::Duration;
 use rcgen::{
     CertificateParams, CertificateSigningRequestParams, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKey, PublicKeyData as _, SanType,
-    SerialNumber,
+    SerialNumber, date_time_ymd,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustls::pki_types::pem::PemObject as _;
@@ -249,6 +249,9 @@ fn authority_params(key: &KeyPair, now: Now) -> Result<CertificateParams, TlsErr
     let digest = Digest::of(&key.subject_public_key_info()).to_string();
     let name = format!("lictor cluster CA {digest:.16}");
     let mut params = create::ca_params(&name, Duration::from_millis(now.0), AUTHORITY_LIFETIME);
+    // A bridge cannot be reissued, because its signing key is discarded. If a fast clock dated it
+    // in the future, agents that trust only an older CA would be locked out until then.
+    params.not_before = date_time_ymd(1970, 1, 1);
     params.serial_number = Some(random_serial_number()?);
     Ok(params)
 }

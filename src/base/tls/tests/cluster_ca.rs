@@ -36,12 +36,18 @@ fn client_role(dns_names: &[&str]) -> AgentRole {
 }
 
 fn sign(ca: &Authority, request: &str, role: AgentRole) -> Result<IssuedCertificate, TlsError> {
+    sign_at(ca, request, role, now())
+}
+
+fn sign_at(
+    ca: &Authority,
+    request: &str,
+    role: AgentRole,
+    now: Now,
+) -> Result<IssuedCertificate, TlsError> {
     let key = &RequestedKey::from_signing_request(request)?;
     let (node, names) = (&NodeName::new("web").unwrap(), &server_names());
-    issue_certificate(
-        ca,
-        CertificateOrder { key, node, role, names, now: now(), lifetime: DAY * 3 },
-    )
+    issue_certificate(ca, CertificateOrder { key, node, role, names, now, lifetime: DAY * 3 })
 }
 
 fn issue(ca: &Authority, role: AgentRole) -> (PrivateKeyPem, IssuedCertificate) {
@@ -180,6 +186,23 @@ fn retired_authority_is_trusted_until_the_overlap_ends() {
     by_roots.verify_chain(&chain[0], &chain[1..], UnixTime::now()).unwrap();
     let by_hash = ClusterVerifier::for_hash(authority_hash(&old).unwrap());
     by_hash.verify_chain(&chain[0], &chain[1..], UnixTime::now()).unwrap_err();
+}
+
+#[test]
+fn rotation_under_a_fast_clock_locks_nobody_out() {
+    let right = Now(1_800_000_000_000);
+    let old = create_authority(right).unwrap();
+    let new = rotate_authority(&old, right.after(DAY * 365), Some(DAY)).unwrap();
+    let request = signing_request(&generate_key().unwrap()).unwrap();
+    let chain = parse_chain(&sign_at(&new, &request, AgentRole::Server, right).unwrap());
+    let at = UnixTime::since_unix_epoch(right.since(Now(0)));
+    let verifier = ClusterVerifier::for_roots(&trusted_roots(&old), None).unwrap();
+    verifier.verify_chain(&chain[0], &chain[1..], at).unwrap();
+    // Unlike rustls, OpenSSL also checks the validity period of a root.
+    for certificate in &chain[1..] {
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).unwrap();
+        assert_eq!(parsed.validity().not_before.timestamp(), 0);
+    }
 }
 
 #[test]
