@@ -23,7 +23,7 @@ use crate::model::tls_config::{Issuance, TlsFiles};
 use crate::network::TcpConnection;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::TlsContexts;
-use crate::tls::{AgentTls, ServerCertNames, issued};
+use crate::tls::{AgentTls, ServerCertNames, clock_skew, issued};
 
 /// A connection between two agents.
 pub enum AgentConnection {
@@ -149,7 +149,10 @@ impl ServerTrust<'_> {
                 let config = issued::client_config(&TlsFiles::default(), verifier, None)
                     .map_err(io::Error::other)?;
                 let name = ServerName::try_from(ENROLMENT_SERVER_NAME).map_err(io::Error::other)?;
-                let stream = TlsConnector::from(config).connect(name, stream).await?;
+                let stream =
+                    TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
+                        clock_skew::explain(&error, true).map_or(error, io::Error::other)
+                    })?;
                 Ok(AgentConnection::encrypted(TlsStream::Client(stream), None))
             }
             Self::Configured(tls) => {
@@ -249,7 +252,16 @@ impl AgentTls {
                 ServerName::try_from(name).map_err(io::Error::other)?
             }
         };
-        let stream = TlsConnector::from(Arc::clone(config)).connect(name, stream).await?;
+        let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
+        let stream = handshake.inspect_err(|error| {
+            let renews_itself = contexts.issuance() == Some(&Issuance::Enrolled);
+            if let Some(message) = clock_skew::explain(error, renews_itself)
+                && self.0.clock_warnings.insert(to)
+            {
+                tracing::warn!(server = %to, "{message}");
+            }
+        })?;
+        self.0.clock_warnings.remove(to);
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let key = contexts.issuance.as_ref().and_then(|_| leaf_key_digest(chain));
         let server = key.map(|key| RevocableKey::new(key, self.0.revoked_keys.subscribe()));

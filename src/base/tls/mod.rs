@@ -25,6 +25,8 @@ mod issued;
 
 mod expiry;
 
+mod clock_skew;
+
 mod names;
 
 mod client;
@@ -52,6 +54,7 @@ use rustls::CertificateError;
 use tokio::sync::watch;
 
 pub use self::client::{TrustRoots, client_config};
+use self::clock_skew::ClockWarnings;
 pub use self::connection::{AgentConnection, EncryptedStream, PeerRestriction, ServerTrust};
 pub use self::contexts::ALPN_HTTP2;
 use self::contexts::TlsContexts;
@@ -75,6 +78,7 @@ struct AgentTlsInner {
     /// certificate.
     datacenters: ArcSwap<BTreeMap<SocketAddr, Datacenter>>,
     issued: Mutex<IssuedState>,
+    clock_warnings: ClockWarnings,
     /// Also notifies its receivers when the trusted roots change.
     revoked_keys: watch::Sender<BTreeSet<Digest>>,
 }

@@ -70,6 +70,14 @@ impl Unavailability {
             }
             Self::JoinFailed(_) => "this agent cannot join any of its configured addresses",
             Self::RpcFailed(error)
+                if ["certificate not valid yet", "certificate expired", "CertificateExpired"]
+                    .iter()
+                    .any(|words| error.contains(*words)) =>
+            {
+                "a certificate has expired or is not valid yet; check the clocks of this host and \
+                 of the servers"
+            }
+            Self::RpcFailed(error)
                 if ["encrypted", "certificate", "TLS"].iter().any(|word| error.contains(*word)) =>
             {
                 "this agent's TLS settings do not match the servers'; `lictor tls check` tests them"
@@ -131,6 +139,16 @@ mod tests {
         assert_eq!(diagnose(0), None);
         assert_eq!(diagnose(2), Some(Unavailability::AwaitingServers { known: 2, expected: 3 }));
         assert_eq!(diagnose(3), None);
+    }
+
+    #[test]
+    fn summary_points_to_the_clocks_for_a_validity_error() {
+        for error in [
+            "invalid peer certificate: certificate not valid yet: verification time 1 (UNIX)",
+            "received fatal alert: CertificateExpired",
+        ] {
+            assert!(Unavailability::RpcFailed(error.to_owned()).summary().contains("clocks"));
+        }
     }
 
     #[test]
