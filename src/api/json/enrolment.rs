@@ -10,6 +10,7 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::tls::authority::roots_trusted_at;
 use serde::Serialize;
 
 use crate::error::ApiError;
@@ -181,6 +182,8 @@ pub(crate) struct AuthorityJson<'a> {
     previous_trusted_until: Option<String>,
     /// The CA certificate in PEM format.
     certificate: &'a str,
+    /// `certificate`, then those of the earlier CAs that are still trusted.
+    trusted_certificates: Vec<String>,
 }
 
 impl<'a> AuthorityJson<'a> {
@@ -194,6 +197,7 @@ impl<'a> AuthorityJson<'a> {
             certificate_ttl: GoDuration(ttl).to_string(),
             previous_trusted_until: until.map(|until| until.to_string()),
             certificate: &authority.certificate,
+            trusted_certificates: roots_trusted_at(authority, now),
         }
     }
 }

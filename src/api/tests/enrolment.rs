@@ -179,7 +179,9 @@ async fn rotation_trusts_the_old_ca_for_one_certificate_ttl_unless_immediate() {
     let second = fetch(&server, "PUT /v1/operator/ca/rotate").await;
     assert_ne!(first["CAHash"], second["CAHash"]);
     assert_eq!(second["PreviousTrustedUntil"], "1970-01-04T00:00:00Z");
+    assert_eq!(second["TrustedCertificates"], json!([second["Certificate"], first["Certificate"]]));
     let third = fetch(&server, "PUT /v1/operator/ca/rotate?now").await;
+    assert_eq!(third["TrustedCertificates"], json!([third["Certificate"]]));
     assert_eq!(third["Generation"], 3);
     assert_eq!(third["PreviousTrustedUntil"], Value::Null);
     assert_eq!(fetch(&server, "GET /v1/operator/ca").await, third);

@@ -146,6 +146,14 @@ pub fn trusted_roots(authority: &Authority) -> Vec<TrustedRoot> {
     iter::once(current).chain(retired).collect()
 }
 
+/// Returns the roots whose trust has not ended at `now`, starting with the current CA.
+#[must_use]
+pub fn roots_trusted_at(authority: &Authority, now: Now) -> Vec<String> {
+    let roots = trusted_roots(authority).into_iter();
+    let trusted = roots.filter(|root| root.until.is_none_or(|until| now < until));
+    trusted.map(|root| root.certificate).collect()
+}
+
 /// Determines the names that a certificate has in addition to the loopback names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentRole {

@@ -55,6 +55,9 @@ pub(in crate::cli) struct ClusterCa {
     pub(in crate::cli) certificate_ttl: String,
     pub(in crate::cli) previous_trusted_until: Option<String>,
     pub(in crate::cli) certificate: String,
+    /// Missing from the responses of servers up to 0.7.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::cli) trusted_certificates: Option<Vec<String>>,
 }
 
 pub(in crate::cli) fn role_label(is_server: bool) -> &'static str {

@@ -23,7 +23,7 @@ pub(in crate::cli) enum CaCommand {
 /// Flags of `lictor operator ca show`.
 #[derive(Args)]
 pub(in crate::cli) struct ShowFlags {
-    /// Prints only the CA certificate, in PEM format
+    /// Prints only the certificates of all trusted CAs, in PEM format
     #[arg(long)]
     pem: bool,
     /// Connection and output flags.
@@ -53,7 +53,8 @@ fn show(flags: &ShowFlags, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get("Error reading the cluster CA", "/v1/operator/ca");
     let ca: ClusterCa = flags.listing.open_client_rejecting_args(output)?.fetch_json(&request)?;
     if flags.pem {
-        return output.print_lines(&ca.certificate.lines().collect::<Vec<_>>());
+        let pem = ca.trusted_certificates.map_or(ca.certificate, |all| all.concat());
+        return output.print_lines(&pem.lines().collect::<Vec<_>>());
     }
     flags.listing.print(&ca, output, render_ca)
 }

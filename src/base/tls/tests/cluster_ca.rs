@@ -18,7 +18,8 @@ use crate::model::time::Now;
 use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
 use crate::tls::authority::{
     AgentRole, CertificateOrder, RequestedKey, authority_hash, check_client_name, create_authority,
-    generate_key, issue_certificate, key_digest, rotate_authority, signing_request, trusted_roots,
+    generate_key, issue_certificate, key_digest, roots_trusted_at, rotate_authority,
+    signing_request, trusted_roots,
 };
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::{AgentTls, ServerCertNames, TlsError, TrustRoots, client_config};
@@ -178,6 +179,7 @@ fn retired_authority_is_trusted_until_the_overlap_ends() {
     };
     assert!(is_trusted(&new, DAY / 2));
     assert!(!is_trusted(&new, DAY));
+    assert_eq!([DAY / 2, DAY].map(|it| roots_trusted_at(&new, start.after(it)).len()), [2, 1]);
     let newest = rotate_authority(&new, start, None).unwrap();
     assert!(!is_trusted(&newest, Duration::ZERO));
     // Agents can still verify a server in order to renew, but earlier join tokens stop working.
