@@ -95,7 +95,7 @@ pub(crate) fn serve_request(
     request: Request,
     caller: HttpCaller,
 ) -> impl Future<Output = Response> + use<> {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     let rules = caller.effective_http_rules(api);
     let accepts_gzip = gzip::client_accepts_gzip(&head.headers);
     let client = caller.client.to_canonical();
@@ -104,6 +104,12 @@ pub(crate) fn serve_request(
     let rejection = access_restriction_error(&rules, client, &head)
         .or_else(|| forwarded_local_endpoint_error(route, &caller))
         .or_else(|| cross_site_write_error(&rules, &head).filter(|_| caller.agent.is_none()));
+    if is_relayed
+        && let Some(path) = route.server_alias()
+        && let Ok(uri) = format!("{path}?{}", head.uri.query().unwrap_or_default()).parse()
+    {
+        head.uri = uri;
+    }
     let preflight = (head.method == Method::OPTIONS).then(|| head.clone());
     let future = match rejection {
         Some(error) => Either::Left(ready(error.into_response())),
@@ -367,7 +373,8 @@ fn server_relay_for_request<'a>(
         requested_datacenter(route, head)
             .is_some_and(|name| require_local_datacenter(&name, &api.options).is_err())
     };
-    (!route.is_served_by_every_agent() || is_remote_dc()).then_some(servers)
+    let needs_server = !route.is_served_by_every_agent() || route.server_alias().is_some();
+    (needs_server || is_remote_dc()).then_some(servers)
 }
 
 /// Returns the value of `?dc`, if the route supports it.

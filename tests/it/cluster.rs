@@ -10,12 +10,23 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use serde_json::Value;
 
 use crate::dev_cluster::{DevAgent, DevCluster};
-use crate::harness::{HttpConnection, SetOnDrop, http_exchange, wait_until};
+use crate::harness::{HttpConnection, SetOnDrop, TestAgent, http_exchange, wait_until};
 
 /// Lists the KV keys with a stale read on `server`. Returns an empty set if the read fails.
 pub(crate) fn stale_keys(server: &DevAgent) -> BTreeSet<String> {
     let (status, _, body) = http_exchange(server.http, "GET", "/v1/kv/?keys&stale", b"");
     if status == 200 { serde_json::from_slice(&body).unwrap() } else { BTreeSet::new() }
+}
+
+#[test]
+fn client_agent_forwards_the_agent_endpoint_for_ca_roots() {
+    let server = TestAgent::dev().start();
+    let client = server.client_agent("c1").start();
+    // A server refuses forwarded requests under `/v1/agent` with another message.
+    wait_until("the server reports that it has no CA", || {
+        let (_, body) = client.http("GET", "/v1/agent/connect/ca/roots?pem=true", b"");
+        body.starts_with(b"Connect must be enabled")
+    });
 }
 
 #[test]

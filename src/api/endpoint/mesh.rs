@@ -3,21 +3,26 @@
 //! The stubs cover `/v1/connect/*`, `/v1/agent/connect/*`, `/v1/config*`, `/v1/discovery-chain/*`
 //! and federation states. Lists are empty, so that tools that only browse keep working, and lookups
 //! by name return 404. All other requests get the response of a Consul with Connect disabled.
-//! Writes are rejected rather than silently discarded.
+//! Writes are rejected rather than silently discarded. Only the list of CA roots is real, if the
+//! cluster has a CA: programs use it to verify the HTTPS ports of agents.
 //!
 //! Of the features that Consul 1.8.7 lacks, only the lists of peerings, of exported and imported
 //! services and of feature gates have endpoints. They are empty too.
 
 use std::collections::BTreeMap;
 
-use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
 use lictor_base::model::number::Revision;
+use lictor_base::tls::authority::roots_trusted_at;
+use lictor_state::catalog::View;
+use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
 
 use crate::Api;
 use crate::error::ApiError;
 use crate::json::EmptyObject;
+use crate::json::ca_roots::CaRootsJson;
 use crate::read::blocking::read_view;
 use crate::request::call::ApiCall;
 use crate::request::guard::deny_unless;
@@ -30,10 +35,10 @@ pub(crate) fn routes() -> Routes {
         .put(reject_connect_request)
         .delete(respond_intention_not_found);
     Routes::default()
-        .route("/v1/agent/connect/ca/roots", get(reject_connect_request))
+        .route("/v1/agent/connect/ca/roots", get(list_ca_roots))
         .route("/v1/agent/connect/ca/leaf/", get(reject_connect_request))
         .route("/v1/agent/connect/authorize", post(reject_connect_request))
-        .route("/v1/connect/ca/roots", get(reject_connect_request))
+        .route("/v1/connect/ca/roots", get(list_ca_roots))
         .route(
             "/v1/connect/ca/configuration",
             get(reject_connect_request).put(reject_connect_request),
@@ -51,6 +56,37 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/exported-services", get(respond_with_empty_list))
         .route("/v1/imported-services", get(respond_with_empty_list))
         .route("/v1/operator/features", get(list_feature_gates))
+}
+
+/// Lists the trusted roots of the cluster CA. As in Consul, this needs no permission.
+async fn list_ca_roots(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    if api.services.reader.load().pki().authority().is_none() {
+        return reject_connect_request(api, call).await;
+    }
+    let is_pem = call.bool_param("pem")?;
+    let options = call.parse_cacheable_read_options(&api.options)?;
+    let trusted_roots = |view: &View| {
+        let now = api.services.backend.now();
+        view.pki().authority().map(|ca| roots_trusted_at(ca, now)).unwrap_or_default()
+    };
+    // The catalog stores no revision for the CA. This substitute rises with a rotation, which adds
+    // at most one root, with the end of trust in a root, and with a restore.
+    let revision_of = |view: &View| {
+        let generation = view.pki().authority().map_or(0, |ca| ca.generation);
+        let changes = (2 * generation).saturating_sub(trusted_roots(view).len() as u64);
+        Revision(view.table_revisions().restored.0 + changes)
+    };
+    let (view, meta) = read_view(&api, options, vec![Topic::Pki], revision_of).await?;
+    let roots = trusted_roots(&view);
+    if is_pem {
+        let content_type = [(header::CONTENT_TYPE, "application/pem-certificate-chain")];
+        return Ok(
+            (meta.headers_with_consistency(&call), content_type, roots.concat()).into_response()
+        );
+    }
+    let roots = CaRootsJson::new(&roots, meta.revision)
+        .ok_or_else(|| ApiError::Internal("cannot read the cluster CA".to_owned()))?;
+    meta.json_response(&call, &roots)
 }
 
 async fn list_feature_gates(api: Api, call: ApiCall) -> Result<Response, ApiError> {

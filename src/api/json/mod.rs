@@ -37,6 +37,8 @@ pub(crate) mod operator;
 
 pub(crate) mod enrolment;
 
+pub(crate) mod ca_roots;
+
 pub(crate) mod transaction;
 
 use std::collections::BTreeMap;

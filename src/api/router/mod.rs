@@ -119,6 +119,12 @@ impl Route {
         self.first_segment_after_v1().is_none_or(|family| AGENT_LOCAL_FAMILIES.contains(&family))
     }
 
+    /// Returns the path to which a client agent forwards this route, if the route is under
+    /// `/v1/agent` but needs a server's data.
+    pub(crate) fn server_alias(&self) -> Option<&'static str> {
+        (self.path == "/v1/agent/connect/ca/roots").then_some("/v1/connect/ca/roots")
+    }
+
     /// Returns whether `?dc` selects the target datacenter on this route.
     pub(crate) fn accepts_dc_param(&self) -> bool {
         self.first_segment_after_v1().is_some_and(|family| family != "agent")

@@ -187,6 +187,24 @@ async fn rotation_trusts_the_old_ca_for_one_certificate_ttl_unless_immediate() {
     assert_eq!(fetch(&server, "GET /v1/operator/ca").await, third);
 }
 
+#[tokio::test]
+async fn connect_endpoints_list_the_trusted_roots() {
+    let server = enrolled_cluster().await;
+    let first = fetch(&server, "GET /v1/connect/ca/roots").await;
+    let ca = fetch(&server, "PUT /v1/operator/ca/rotate").await;
+    let listed = fetch(&server, "GET /v1/agent/connect/ca/roots?index=1").await;
+    let [new, old] = [&listed["Roots"][0], &listed["Roots"][1]];
+    assert_eq!(json!([new["RootCert"], old["RootCert"]]), ca["TrustedCertificates"]);
+    assert_eq!([&new["ID"], &old["ID"]], [&listed["ActiveRootID"], &first["ActiveRootID"]]);
+    assert_eq!(json!([new["Active"], old["Active"]]), json!([true, false]));
+    assert_eq!(json!([first["Roots"][0]["ModifyIndex"], new["ModifyIndex"]]), json!([1, 2]));
+    assert_eq!(new["NotBefore"], "1970-01-01T00:00:00Z");
+    assert_ne!(new["SigningKeyID"], "");
+    let pem = render_response(server.request("GET /v1/connect/ca/roots?pem=true").await).await;
+    assert!(pem.contains("application/pem-certificate-chain"), "{pem}");
+    assert_eq!(pem.matches("BEGIN CERTIFICATE").count(), 2, "{pem}");
+}
+
 const HASH: Digest = Digest([0xab; 32]);
 
 const LIST: &str = "GET /v1/operator/join-tokens";
