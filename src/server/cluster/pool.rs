@@ -49,6 +49,9 @@ pub(in crate::server) struct PoolHandle {
     join_error: Arc<Mutex<Option<String>>>,
     /// Whether a server has reported that this machine was removed from the cluster.
     is_removed: Arc<AtomicBool>,
+    /// This agent's latest tags. `members` lags behind, so concurrent changes that were based on it
+    /// would overwrite each other.
+    own_tags: Arc<tokio::sync::Mutex<BTreeMap<String, String>>>,
 }
 
 impl PoolHandle {
@@ -62,6 +65,7 @@ impl PoolHandle {
         stop: &CancellationToken,
     ) -> Result<Self, ServerError> {
         let (join_error, seed_ports) = (Arc::default(), kind.seed_ports(config));
+        let own_tags = Arc::new(tokio::sync::Mutex::new((*own.tags).clone()));
         let Some(sockets) = sockets else {
             let members = watch::channel(Arc::new(vec![own])).1;
             let started = clock::monotonic();
@@ -73,6 +77,7 @@ impl PoolHandle {
                 seed_ports,
                 join_error,
                 is_removed: Arc::default(),
+                own_tags,
             });
         };
         let (join, timing, datacenter, file) = match kind {
@@ -109,6 +114,7 @@ impl PoolHandle {
             seed_ports,
             join_error,
             is_removed: Arc::default(),
+            own_tags,
         })
     }
 
@@ -262,16 +268,19 @@ impl PoolHandle {
         &self,
         changes: [(&str, Option<String>); N],
     ) {
-        let (Some(pool), Some(own)) = (&self.pool, self.members().first().cloned()) else { return };
-        let mut tags = (*own.tags).clone();
+        let Some(pool) = &self.pool else { return };
+        let mut own_tags = self.own_tags.lock().await;
+        let mut tags = own_tags.clone();
         for (key, value) in changes {
             tags.remove(key);
             tags.extend(value.map(|value| (key.to_owned(), value)));
         }
-        if tags != *own.tags
-            && let Err(error) = pool.set_tags(tags).await
-        {
-            tracing::debug!(reason = %error, "cannot change the tags of this agent");
+        if tags == *own_tags {
+            return;
+        }
+        match pool.set_tags(tags.clone()).await {
+            Ok(()) => *own_tags = tags,
+            Err(error) => tracing::debug!(reason = %error, "cannot change the tags of this agent"),
         }
     }
 
