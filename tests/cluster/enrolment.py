@@ -387,6 +387,29 @@ class Certificates(ClusterTest):
         self.wait_for_web(*self.members)
         self.assertEqual(self.admin("kv get before"), "downtime")
 
+    def test_overdue_renewal_is_reported(self):
+        self.init()
+        self.enrol_clients()
+        client = self.clients[0]
+        self.wait_for_writes(client)
+
+        def check():
+            return self.first.run("lictor status -check", self.token)
+
+        def gauge(name):
+            _, text = client.http("GET", "agent/metrics?format=prometheus", self.token)
+            return float(re.search(rf"^lictor_certificate_{name} (\S+)", text, re.M)[1])
+
+        self.assertEqual(gauge("lifetime"), CERTIFICATE_TTL)
+        # Gossip keeps working.
+        client.output("ip rule add dport 8300 prohibit")
+        until(lambda: re.search("node client-1 .*renewal is overdue", check().stdout), "the warning")
+        self.assertEqual(check().returncode, 1)
+        self.assertIn("renewal is overdue", self.first.http("GET", "internal/ui/overview", self.token)[1])
+        self.assertLess(gauge("expiry"), CERTIFICATE_TTL / 3)
+        client.output("ip rule del dport 8300 prohibit")
+        until(lambda: check().returncode == 0, "the end of the warning")
+
     def test_agents_that_miss_a_rotation_return(self):
         self.create_cluster()
         absent, earlier_tokens = (self.servers[2], self.clients[1]), []

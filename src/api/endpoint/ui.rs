@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::dns_config::DnsSettings;
+use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::severity::ClusterFacts;
 use lictor_state::catalog::View;
@@ -211,8 +212,16 @@ fn excluded_ids_by_node<'a>(
 fn collect_cluster_facts(api: &Api, call: &ApiCall, view: &View) -> ClusterFacts {
     let cluster = api.services.proposer.cluster_status();
     let mut facts = ClusterFacts { has_leader: cluster.leader.is_some(), ..Default::default() };
+    let members = api.services.backend.members();
+    for member in members.iter().filter(|it| it.status == MemberStatus::Alive) {
+        if let Some(expiry) = member.tags.get(Member::RENEWAL_OVERDUE_TAG)
+            && call.can_see_node(&member.name)
+        {
+            facts.overdue_renewals.insert(member.name.to_string(), expiry.clone());
+        }
+    }
     if 1 < cluster.peers.len() && call.acl.can_read_operator() {
-        let (members, settings) = (api.services.backend.members(), view.autopilot_settings());
+        let settings = view.autopilot_settings();
         let health = cluster.compute_server_health(&api.options.node, &members, &settings);
         for (_, is_healthy) in cluster.peers.iter().zip(health.peers).filter(|(it, _)| it.is_voter)
         {

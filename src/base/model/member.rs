@@ -43,6 +43,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// The tag that an agent has while the renewal of its certificate is overdue. Its value is the
+    /// certificate's expiry, in RFC 3339 format. Gossip needs no certificate, so the tag reaches
+    /// the other agents even if RPC fails.
+    pub const RENEWAL_OVERDUE_TAG: &str = "renewal_overdue";
+
     #[must_use]
     pub fn is_server(&self) -> bool {
         self.tags.get("role").is_some_and(|role| role == "consul")

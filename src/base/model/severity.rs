@@ -127,6 +127,8 @@ pub struct ClusterFacts {
     pub healthy_voters: usize,
     /// A description of each flapping check.
     pub flapping: Vec<String>,
+    /// The live agents that fail to renew their certificates: each node name, with the expiry.
+    pub overdue_renewals: BTreeMap<String, String>,
 }
 
 /// A check that is not passing.
@@ -367,6 +369,14 @@ impl ClusterFacts {
         problems.extend(self.flapping.iter().map(|text| Problem {
             kind: ProblemKind::Flapping,
             output: text.clone(),
+            ..Problem::default()
+        }));
+        problems.extend(self.overdue_renewals.iter().map(|(node, expiry)| Problem {
+            kind: ProblemKind::Warning,
+            node: node.clone(),
+            output: redacted_first_line(&format!(
+                "certificate renewal is overdue; expiry: {expiry}"
+            )),
             ..Problem::default()
         }));
         problems

@@ -214,6 +214,15 @@ pub fn issue_certificate(
     Ok(IssuedCertificate { chain, roots, generation: authority.generation, lifetime })
 }
 
+/// Returns the time at which an issued certificate expires, or `None` if it cannot be parsed.
+#[must_use]
+pub fn certificate_expiry(certificate: &IssuedCertificate) -> Option<Now> {
+    let leaf = CertificateDer::from_pem_slice(certificate.chain.as_bytes()).ok()?;
+    let (_, leaf) = x509_parser::parse_x509_certificate(&leaf).ok()?;
+    let seconds = u64::try_from(leaf.validity().not_after.timestamp()).ok()?;
+    Some(Now(0).after(Duration::from_secs(seconds)))
+}
+
 /// Refuses a name that is invalid, or that matches the servers of any datacenter or another node.
 ///
 /// # Errors

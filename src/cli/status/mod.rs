@@ -4,14 +4,16 @@
 //! It requires only endpoints that Consul also has, and uses stale reads, so that it works while
 //! there is no leader.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::dns_config::FailOpenReport;
+use lictor_base::model::member::Member;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::cli::api::agent::{AgentHistory, AgentSelf};
+use crate::cli::api::agent::{AgentHistory, AgentMember, AgentSelf};
 use crate::cli::api::operator::{OperatorHealth, OperatorServerHealth};
 use crate::cli::arguments::too_many_args_error;
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
@@ -96,7 +98,8 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
     let agent = client.block_on(fetch_agent_self(&client))?;
     let only_passing = agent.debug_config.only_passing;
     let notices = agent.into_messages_for_operator();
-    let report = match client.block_on(fetch_status_data(&client, notices.clone(), only_passing)) {
+    let data = fetch_status_data(&client, flags, notices.clone(), only_passing);
+    let report = match client.block_on(data) {
         Ok(data) if is_pretty => StatusReport::from_data(data).with_summarized_checks(),
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
@@ -144,6 +147,7 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
 
 async fn fetch_status_data(
     client: &AgentClient,
+    flags: &Flags,
     notices: Vec<String>,
     only_passing: Option<bool>,
 ) -> Result<StatusData, CliError> {
@@ -156,7 +160,41 @@ async fn fetch_status_data(
     let servers = fetch_server_health(client).await?;
     let failing_open = fetch_services_failing_open(client).await?;
     let flapping = fetch_flapping_checks(client).await.unwrap_or_default();
-    Ok(StatusData { leader, servers, nodes, notices, failing_open, flapping, only_passing })
+    let members = fetch_members_with_overdue_renewal(client).await.unwrap_or_default();
+    let overdue_renewals = select_overdue_renewals(members, flags.client.datacenter.as_deref());
+    Ok(StatusData {
+        leader,
+        servers,
+        nodes,
+        notices,
+        failing_open,
+        flapping,
+        overdue_renewals,
+        only_passing,
+    })
+}
+
+/// Returns `None` if the agent does not list its members. Consul may ignore the filter.
+async fn fetch_members_with_overdue_renewal(client: &AgentClient) -> Option<Vec<AgentMember>> {
+    let filter = format!("\"{}\" in Tags", Member::RENEWAL_OVERDUE_TAG);
+    let request =
+        ApiRequest::get(ERROR_CONTEXT, "/v1/agent/members").with_param("filter", Some(filter));
+    fetch_json_or_default(client, &request).await.ok()
+}
+
+/// Returns the certificate expiry of each live member whose renewal is overdue. An agent lists the
+/// members of its own datacenter, even if another `datacenter` is requested.
+fn select_overdue_renewals(
+    members: Vec<AgentMember>,
+    datacenter: Option<&str>,
+) -> BTreeMap<String, String> {
+    let is_requested = |member: &AgentMember| {
+        let names = datacenter.filter(|name| !name.is_empty()).zip(member.tags.get("dc"));
+        names.is_none_or(|(requested, own)| requested.eq_ignore_ascii_case(own))
+    };
+    let live = members.into_iter().filter(|it| it.status() == "alive" && is_requested(it));
+    live.filter_map(|mut it| Some((it.name, it.tags.remove(Member::RENEWAL_OVERDUE_TAG)?)))
+        .collect()
 }
 
 /// Describes the checks that flapped within the last hour, or returns `None` if the agent does not

@@ -1,7 +1,7 @@
 //! Builds the status report from the agent's responses: nodes and services with their failing
 //! checks, most urgent first.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
@@ -26,6 +26,8 @@ pub(super) struct StatusData {
     pub(super) failing_open: Vec<FailOpenReport>,
     /// A description of each flapping check.
     pub(super) flapping: Vec<String>,
+    /// The expiry of each certificate whose renewal is overdue, by node name.
+    pub(super) overdue_renewals: BTreeMap<String, String>,
     /// The queried agent's `dns_config.only_passing`, if the token may read it.
     pub(super) only_passing: Option<bool>,
 }
@@ -183,6 +185,7 @@ impl StatusReport {
             voters: voters().count(),
             healthy_voters: voters().filter(|server| server.healthy).count(),
             flapping: data.flapping,
+            overdue_renewals: data.overdue_renewals,
         };
         let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
         let failing_nodes: Vec<_> =

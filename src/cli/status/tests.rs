@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 use crate::cli::api::agent::AgentSelf;
 use crate::cli::color::Palette;
 use crate::cli::status::history::parse_period;
+use crate::cli::status::problems::CheckResult;
 use crate::cli::status::render::render_report;
 use crate::cli::status::report::{StatusData, StatusReport};
+use crate::cli::status::select_overdue_renewals;
 
 #[test]
 fn failures_are_listed_first_with_reasons() {
@@ -115,6 +117,25 @@ fn servers_with_full_disks_are_listed() {
         Services   0
         Instances  0"#]]
     .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
+}
+
+#[test]
+fn overdue_renewal_of_a_live_agent_is_a_warning() {
+    let overdue = json!({ "dc": "dc1", "renewal_overdue": "2030-01-02T03:04:05Z" });
+    let members = [("late", 1, &overdue), ("failed", 4, &overdue), ("well", 1, &json!({}))].map(
+        |(name, status, tags)| json!({ "Name": name, "Addr": "", "Port": 1, "Status": status, "Tags": tags }),
+    );
+    let select = |dc| select_overdue_renewals(serde_json::from_value(json!(members)).unwrap(), dc);
+    assert!(select(Some("dc2")).is_empty());
+    let report = StatusReport::from_data(StatusData {
+        leader: "10.0.0.1:8300".to_owned(),
+        overdue_renewals: select(None),
+        ..StatusData::default()
+    });
+    let result = CheckResult::from_problems(&report.problems);
+    assert_eq!(result.summary_line(), "WARNING: node late warning");
+    expect!["node late    warning  certificate renewal is overdue; expiry: 2030-01-02T03:04:05Z"]
+        .assert_eq(render_report(&report, None, false, Palette::Plain).lines().next().unwrap());
 }
 
 #[test]

@@ -8,8 +8,10 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::enrolment::{AgentCredentials, EnrolmentError, IssuedCertificate};
 use lictor_base::model::gossip_key::KeyringOperation;
+use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::time::Now;
 use lictor_base::model::tls_config::Issuance;
 use lictor_base::supervise::TaskSupervisor;
 use lictor_base::supervise::process::new_rng;
@@ -53,6 +55,8 @@ pub(in crate::server) fn load_certificate(
 pub(in crate::server) struct CertificateRenewer {
     /// `None` on a server with `auto_encrypt`, which has the operator's certificate.
     credentials: Option<AgentCredentials>,
+    /// When the certificate in `credentials` expires.
+    expiry: Option<Now>,
     /// `None` on a client agent.
     issuer: Option<Arc<CertificateIssuer>>,
     issuance: Issuance,
@@ -74,8 +78,11 @@ impl CertificateRenewer {
         credentials: Option<AgentCredentials>,
     ) -> Option<Self> {
         let ClusterContext { config, identity, catalog, .. } = context;
+        let certificate = credentials.as_ref().and_then(|it| it.certificate.as_ref());
+        let expiry = certificate.and_then(authority::certificate_expiry);
         (config.tls.issuance != Issuance::Files).then(|| Self {
             credentials,
+            expiry,
             issuer: CertificateIssuer::new(context, members),
             issuance: config.tls.issuance.clone(),
             node: identity.node.clone(),
@@ -117,6 +124,7 @@ impl CertificateRenewer {
                     Err(reason) => tracing::debug!(reason, "cannot renew the certificate"),
                 }
             }
+            self.report_expiry().await;
             let is_founding = self.credentials.as_ref().is_some_and(|it| it.founding.is_some());
             tokio::select! {
                 biased;
@@ -124,6 +132,22 @@ impl CertificateRenewer {
                 () = sleep(if is_founding { TICK / 20 } else { TICK }) => {}
             }
         }
+    }
+
+    /// Sets the certificate's gauges, and the gossip tag that reports an overdue renewal.
+    async fn report_expiry(&self) {
+        let (Some(AgentCredentials { certificate: Some(certificate), renew_at, .. }), Some(expiry)) =
+            (&self.credentials, self.expiry)
+        else {
+            return;
+        };
+        let (now, lifetime) = (clock::now(), certificate.lifetime);
+        let remaining = expiry.since(now).as_secs_f64() - now.since(expiry).as_secs_f64();
+        metrics::gauge!("lictor.certificate.expiry").set(remaining.floor());
+        metrics::gauge!("lictor.certificate.lifetime").set(lifetime.as_secs_f64());
+        // A renewal is due after half of the lifetime, and overdue after two thirds.
+        let overdue = (renew_at.after(lifetime / 6) <= now).then(|| expiry.to_string());
+        self.members.set_tags([(Member::RENEWAL_OVERDUE_TAG, overdue)]).await;
     }
 
     /// Returns the generation of the CA that issued this agent's certificate.
@@ -316,6 +340,7 @@ impl CertificateRenewer {
         if self.issuer.is_some() {
             self.tls.set_cluster_roots(certificate.roots.clone()).map_err(|it| it.to_string())?;
         }
+        self.expiry = authority::certificate_expiry(&certificate);
         metrics::counter!("lictor.certificate.renewals").increment(1);
         tracing::debug!(generation = certificate.generation, "renewed the certificate");
         self.update_credentials(|credentials| accept_certificate(credentials, certificate));

@@ -10,6 +10,8 @@ tests:
       - { series: 'consul_raft_state_candidate{instance="n2"}', values: "0+1x20" }
       - { series: 'consul_dns_stale_queries{instance="n2"}', values: "0+9x20" }
       - { series: 'consul_agent_tls_cert_expiry{instance="n2"}', values: "86400x20" }
+      - { series: 'lictor_certificate_expiry{instance="n2"}', values: "82800x20" }
+      - { series: 'lictor_certificate_lifetime{instance="n2"}', values: "259200x20" }
       - { series: 'lictor_dns_signature_expiry{instance="n2"}', values: "777600x20" }
       - { series: 'process_open_fds{job="lictor", instance="n2"}', values: "900x20" }
       - { series: 'process_max_fds{job="lictor", instance="n2"}', values: "1000x20" }
@@ -52,6 +54,11 @@ tests:
           - exp_labels: { instance: n2 }
             exp_annotations: { summary: a certificate of n2 expires within 30 days }
       - eval_time: 20m
+        alertname: LictorRenewalOverdue
+        exp_alerts:
+          - exp_labels: { instance: n2 }
+            exp_annotations: { summary: "n2 fails to renew its certificate: see its log, and check the clocks" }
+      - eval_time: 20m
         alertname: LictorSignaturesExpire
         exp_alerts:
           - exp_labels: { instance: n2 }
@@ -69,6 +76,8 @@ tests:
       - { series: 'consul_raft_state_candidate{instance="n1"}', values: "1x20" }
       - { series: 'consul_dns_stale_queries{instance="n1"}', values: "3x20" }
       - { series: 'consul_agent_tls_cert_expiry{instance="n1"}', values: "8640000x20" }
+      - { series: 'lictor_certificate_expiry{instance="n1"}', values: "129600x20" }
+      - { series: 'lictor_certificate_lifetime{instance="n1"}', values: "259200x20" }
       - { series: 'lictor_dns_signature_expiry{instance="n1"}', values: "1123200x20" }
       - { series: 'process_open_fds{job="lictor", instance="n1"}', values: "90x20" }
       - { series: 'process_max_fds{job="lictor", instance="n1"}', values: "1000x20" }
@@ -81,5 +90,6 @@ tests:
       - { eval_time: 20m, alertname: LictorElections }
       - { eval_time: 20m, alertname: LictorOldAnswers }
       - { eval_time: 20m, alertname: LictorCertificateEnds }
+      - { eval_time: 20m, alertname: LictorRenewalOverdue }
       - { eval_time: 20m, alertname: LictorSignaturesExpire }
       - { eval_time: 20m, alertname: LictorFilesRunOut }

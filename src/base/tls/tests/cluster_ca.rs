@@ -17,9 +17,9 @@ use crate::model::name::NodeName;
 use crate::model::time::Now;
 use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
 use crate::tls::authority::{
-    AgentRole, CertificateOrder, RequestedKey, authority_hash, check_client_name, create_authority,
-    generate_key, issue_certificate, key_digest, roots_trusted_at, rotate_authority,
-    signing_request, trusted_roots,
+    AgentRole, CertificateOrder, RequestedKey, authority_hash, certificate_expiry,
+    check_client_name, create_authority, generate_key, issue_certificate, key_digest,
+    roots_trusted_at, rotate_authority, signing_request, trusted_roots,
 };
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::{AgentTls, ServerCertNames, TlsError, TrustRoots, client_config};
@@ -196,7 +196,9 @@ fn rotation_under_a_fast_clock_locks_nobody_out() {
     let old = create_authority(right).unwrap();
     let new = rotate_authority(&old, right.after(DAY * 365), Some(DAY)).unwrap();
     let request = signing_request(&generate_key().unwrap()).unwrap();
-    let chain = parse_chain(&sign_at(&new, &request, AgentRole::Server, right).unwrap());
+    let certificate = sign_at(&new, &request, AgentRole::Server, right).unwrap();
+    assert_eq!(certificate_expiry(&certificate), Some(right.after(DAY * 3)));
+    let chain = parse_chain(&certificate);
     let at = UnixTime::since_unix_epoch(right.since(Now(0)));
     let verifier = ClusterVerifier::for_roots(&trusted_roots(&old), None).unwrap();
     verifier.verify_chain(&chain[0], &chain[1..], at).unwrap();
