@@ -95,8 +95,8 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
         "Services": services,
     });
     // Older servers reject the field.
-    if let Some(node) = &flags.replace {
-        body["Replace"] = node.as_str().into();
+    if let (Some(node), Some(fields)) = (&flags.replace, body.as_object_mut()) {
+        fields.insert("Replace".to_owned(), node.as_str().into());
     }
     let (context, body) = ("Error creating the join token", body.to_string().into_bytes());
     let CreatedJoinToken { entry, servers, ca_hash } =
