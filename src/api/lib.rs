@@ -148,6 +148,10 @@ pub trait AgentBackend: Send + Sync + 'static {
     /// Handles `lictor operator start-over`: if this server is waiting for the servers of an
     /// earlier Raft cluster to return, it stops waiting, so that a new cluster can be bootstrapped.
     fn abandon_previous_cluster(&self) -> BackendFuture<'_>;
+    /// Returns a message for the operator while this new cluster may duplicate an earlier one.
+    fn duplicate_cluster_warning(&self) -> Option<String> {
+        None
+    }
     /// Fires a user event on all agents, including this one.
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
     /// Returns the configuration as JSON, for `DebugConfig` in `/v1/agent/self`.

@@ -21,7 +21,9 @@ impl Palette {
             return word.to_owned();
         }
         let code = match word {
-            "down" | "failed" | "critical" | "no leader" | "error" | "Error" => "1;31",
+            "down" | "failed" | "critical" | "no leader" | "duplicate" | "error" | "Error" => {
+                "1;31"
+            }
             "degraded" | "flapping" | "at risk" | "leaving" | "warning" | "Warning" => "1;33",
             "alive" | "passing" | "healthy" => "32",
             "maintenance" | "left" | "hint" | "note" => "36",

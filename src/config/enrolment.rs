@@ -25,9 +25,10 @@ use crate::value::ConfigValue;
 /// The settings for creating or joining a cluster that has its own CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnrolmentSettings {
-    /// Whether this server must create a new cluster. Always `false` once the agent is enrolled.
+    /// Whether this server must create a new cluster. Always `false` once the agent is enrolled,
+    /// and with a join token.
     pub init: bool,
-    /// Always `None` once the agent is enrolled.
+    /// An enrolled agent only checks that the token is for its own cluster.
     pub join_token: Option<JoinTokenSource>,
     /// Lifetime of the certificates that this server issues.
     pub certificate_ttl: Duration,
@@ -170,7 +171,7 @@ pub(crate) fn apply_enrolment(
             // Set the agent token last, because `apply_protection` rejects a configured one.
             let token = membership.agent_token.as_str();
             identity::set(root, &source.source, "acl.tokens.agent", token);
-            return EnrolmentSettings { init: false, join_token: None, ..settings };
+            return EnrolmentSettings { init: false, ..settings };
         }
         Ok(_) => check_first_start(diagnostics, root, &settings),
         Err(error) => {
@@ -187,7 +188,9 @@ pub(crate) fn apply_enrolment(
     }
     if settings.init {
         override_bootstrap_expect(diagnostics, root);
-        if read::get_bool(root, "server") == Some(true) {
+        // A join token takes precedence, so that the first server rejoins with its configuration.
+        settings.init = settings.join_token.is_none();
+        if settings.init && read::get_bool(root, "server") == Some(true) {
             identity::set(root, "init", "bootstrap", "true");
         }
     }
@@ -211,12 +214,7 @@ fn check_first_start(
     }
     let conflicts = [
         (
-            settings.init && has_token,
-            "init",
-            "creates a new cluster, so it cannot be combined with a join token",
-        ),
-        (
-            settings.init && (is_on("read_replica") || is_on("non_voting_server")),
+            settings.init && !has_token && (is_on("read_replica") || is_on("non_voting_server")),
             "init",
             "cannot be combined with `read_replica`: the first server must vote",
         ),
@@ -227,7 +225,7 @@ fn check_first_start(
         ),
         (has_token && is_on("bootstrap"), "bootstrap", STARTS_OWN_CLUSTER),
         (
-            has_token && read::get_integer(root, "bootstrap_expect") == Some(1),
+            has_token && !settings.init && read::get_integer(root, "bootstrap_expect") == Some(1),
             "bootstrap_expect",
             STARTS_OWN_CLUSTER,
         ),

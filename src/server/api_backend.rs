@@ -38,6 +38,7 @@ use crate::server::cluster::pool::PoolHandle;
 use crate::server::cluster::unavailability::Unavailability;
 use crate::server::diagnostics::ClusterDiagnostics;
 use crate::server::dns::responder::DnsResponder;
+use crate::server::enrolment::DuplicateGuard;
 use crate::server::settings::ServerIdentity;
 use crate::server::telemetry::gauges::collect_metrics;
 use crate::server::telemetry::metrics::MetricsRecorder;
@@ -63,6 +64,7 @@ pub(in crate::server) struct RunningAgentHandle {
     pub(in crate::server) datacenter: Datacenter,
     pub(in crate::server) members: PoolHandle,
     pub(in crate::server) role: ClusterRole,
+    pub(in crate::server) duplicate_guard: Arc<DuplicateGuard>,
     /// The WAN pool, which contains the servers of all datacenters. `None` on a client agent.
     pub(in crate::server) wan_members: Option<PoolHandle>,
     /// Whether gossip is encrypted, in both the LAN and the WAN pool.
@@ -227,7 +229,15 @@ impl AgentBackend for RunningAgentHandle {
     }
 
     fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
-        Box::pin(self.role.abandon_earlier_cluster())
+        Box::pin(async {
+            let is_kept = self.duplicate_guard.keep_cluster().map_err(|error| error.to_string())?;
+            let abandoned = self.role.abandon_earlier_cluster().await;
+            if is_kept { Ok(()) } else { abandoned }
+        })
+    }
+
+    fn duplicate_cluster_warning(&self) -> Option<String> {
+        self.duplicate_guard.warning()
     }
 
     fn fire_event(&self, mut event: UserEvent) -> BackendFuture<'_> {

@@ -80,14 +80,18 @@ impl Host for SimulatedHost {
         Network::Simulated(Arc::new(self.options.host.clone()))
     }
 
-    fn bind_sockets(&self, config: &Config, _: &AgentTls) -> Result<ServerSockets, ServerError> {
+    fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError> {
         let host = &self.options.host;
         let rpc_port = config.ports.server.filter(|_| config.server);
-        let cluster = ClusterSockets {
+        Ok(ClusterSockets {
             rpc: rpc_port.map(|port| RpcListener::Simulated(host.listen(port), port)),
             lan: config.ports.serf_lan.map(|port| host.bind_gossip_sockets(port)),
             ..ClusterSockets::default()
-        };
+        })
+    }
+
+    fn bind_sockets(&self, config: &Config, _: &AgentTls) -> Result<ServerSockets, ServerError> {
+        let cluster = self.bind_cluster_sockets(config)?;
         let loopback = LoopbackListener(lock(&self.connections).take().unwrap().into());
         Ok(ServerSockets {
             http: vec![HttpListener::Simulated(loopback)],

@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 use crate::server::api_backend::RunningAgentHandle;
 use crate::server::banner::{self, Banner};
 use crate::server::catalog_access::CatalogBackend;
+use crate::server::cluster::sockets::ClusterSockets;
 use crate::server::open_files::OpenFileBudget;
-use crate::server::sockets::{InheritedSockets, ServerSockets};
+use crate::server::sockets::{DualStackBinder, InheritedSockets, ServerSockets};
 use crate::server::start::spawn_with_restart_on_panic;
 use crate::server::telemetry::log::{self, LogHandle};
 use crate::server::telemetry::metrics::MetricsRecorder;
@@ -27,6 +28,9 @@ use crate::server::{ServerError, memory};
 /// The sockets, the disk and the process of an agent. Startup calls the methods in this order.
 pub(in crate::server) trait Host: Sync {
     fn network(&self) -> Network;
+
+    /// Binds only the RPC and gossip ports. The caller closes them before `bind_sockets`.
+    fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError>;
 
     fn bind_sockets(&self, config: &Config, tls: &AgentTls) -> Result<ServerSockets, ServerError>;
 
@@ -80,6 +84,10 @@ impl SystemHost {
 impl Host for SystemHost {
     fn network(&self) -> Network {
         Network::System
+    }
+
+    fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError> {
+        ClusterSockets::bind(config, &mut DualStackBinder::new(config.settings.dual_stack))
     }
 
     fn bind_sockets(&self, config: &Config, tls: &AgentTls) -> Result<ServerSockets, ServerError> {

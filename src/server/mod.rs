@@ -153,7 +153,7 @@ async fn run_agent(
     let config_watcher =
         config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone(), &config.tls));
     let starting = async {
-        if enrolment::enrol_at_first_start(&loaded.config, host.network()).await? {
+        if enrolment::enrol_at_first_start(&loaded.config, host).await? {
             loaded = load_config(sources)?;
         }
         start::start(loaded, sources.clone(), host).await
@@ -222,6 +222,21 @@ pub enum ServerError {
     /// `-init` or `-join-token` failed.
     #[error("cannot enrol this machine: {0}")]
     Enrolment(String),
+    /// `-init` has found a member of an earlier cluster.
+    #[error(
+        "`init` would create a second cluster: an earlier one has a member at {member}. To rejoin \
+         it, run `lictor invite -server -replace {node}` on a running member, then start this \
+         agent with that join token. To create a new cluster anyway, run `touch {}`",
+        decision_file.display()
+    )]
+    EarlierCluster { member: String, node: String, decision_file: PathBuf },
+    /// The join token is for another cluster than the identity in this data directory.
+    #[error(
+        "the join token is for another cluster than this agent's identity. To join that cluster, \
+         delete the contents of {}, including identity.json. To stay, remove the join token",
+        .0.display()
+    )]
+    ForeignJoinToken(PathBuf),
     /// The gossip pool cannot start.
     #[error(transparent)]
     Gossip(#[from] GossipError),

@@ -15,7 +15,6 @@ use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
-use lictor_state::acl::TokenResolver;
 use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -28,7 +27,7 @@ use crate::server::cluster::pool::PoolHandle;
 use crate::server::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::server::coordinates::CoordinateReporter;
 use crate::server::dns::DnsServer;
-use crate::server::enrolment::{self, CertificateRenewer};
+use crate::server::enrolment::{self, CertificateRenewer, DuplicateGuard};
 use crate::server::host::{Host, ProcessResources};
 use crate::server::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
 use crate::server::leading::LeaderLoop;
@@ -111,6 +110,7 @@ async fn start_components(
         &mut rng,
     )
     .await?;
+    let guard = DuplicateGuard::new(&config, &identity.node, &catalog.reader, &dns.responder);
     let options =
         settings::build_agent_options(&config, &identity, files.checks, &rpc.dialer, rng.u64(..));
     let agent = start_agent(options, &config, &catalog, &shutdown.agent).await?;
@@ -121,7 +121,7 @@ async fn start_components(
         ClusterService::start(context, sockets.cluster, rpc, &files, &request_sender, rng.u64(..))
             .await?;
     let handle =
-        build_agent_handle(context, &agent, &cluster, metrics, tokens, &log_level, request_sender);
+        build_agent_handle(context, &agent, &cluster, metrics, guard, &log_level, request_sender);
     let debug_json = Arc::clone(&handle.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(&config)));
     let mut tasks = spawn_maintenance_tasks(&handle, &backend, &tls, &shutdown.http);
@@ -168,7 +168,7 @@ fn build_agent_handle(
     agent: &Agent,
     cluster: &ClusterService,
     metrics: MetricsRecorder,
-    tokens: Arc<dyn TokenResolver>,
+    duplicate_guard: Arc<DuplicateGuard>,
     log: &LogHandle,
     requests: mpsc::Sender<MainLoopRequest>,
 ) -> Arc<RunningAgentHandle> {
@@ -188,13 +188,15 @@ fn build_agent_handle(
         agent: agent.clone(),
         diagnostics: Arc::clone(&catalog.diagnostics),
         monitors: log.monitors.clone(),
-        tokens,
+        tokens: Arc::clone(&catalog.resolver),
+        duplicate_guard,
         responder: Arc::clone(&dns.responder),
         log_lines_dropped: log.dropped_line_counters(),
     })
 }
 
-/// Spawns the background tasks for metrics, user events, member history and certificate expiry.
+/// Spawns the background tasks for metrics, user events, member history, duplicate clusters and
+/// certificate expiry.
 fn spawn_maintenance_tasks(
     handle: &RunningAgentHandle,
     backend: &CatalogBackend,
@@ -211,6 +213,10 @@ fn spawn_maintenance_tasks(
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
     spawn_with_restart_on_panic("history of members", stop, &mut tasks, move |stop| {
         Arc::clone(&diagnostics).record_member_changes(node.clone(), members.clone(), stop)
+    });
+    let (guard, members) = (Arc::clone(&handle.duplicate_guard), handle.members.clone());
+    spawn_with_restart_on_panic("duplicate cluster", stop, &mut tasks, move |stop| {
+        Arc::clone(&guard).run(members.clone(), stop)
     });
     spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
         certificates::monitor_certificate_expiry(tls.clone(), stop)

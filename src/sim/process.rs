@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::server::ServerError;
 use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
 use crate::sim::network::SimHost;
 use crate::sim::site::APP_TOKEN;
@@ -49,6 +50,8 @@ pub(crate) struct ProcessControl {
     ended: CancellationToken,
     /// Set if the agent has exited by itself.
     exit_code: OnceLock<ExitCode>,
+    /// Set if the agent has refused to start because it has found another cluster.
+    pub(super) refusal: OnceLock<String>,
 }
 
 /// A handle to a server or client agent that serves requests.
@@ -68,6 +71,7 @@ impl AgentProcess {
             serving: CancellationToken::new(),
             ended: CancellationToken::new(),
             exit_code: OnceLock::new(),
+            refusal: OnceLock::new(),
         });
         let agent = Arc::new(OnceLock::new());
         let (slot, serving) = (Arc::downgrade(&agent), control.serving.clone());
@@ -87,8 +91,14 @@ impl AgentProcess {
             let Some(result) = own.run_in_process(fixture::run(options)).await else { return };
             own.exit_code.get_or_init(|| *result.as_ref().unwrap_or(&ExitCode::FAILURE));
             own.kill();
-            if let Err(error) = result {
-                panic!("{} cannot start: {error}: {error:?}", own.machine.name);
+            match result {
+                Ok(_) => {}
+                Err(
+                    error @ (ServerError::EarlierCluster { .. } | ServerError::ForeignJoinToken(_)),
+                ) => {
+                    own.refusal.get_or_init(|| error.to_string());
+                }
+                Err(error) => panic!("{} cannot start: {error}: {error:?}", own.machine.name),
             }
         });
         Self { control, agent, _main: main }

@@ -211,7 +211,11 @@ fn excluded_ids_by_node<'a>(
 /// Returns the state of the Raft cluster. The health of the servers requires `operator:read`.
 fn collect_cluster_facts(api: &Api, call: &ApiCall, view: &View) -> ClusterFacts {
     let cluster = api.services.proposer.cluster_status();
-    let mut facts = ClusterFacts { has_leader: cluster.leader.is_some(), ..Default::default() };
+    let mut facts = ClusterFacts {
+        has_leader: cluster.leader.is_some(),
+        is_duplicate: api.services.backend.duplicate_cluster_warning().is_some(),
+        ..Default::default()
+    };
     let members = api.services.backend.members();
     for member in members.iter().filter(|it| it.status == MemberStatus::Alive) {
         if let Some(expiry) = member.tags.get(Member::RENEWAL_OVERDUE_TAG)

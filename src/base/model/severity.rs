@@ -64,6 +64,8 @@ pub fn rank_problems(
 pub enum ProblemKind {
     #[default]
     NoLeader,
+    /// `init` has created this cluster, although an earlier one still has members.
+    DuplicateCluster,
     /// One more server failure would stop writes.
     NoTolerance,
     Down,
@@ -122,6 +124,7 @@ pub struct AffectedService {
 #[derive(Debug, Default)]
 pub struct ClusterFacts {
     pub has_leader: bool,
+    pub is_duplicate: bool,
     /// The number of voting servers; 0 if it is unknown.
     pub voters: usize,
     pub healthy_voters: usize,
@@ -366,6 +369,10 @@ impl ClusterFacts {
                 ..Problem::default()
             });
         }
+        if self.is_duplicate {
+            let (kind, output) = (ProblemKind::DuplicateCluster, DUPLICATE_OUTPUT.to_owned());
+            problems.push(Problem { kind, output, ..Problem::default() });
+        }
         problems.extend(self.flapping.iter().map(|text| Problem {
             kind: ProblemKind::Flapping,
             output: text.clone(),
@@ -382,6 +389,12 @@ impl ClusterFacts {
         problems
     }
 }
+
+/// The key in `Stats.notices` that reports [`ProblemKind::DuplicateCluster`].
+pub const DUPLICATE_CLUSTER_NOTICE: &str = "duplicate_cluster";
+
+const DUPLICATE_OUTPUT: &str =
+    "an earlier cluster exists; `lictor operator start-over` keeps this one";
 
 /// Maximum number of services that are listed under a failed node.
 const AFFECTED_MAX: usize = 50;

@@ -22,6 +22,10 @@ pub(in crate::cli) struct AgentSelf {
 }
 
 impl AgentSelf {
+    pub(in crate::cli) fn has_notice(&self, key: &str) -> bool {
+        self.stats.get("notices").is_some_and(|notices| notices.contains_key(key))
+    }
+
     pub(in crate::cli) fn into_messages_for_operator(mut self) -> Vec<String> {
         self.stats.remove("notices").unwrap_or_default().into_values().collect()
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::member::Member;
+use lictor_base::model::severity::DUPLICATE_CLUSTER_NOTICE;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -97,9 +98,10 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
     let is_pretty = flags.format == OutputFormat::Pretty;
     let agent = client.block_on(fetch_agent_self(&client))?;
     let only_passing = agent.debug_config.only_passing;
+    let is_duplicate = agent.has_notice(DUPLICATE_CLUSTER_NOTICE);
     let notices = agent.into_messages_for_operator();
-    let data = fetch_status_data(&client, flags, notices.clone(), only_passing);
-    let report = match client.block_on(data) {
+    let data = client.block_on(fetch_status_data(&client, flags, notices.clone(), only_passing));
+    let report = match data.map(|data| StatusData { is_duplicate, ..data }) {
         Ok(data) if is_pretty => StatusReport::from_data(data).with_summarized_checks(),
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
@@ -114,6 +116,8 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
     client.warn_if_acl_filtered(output);
     let service = flags.operands.first().map(|name| find_service(&report, name)).transpose()?;
     let result = match service {
+        // A duplicate cluster does not know the service's other instances.
+        Some(_) if is_duplicate => CheckResult::from_problems(&report.problems),
         Some(it) => CheckResult::from_service_state(it.state, render_headline(it, Palette::Plain)),
         // A cluster with a leader has a node, so ACLs hide the catalog and any outage in it.
         None if report.nodes.is_empty() && report.problems.is_empty() => {
@@ -171,6 +175,7 @@ async fn fetch_status_data(
         flapping,
         overdue_renewals,
         only_passing,
+        is_duplicate: false,
     })
 }
 

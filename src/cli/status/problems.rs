@@ -68,7 +68,7 @@ impl CheckResult {
 
     pub(super) fn from_problems(problems: &[Problem]) -> Self {
         let codes = problems.iter().map(|problem| match problem.kind {
-            ProblemKind::NoLeader | ProblemKind::Down => 2,
+            ProblemKind::NoLeader | ProblemKind::DuplicateCluster | ProblemKind::Down => 2,
             ProblemKind::NoTolerance
             | ProblemKind::FailedNode
             | ProblemKind::Degraded
@@ -118,6 +118,7 @@ fn subject(problem: &Problem) -> String {
 fn label(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::NoLeader => "no leader",
+        ProblemKind::DuplicateCluster => "duplicate",
         ProblemKind::NoTolerance => "at risk",
         ProblemKind::Down => "down",
         ProblemKind::FailedNode => "failed",

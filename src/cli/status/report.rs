@@ -23,6 +23,8 @@ pub(super) struct StatusData {
     pub(super) servers: Vec<OperatorServerHealth>,
     pub(super) nodes: Vec<NodeInfo>,
     pub(super) notices: Vec<String>,
+    /// Whether the agent reports that its cluster may duplicate an earlier one.
+    pub(super) is_duplicate: bool,
     pub(super) failing_open: Vec<FailOpenReport>,
     /// A description of each flapping check.
     pub(super) flapping: Vec<String>,
@@ -182,6 +184,7 @@ impl StatusReport {
         let voters = || data.servers.iter().filter(|server| server.voter);
         let cluster = ClusterFacts {
             has_leader: !data.leader.is_empty(),
+            is_duplicate: data.is_duplicate,
             voters: voters().count(),
             healthy_voters: voters().filter(|server| server.healthy).count(),
             flapping: data.flapping,

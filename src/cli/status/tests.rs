@@ -191,6 +191,17 @@ fn leader_is_identified_among_nodes_sharing_an_address() {
     }
 }
 
+#[test]
+fn duplicate_cluster_is_critical_and_names_the_command() {
+    let leader = "10.0.0.1:8300".to_owned();
+    let report =
+        StatusReport::from_data(StatusData { leader, is_duplicate: true, ..StatusData::default() });
+    let result = CheckResult::from_problems(&report.problems);
+    assert_eq!(result.summary_line(), "CRITICAL: cluster duplicate");
+    let text = render_report(&report, None, false, Palette::Plain);
+    assert!(text.contains("`lictor operator start-over`"), "{text}");
+}
+
 fn render_all(services: &[(&str, Value)]) -> String {
     render_status(
         json!([check_json("n2", "serfHealth", "", "critical", "gone")]),

@@ -31,7 +31,8 @@ use crate::gossip::pool::is_source_allowed;
 use crate::gossip::sockets::{DatagramSocket, StreamDialer};
 use crate::gossip::stream::{self, ExchangeError, StateMessage};
 use crate::gossip::wire::{
-    DatagramError, MemberFilter, MemberRecord, StreamFrame, WireFormatError, WireUserEvent,
+    DatagramError, FrameError, MemberFilter, MemberRecord, StreamFrame, WireFormatError,
+    WireUserEvent,
 };
 
 /// A request to the task that owns the pool's state.
@@ -65,6 +66,8 @@ pub(in crate::gossip) enum PoolRequest {
         source: IpAddr,
         reason: String,
     },
+    /// Reports the source of a stream that is encrypted with an unknown key.
+    ReportForeignAgent(IpAddr),
 }
 
 /// Receives the result of a join: the name of the agent that responded.
@@ -86,6 +89,7 @@ pub(in crate::gossip) struct PoolDriver {
     /// `None` if network coordinates are disabled.
     pub(in crate::gossip) coordinate_tracker: Option<CoordinateTracker>,
     pub(in crate::gossip) coordinates: watch::Sender<PoolCoordinates>,
+    pub(in crate::gossip) foreign_agent: watch::Sender<Option<IpAddr>>,
     pub(in crate::gossip) exchanges: StateExchanges,
     pub(in crate::gossip) fallback: FallbackStreams,
     pub(in crate::gossip) log: GossipLogger,
@@ -304,6 +308,9 @@ impl PoolDriver {
     fn handle_finished_state_exchange(&mut self, finished: FinishedExchange) {
         let FinishedExchange { to, origin, result } = finished;
         let now = self.clock.now();
+        if let Err(ExchangeError::Frame(FrameError::Version(WireFormatError::WrongKey))) = &result {
+            self.foreign_agent.send_replace(Some(to.ip().to_canonical()));
+        }
         let result = match result {
             Ok((sender, records)) => match self.membership.merge_records(records, now) {
                 Ok(()) => Ok(sender.name),
@@ -355,6 +362,9 @@ impl PoolDriver {
             }
             PoolRequest::LogRejected { source, reason } => {
                 self.log.log_rejected_message(source, &reason, now);
+            }
+            PoolRequest::ReportForeignAgent(source) => {
+                self.foreign_agent.send_replace(Some(source.to_canonical()));
             }
             // `PoolDriver::run` handles a leave request itself, so it never arrives here.
             PoolRequest::Leave(_) => {}

@@ -78,6 +78,9 @@ async fn handle_stream(
         Ok(Err(error)) => {
             let (source, reason) = (source.ip(), error.to_string());
             let _ = requests.send(PoolRequest::LogRejected { source, reason }).await;
+            if matches!(error, FrameError::Version(WireFormatError::WrongKey)) {
+                let _ = requests.send(PoolRequest::ReportForeignAgent(source)).await;
+            }
             // Only one side uses encryption, or the keys differ. Reply with an empty frame, from
             // whose first byte the peer can detect the mismatch.
             let first = match error {

@@ -37,6 +37,8 @@ mod fallback;
 
 mod inbound;
 
+mod foreign;
+
 mod keyring;
 
 mod key_file;

@@ -61,6 +61,7 @@ pub struct GossipPool {
     members: watch::Receiver<Arc<Vec<Member>>>,
     coordinates: watch::Receiver<PoolCoordinates>,
     blocked_udp: watch::Receiver<Option<BlockedUdp>>,
+    foreign_agent: watch::Receiver<Option<IpAddr>>,
     events: Arc<Mutex<mpsc::Receiver<WireUserEvent>>>,
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
@@ -104,6 +105,7 @@ impl GossipPool {
         let (events_sender, events) = mpsc::channel(EVENTS_WAITING_MAX);
         let (coordinates_sender, coordinates) = watch::channel(PoolCoordinates::default());
         let (blocked_sender, blocked_udp) = watch::channel(None);
+        let (foreign_sender, foreign_agent) = watch::channel(None);
         let allowed: Arc<[IpNet]> = options.allowed_networks.as_slice().into();
         let tasks = TaskTracker::new();
         let mut task = PoolDriver {
@@ -120,6 +122,7 @@ impl GossipPool {
                 .has_coordinates
                 .then(|| CoordinateTracker::new(&options.datacenter, options.seed)),
             coordinates: coordinates_sender,
+            foreign_agent: foreign_sender,
             exchanges: StateExchanges::new(Arc::clone(&sockets.dialer)),
             fallback: FallbackStreams::new(Arc::clone(&sockets.dialer), blocked_sender),
             log: GossipLogger::default(),
@@ -148,6 +151,7 @@ impl GossipPool {
             members,
             coordinates,
             blocked_udp,
+            foreign_agent,
             events,
             keyring,
             dialer,
@@ -166,6 +170,12 @@ impl GossipPool {
     #[must_use]
     pub fn watch_blocked_udp(&self) -> watch::Receiver<Option<BlockedUdp>> {
         self.blocked_udp.clone()
+    }
+
+    /// Returns a watch on the address of the latest agent that used an unknown key on a stream.
+    #[must_use]
+    pub fn watch_foreign_agent(&self) -> watch::Receiver<Option<IpAddr>> {
+        self.foreign_agent.clone()
     }
 
     /// Returns this agent's current network coordinate.

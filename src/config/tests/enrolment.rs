@@ -24,7 +24,7 @@ fn identity_file_provides_the_settings() {
     write_identity(dir.path(), false);
     let hcl = r#"join_token_file = "/deleted" domain = "Corp." retry_join = ["s9"]"#;
     let config = load(&sources(dir.path(), hcl)).unwrap().config;
-    assert!(config.enrolment.is_enrolled && config.enrolment.join_token.is_none());
+    assert!(config.enrolment.is_enrolled && !config.enrolment.init);
     assert!(config.server && !config.bootstrap && config.encryption.is_some());
     assert!(config.acl.enabled && config.acl.dns_reads_all);
     assert_eq!(config.acl.default_policy, DefaultPolicy::Deny);
@@ -57,6 +57,17 @@ fn progress_of_init_changes_no_setting() {
 }
 
 #[test]
+fn join_token_takes_precedence_over_init() {
+    let dir = tempfile::tempdir().unwrap();
+    for extra in ["", "bootstrap_expect = 1", "bootstrap_expect = 3"] {
+        let hcl = format!(r#"server = true init = true join_token = "x" {extra}"#);
+        let config = load(&sources(dir.path(), &hcl)).unwrap().config;
+        assert!(!config.enrolment.init && config.enrolment.join_token.is_some(), "{extra}");
+        assert_eq!((config.bootstrap, config.bootstrap_expect), (false, 0), "{extra}");
+    }
+}
+
+#[test]
 fn contradictions_fail_before_and_after_enrolment() {
     let (new, enrolled) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     write_identity(enrolled.path(), false);
@@ -85,7 +96,6 @@ fn first_start_rejects_conflicting_modes() {
     let dir = tempfile::tempdir().unwrap();
     let cases = [
         "init = true",
-        r#"server = true init = true join_token = "x""#,
         r#"server = true bootstrap = true join_token = "x""#,
         r#"join_token = "x" join_token_file = "y""#,
         r#"join_token = "x" encrypt = "a2tra2tra2tra2tra2traw==""#,
@@ -94,7 +104,6 @@ fn first_start_rejects_conflicting_modes() {
     ];
     expect![[r#"
         `init` requires `server`
-        `init` creates a new cluster, so it cannot be combined with a join token
         `bootstrap` would start a separate cluster, so it cannot be combined with a join token
         `join_token_file` cannot be combined with `join_token`
         `encrypt` cannot be combined with `init` or a join token, which provide the gossip key

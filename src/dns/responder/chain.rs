@@ -13,6 +13,7 @@ use crate::responder::answer::{self, Answer, AnswerContext, AnswerOrder};
 use crate::responder::cache::CacheDependency;
 use crate::responder::qname::QName;
 use crate::responder::question::{CLASS_IN, Question, QuestionSection};
+use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData};
 use crate::responder::resolve::{self, DnsClient, LookupOutcome};
 use crate::responder::target::{self, MatchedZone};
@@ -118,6 +119,13 @@ fn resolve_name(
     )
 }
 
+/// Returns whether `answer` is NXDOMAIN or NODATA from the catalog or from a dynamic zone.
+fn is_denial_from_replicated_data(answer: &Answer, answer_context: &AnswerContext<'_>) -> bool {
+    let is_dynamic = matches!(answer_context.target.zone, MatchedZone::Static(zone)
+        if answer_context.config().primary.zones.contains(&zone::folded_name(zone.apex())));
+    answer.is_authoritative && answer.answers.is_empty() && (answer.is_from_catalog || is_dynamic)
+}
+
 /// Builds the answer for one looked-up name, and its cache dependency if it is cacheable.
 fn build_answer_for_name(
     answer_context: &AnswerContext<'_>,
@@ -127,6 +135,12 @@ fn build_answer_for_name(
 ) -> (Answer, Option<CacheDependency>) {
     observer.on_lookup(answer_context, outcome);
     let mut answer = answer::build_answer(answer_context, outcome, rng);
+    if answer_context.context.config.is_duplicate_cluster()
+        && is_denial_from_replicated_data(&answer, answer_context)
+    {
+        let ede = Some(ExtendedErrorKind::DuplicateCluster);
+        return (Answer { ede, ..Answer::empty(ResponseCode::ServFail) }, None);
+    }
     if matches!(
         (outcome, answer_context.target.zone),
         (LookupOutcome::FromServer(_), MatchedZone::Domain(_))

@@ -22,6 +22,7 @@ pub struct ResponderConfig {
     dynamic_zones: Vec<WireName>,
     /// Maps an apex to its index in `dynamic_zones`.
     dynamic_index: ApexIndex,
+    is_duplicate_cluster: bool,
 }
 
 /// A domain that the catalog is served under, with precomputed names that are common in answers.
@@ -54,7 +55,27 @@ impl ResponderConfig {
             .filter_map(|apex| parse_zone_name(apex))
             .filter(|apex| dynamic_index.insert_apex(apex));
         let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
-        Self { config, domain, alt_domain, dynamic_zones, dynamic_index }
+        Self {
+            config,
+            domain,
+            alt_domain,
+            dynamic_zones,
+            dynamic_index,
+            is_duplicate_cluster: false,
+        }
+    }
+
+    /// Returns a copy with another value of [`Self::is_duplicate_cluster`].
+    #[must_use]
+    pub fn with_duplicate_cluster(&self, is_duplicate_cluster: bool) -> Self {
+        Self { is_duplicate_cluster, ..self.clone() }
+    }
+
+    /// Returns whether an earlier cluster may have the names that this catalog lacks. Negative
+    /// answers and zone transfers then fail, because resolvers and secondaries would cache them.
+    #[must_use]
+    pub fn is_duplicate_cluster(&self) -> bool {
+        self.is_duplicate_cluster
     }
 
     /// Returns the configured `domain`, as opposed to `alt_domain`.

@@ -352,7 +352,8 @@ fn nxdomain_cache_key(
     match (target.zone, outcome) {
         (MatchedZone::Domain(domain), LookupOutcome::NxDomain(reason))
             if std::ptr::eq(domain, context.config.main_domain())
-                && context.config.is_compression_enabled() =>
+                && context.config.is_compression_enabled()
+                && !context.config.is_duplicate_cluster() =>
         {
             // Do not reuse the answer for names at or below `ns.DOMAIN` or `hostmaster.DOMAIN`. The
             // SOA record contains those two names, and would be compressed to point at labels that

@@ -16,6 +16,8 @@ use crate::responder::upstream::UpstreamError;
 pub(super) enum ExtendedErrorKind {
     /// The catalog has not been loaded yet.
     NotReady,
+    /// The answer would be negative, but an earlier cluster may have the name.
+    DuplicateCluster,
     /// The name is in a zone of `dns_signing` that has no signatures yet.
     NotSigned,
     /// The name is outside the served domains and cannot be forwarded to a recursor.
@@ -60,7 +62,7 @@ impl ExtendedErrorKind {
             | Self::TokenRejected => 0,
             Self::Stale(_) => 3,
             Self::StaleNxDomain(_) => 19,
-            Self::NotReady | Self::NotSigned | Self::TooOld(_) => 14,
+            Self::NotReady | Self::DuplicateCluster | Self::NotSigned | Self::TooOld(_) => 14,
             Self::Prohibited => 18,
             Self::NotAuthoritative | Self::RecursionNotDesired => 20,
             Self::UpstreamFailed(UpstreamError::Useless | UpstreamError::Loop) => 22,
@@ -74,6 +76,7 @@ impl fmt::Display for ExtendedErrorKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady => out.write_str("the agent has not loaded the catalog yet"),
+            Self::DuplicateCluster => out.write_str("this cluster may duplicate an earlier one"),
             Self::NotSigned => out.write_str("the zone has not been signed yet"),
             Self::NotAuthoritative => out.write_str("the name is outside the served domains"),
             Self::RecursionNotDesired => out.write_str("recursion was not requested"),

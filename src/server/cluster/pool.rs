@@ -2,6 +2,7 @@
 //! the only member.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -130,6 +131,11 @@ impl PoolHandle {
     /// Returns the members that are unreachable over UDP, if any.
     pub(in crate::server) fn members_unreachable_over_udp(&self) -> Option<BlockedUdp> {
         self.pool.as_ref()?.watch_blocked_udp().borrow().clone()
+    }
+
+    /// Returns a watch on the latest agent with another gossip key, unless gossip is disabled.
+    pub(in crate::server) fn watch_foreign_agent(&self) -> Option<watch::Receiver<Option<IpAddr>>> {
+        self.pool.as_ref().map(GossipPool::watch_foreign_agent)
     }
 
     /// Returns this agent's network coordinate, or the origin if gossip is disabled.
@@ -415,7 +421,7 @@ async fn deliver_user_events(pool: GossipPool, agent: Agent, stop: CancellationT
 impl PoolKind {
     /// Returns the ports for a seed address without one: this agent's own port, as in Consul, and
     /// then the default port. A port that the kernel chose says nothing about other agents.
-    fn seed_ports(self, config: &Config) -> Arc<[u16]> {
+    pub(in crate::server) fn seed_ports(self, config: &Config) -> Arc<[u16]> {
         let (own, default) = match self {
             Self::Lan => (config.ports.serf_lan, 8301),
             Self::Wan => (config.ports.serf_wan, 8302),

@@ -16,24 +16,38 @@ use lictor_base::tls::AgentTls;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
-use lictor_config::{Config, SeedAddress};
+use lictor_config::{Config, JoinTokenSource, SeedAddress};
 
 use crate::server::cluster::discovery::SeedDiscovery;
+use crate::server::enrolment::earlier_cluster::{
+    check_for_earlier_cluster, forget_earlier_cluster,
+};
+use crate::server::enrolment::token_check::check_token_matches_identity;
 use crate::server::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, accept_certificate,
     generate_secret, request_certificate, save_credentials,
 };
+use crate::server::host::Host;
 use crate::server::{ServerError, clock, identity, settings};
 
 /// Enrols this agent if the configuration requests it and the data directory has no identity.
 /// Returns whether it did, in which case the caller must load the configuration again.
 pub(in crate::server) async fn enrol_at_first_start(
     config: &Config,
-    network: Network,
+    host: &dyn Host,
 ) -> Result<bool, ServerError> {
     let settings = &config.enrolment;
-    let is_requested = !settings.is_enrolled && (settings.init || settings.join_token.is_some());
+    let is_requested = settings.init || settings.join_token.is_some();
     let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(false) };
+    let network = host.network();
+    let dialer = TcpDialer { tls: AgentTls::default(), bind_addr: Some(config.bind_addr), network };
+    if settings.is_enrolled {
+        // The operator may have deleted or blanked the token after its use.
+        if let Some(Ok(invitation)) = settings.join_token.as_ref().map(JoinTokenSource::read) {
+            check_token_matches_identity(&invitation, path, &dialer).await?;
+        }
+        return Ok(false);
+    }
     let _lock = DataDir::open(path)?;
     if path.join("raft").exists() {
         return Err(ServerError::Enrolment(format!(
@@ -55,8 +69,6 @@ pub(in crate::server) async fn enrol_at_first_start(
                 signing_request: authority::signing_request(&credentials.key)?,
                 proof: RequestProof::Join { secret, node_id, is_server },
             };
-            let dialer =
-                TcpDialer { tls: AgentTls::default(), bind_addr: Some(config.bind_addr), network };
             let joined = join_cluster(config, &dialer, &invitation, &request).await;
             joined.map_err(|error| ServerError::Enrolment(error.to_string()))?
         }
@@ -67,6 +79,7 @@ pub(in crate::server) async fn enrol_at_first_start(
                 return Err(ServerError::Enrolment(reason.to_owned()));
             };
             let address = ServerAddress { ip, rpc_port, gossip_port };
+            Box::pin(check_for_earlier_cluster(config, host, &node, path)).await?;
             create_cluster(config, node, address, &mut credentials)?
         }
     };
@@ -75,6 +88,7 @@ pub(in crate::server) async fn enrol_at_first_start(
     };
     write_secret_files(path, &membership, credentials.founding.as_ref())
         .map_err(ServerError::File)?;
+    forget_earlier_cluster(path).map_err(ServerError::File)?;
     credentials.membership = Some(membership);
     accept_certificate(&mut credentials, grant.certificate);
     save_credentials(path, &credentials).map_err(ServerError::File)?;

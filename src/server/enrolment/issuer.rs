@@ -24,6 +24,7 @@ use lictor_state::publish::ViewReader;
 use crate::server::cluster::ClusterContext;
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::dns::responder::DnsResponder;
+use crate::server::enrolment::token_check::UNKNOWN_MACHINE;
 use crate::server::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, build_agent_token,
     generate_secret, live_servers,
@@ -99,7 +100,7 @@ impl CertificateIssuer {
                     None if view.pki().is_revoked(&key.digest()) => {
                         return Err(refused(EnrolmentError::Removed));
                     }
-                    None => return Err(unavailable("this server does not know the machine")),
+                    None => return Err(unavailable(UNKNOWN_MACHINE)),
                 }
             }
             RequestProof::AutoEncrypt { token, dns_names, addresses } => {

@@ -14,6 +14,10 @@
 
 mod first_start;
 
+mod earlier_cluster;
+
+mod token_check;
+
 mod issuer;
 
 mod renewal;
@@ -39,6 +43,7 @@ use lictor_state::acl::stored::{AclIdentities, AclToken, NodeIdentity};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub(in crate::server) use self::earlier_cluster::DuplicateGuard;
 pub(in crate::server) use self::first_start::enrol_at_first_start;
 pub(in crate::server) use self::issuer::CertificateIssuer;
 pub(in crate::server) use self::renewal::{CertificateRenewer, load_certificate};

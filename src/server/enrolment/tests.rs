@@ -31,6 +31,7 @@ use crate::server::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
     enrol_at_first_start, load_certificate,
 };
+use crate::server::host::SystemHost;
 use crate::server::{clock, settings};
 
 #[tokio::test]
@@ -52,7 +53,7 @@ async fn init_and_join_token_do_nothing_once_there_is_an_identity() {
     let read_files = || SECRET_FILES.map(|file| fs_err::read(dir.path().join(file)).unwrap());
     let before = read_files();
     fs_err::create_dir_all(dir.path().join("raft")).unwrap();
-    // An attempt to read either join token would fail.
+    // Neither join token is readable.
     for setting in ["init = true", r#"join_token = "x""#, r#"join_token_file = "/deleted""#] {
         assert_eq!(first_start(dir.path(), setting).await, Ok(false), "{setting}");
         assert_eq!(read_files(), before, "{setting}");
@@ -242,8 +243,9 @@ impl TokenResolver for WriterTokenOnly {
 }
 
 async fn first_start(data_dir: &Path, hcl: &str) -> Result<bool, String> {
-    let config = load_config(data_dir, hcl);
-    Box::pin(enrol_at_first_start(&config, lictor_base::network::Network::System))
+    // Skip the search for an earlier cluster, which would bind the default ports.
+    let config = load_config(data_dir, &format!("bootstrap_wait = \"0s\"\n{hcl}"));
+    Box::pin(enrol_at_first_start(&config, &SystemHost::default()))
         .await
         .map_err(|error| error.to_string())
 }

@@ -25,7 +25,7 @@ pub(in crate::server) struct DualStackBinder {
 pub(in crate::server) type BindResult<T> = Result<(T, u16), ServerError>;
 
 impl DualStackBinder {
-    pub(super) fn new(is_dual_stack: bool) -> Self {
+    pub(in crate::server) fn new(is_dual_stack: bool) -> Self {
         Self { is_dual_stack, warnings: Vec::new() }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use lictor_agent::LocalView;
 use lictor_api::AgentBackend as _;
 use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::severity::DUPLICATE_CLUSTER_NOTICE;
 use lictor_base::model::terminal::escape_for_terminal;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
@@ -81,6 +82,7 @@ impl StatsCollector<'_> {
         let notices = [
             ("catalog", unavailable),
             ("cluster", self.handle.role.operator_warning()),
+            (DUPLICATE_CLUSTER_NOTICE, self.handle.duplicate_guard.warning()),
             ("prefetch", prefetch),
             ("serf_lan_udp", blocked_udp(&self.handle.members)),
             ("serf_wan_udp", self.handle.wan_members.as_ref().and_then(blocked_udp)),

@@ -19,6 +19,8 @@ mod recovery;
 
 mod enrolment;
 
+mod second_cluster;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;

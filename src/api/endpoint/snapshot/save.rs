@@ -28,6 +28,10 @@ use crate::telemetry::record_elapsed_ms;
 pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_save_and_restore_snapshots().or_deny("acl:write", "")?;
     call.require_local_datacenter(&api.options)?;
+    // A backup job would replace the earlier cluster's snapshots with empty ones.
+    if let Some(warning) = api.services.backend.duplicate_cluster_warning() {
+        return Err(ApiError::Refused(warning));
+    }
     let is_stale = call.params.has("stale");
     let consistency = if is_stale { ReadConsistency::Stale } else { ReadConsistency::Linearizable };
     api.services.proposer.read_barrier(consistency).await?;

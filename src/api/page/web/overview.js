@@ -67,6 +67,7 @@ export function overview() {
 function headline(found, failures, { hasLeader, isFiltered }, cluster) {
   if (!hasLeader) return ['critical', 'The cluster has no leader'];
   const total = kind => failures.filter(({ Kind }) => Kind === kind).length;
+  if (total('duplicate_cluster') > 0) return ['critical', 'The cluster may be a duplicate'];
   const down = found.ServiceStates?.Down ?? total('down');
   const failed = Math.max(found.NodeStates?.Failed ?? 0, total('failed_node'));
   const degraded = found.ServiceStates?.Degraded ?? total('degraded');

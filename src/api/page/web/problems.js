@@ -85,6 +85,7 @@ function describeProblem(problem) {
   const clusterLink = text => h('a', { href: href('cluster') }, text);
   if (Kind === 'no_leader')
     return [clusterLink('The cluster has no leader'), 'Writes fail until a majority of the servers is reachable.'];
+  if (Kind === 'duplicate_cluster') return [clusterLink('The cluster may be a duplicate'), prose(Output)];
   if (Kind === 'no_tolerance') {
     const detail = `${problem.HealthyServers} of ${count(problem.Servers, 'server')} healthy`;
     return [clusterLink('The cluster cannot survive another server failure'), detail];
@@ -116,6 +117,7 @@ function affectedList({ Affected = [], AffectedCount = 0 }) {
 /** The state and label of each kind's badge, most urgent first. */
 const KINDS = new Map([
   ['no_leader', ['critical', 'no leader']],
+  ['duplicate_cluster', ['critical', 'duplicate']],
   ['no_tolerance', ['degraded', 'at risk']],
   ['down', ['down']],
   ['failed_node', ['failed', 'node failed']],

@@ -44,6 +44,7 @@ impl<'k> ZoneSource<'k> {
         let no_catalog =
             || PrimaryError::new(ResponseCode::ServFail, "this server has no current catalog");
         match Some(zone).filter(|zone| zone.label_count() == apex.label_count()) {
+            _ if context.config.is_duplicate_cluster() => Err(no_catalog()),
             Some(MatchedZone::Static(zone)) => Ok(Self::Stored(zone)),
             Some(MatchedZone::Unloaded(_)) => Err(no_catalog()),
             _ if !context.view.is_ready() || context.is_catalog_too_stale() => Err(no_catalog()),

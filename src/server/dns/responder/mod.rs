@@ -304,9 +304,15 @@ impl DnsResponder {
         let locality = self.config.load().settings.selection.locality.clone();
         Arc::make_mut(&mut config.settings.selection).locality = locality;
         let config = build_responder_config(config, self.fetcher.forwarder());
-        self.config.store(Arc::new(config));
+        self.config.rcu(|old| config.with_duplicate_cluster(old.is_duplicate_cluster()));
         self.rebuild_served_zones(Some(zones));
         self.primary.reconfigured.notify_one();
+    }
+
+    /// Sets whether negative answers from the catalog become SERVFAIL. Replacing the settings also
+    /// clears the answer caches.
+    pub(in crate::server) fn set_duplicate_cluster(&self, is_duplicate: bool) {
+        self.config.rcu(|old| old.with_duplicate_cluster(is_duplicate));
     }
 }
 
