@@ -118,7 +118,7 @@ impl PrincipalSelector<'_> {
         Some((token, if is_optional { TokenUse::Preferred } else { TokenUse::Required }))
     }
 
-    /// Returns whether the servers would authorize `command`, as far as this agent can tell.
+    /// Returns whether the servers would authorize `command`, according to this agent's view.
     async fn is_allowed(&self, principal: &Principal, command: &Command) -> bool {
         if let Some(lookup) = self.tokens.fetch_token(principal)
             && lookup.await.is_err()
