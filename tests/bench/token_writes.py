@@ -60,8 +60,10 @@ def measure(binary, seconds):
         script = Path(directory, "requests.lua")
         for kind, arguments in REQUESTS.items():
             script.write_text(f'n = 0 function request() n = n + 1 return wrk.format("PUT", {arguments}) end')
-            for role, server, connections in [("leader", leader, 1), ("leader", leader, 128), ("follower", follower, 128)]:
-                rows[f"{kind} at the {role}, {connections} connections"] = write_rate(server, script, connections, seconds)
+            loads = [("leader", leader, 1), ("leader", leader, 128), ("follower", follower, 128)]
+            for role, server, connections in loads:
+                rate = write_rate(server, script, connections, seconds)
+                rows[f"{kind} at the {role}, {connections} connections"] = rate
     return rows
 
 
