@@ -206,6 +206,12 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         consensus.stopped.cancelled().await;
         drop(consensus);
         if let Some(inner) = inner.upgrade() {
+            // A change of the timeouts also stops openraft. Wait for its outcome, because the disk
+            // can fail during that restart.
+            drop(inner.restart_lock.lock().await);
+            if !inner.consensus.load().stopped.is_cancelled() {
+                continue;
+            }
             RaftNode { inner }.publish_stored_catalog_if_disk_failed().await;
         }
         let was_full = health.required_recovery() == Some(DiskRecovery::FreeSpace);
