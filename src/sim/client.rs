@@ -176,6 +176,7 @@ impl KvClient {
             client: self.number,
             server: number,
             server_started: server.control.started.saturating_duration_since(self.recorder.started),
+            disk_had_failed: server.node.storage_error().is_some(),
             started,
             ended,
             kind,

@@ -15,6 +15,8 @@ pub(super) struct ClientOperation {
     pub(super) server: u8,
     /// When the server process was started, relative to the start of the run.
     pub(super) server_started: Duration,
+    /// Whether the server's disk had failed when the request ended.
+    pub(super) disk_had_failed: bool,
     pub(super) started: HistoryTimestamp,
     pub(super) ended: HistoryTimestamp,
     pub(super) kind: KvRequestKind,

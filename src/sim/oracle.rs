@@ -142,7 +142,9 @@ fn check_indexes_never_decrease(history: &[ClientOperation], violations: &mut Ve
         let start = by_start.entry((operation.server, operation.server_started)).or_default();
         let (before, problem) = if operation.kind != KvRequestKind::Stale {
             (observed.highest_index_before(operation), "an operation missed another")
-        } else if operation.started.time < operation.server_started + STARTUP_CATCH_UP {
+        } else if operation.started.time < operation.server_started + STARTUP_CATCH_UP
+            && !operation.disk_had_failed
+        {
             (
                 server.highest_index_before(operation),
                 "a server's index is lower than before its restart",
@@ -204,5 +206,5 @@ impl<'a> ObservedProgress<'a> {
 
 /// For this long after a restart, a server serves reads only once it has caught up with a leader.
 /// Afterwards it may serve the data on its disk, which can be older than what it served before the
-/// restart.
+/// restart. A server whose disk has failed cannot catch up, so it serves that data at once.
 const STARTUP_CATCH_UP: Duration = Duration::from_secs(3);

@@ -67,7 +67,8 @@ fn check_script_file(path: &Path) {
 mod scripts {
     each_file! { "tests/sim", "sim", super::check_script_file,
         agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
-        dead_switch deaf_leader dns_during_elections dns_without_servers
+        dead_switch deaf_leader disk_failure_after_a_restart disk_failure_while_timeouts_change
+        dns_during_elections dns_without_servers
         empty_majority ended_consensus expired_certificates failing_disk hand_over hung_follower hung_leader lease_after_restart moved_alone
         moved_apart moved_instance moved_together new_addresses removed_leader removed_lease restarted_leader
         slow_disk slow_disks slow_leader slow_network token_after_restart updates
@@ -125,6 +126,7 @@ fn check_history(history: &[&str], expected: &[&str]) {
             client: 1,
             server: u8::try_from(number(2)).unwrap(),
             server_started: Duration::ZERO,
+            disk_had_failed: false,
             started: timestamp(0),
             ended: timestamp(1),
             kind: words[3].parse().unwrap(),
