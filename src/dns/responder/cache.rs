@@ -115,7 +115,7 @@ impl AnswerCache {
             let (config, zones) = (Arc::clone(context.config), Arc::downgrade(context.zones));
             self.inputs = Some((config, zones, context.acl.clone()));
         }
-        if !view.is_ready() || context.is_catalog_too_stale() {
+        if context.catalog_error().is_some() {
             return None;
         }
         let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };

@@ -143,6 +143,8 @@ pub struct QueryContext<'a> {
     pub view: &'a View,
     /// The permissions of the agent's token. Answers only contain data that it may read.
     pub acl: &'a Authorizer,
+    /// Whether `acl` holds the token's real permissions. If not, it denies everything.
+    pub is_token_resolved: bool,
     /// Resolves the ACL tokens stored in prepared queries.
     pub tokens: &'a dyn TokenResolver,
     pub config: &'a Arc<ResponderConfig>,
@@ -164,9 +166,16 @@ impl<'a> QueryContext<'a> {
         InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy }
     }
 
-    /// Returns whether the catalog is too stale to answer from.
-    fn is_catalog_too_stale(&self) -> bool {
-        self.config.settings.stale_age_max < self.age
+    /// Returns why the catalog cannot be used for answers, if so. Its names then get SERVFAIL,
+    /// because resolvers would cache a negative answer.
+    fn catalog_error(&self) -> Option<ExtendedErrorKind> {
+        if !self.view.is_ready() {
+            Some(ExtendedErrorKind::NotReady)
+        } else if self.config.settings.stale_age_max < self.age {
+            Some(ExtendedErrorKind::TooOld(self.age))
+        } else {
+            (!self.is_token_resolved).then_some(ExtendedErrorKind::TokenUnresolved)
+        }
     }
 
     /// Returns whether answers from the catalog are marked as stale (RFC 8914 §4.4).

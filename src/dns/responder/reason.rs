@@ -16,6 +16,8 @@ use crate::responder::upstream::UpstreamError;
 pub(super) enum ExtendedErrorKind {
     /// The catalog has not been loaded yet.
     NotReady,
+    /// The permissions of the DNS token are unknown, because no server has returned them.
+    TokenUnresolved,
     /// The answer would be negative, but an earlier cluster may have the name.
     DuplicateCluster,
     /// The name is in a zone of `dns_signing` that has no signatures yet.
@@ -62,7 +64,11 @@ impl ExtendedErrorKind {
             | Self::TokenRejected => 0,
             Self::Stale(_) => 3,
             Self::StaleNxDomain(_) => 19,
-            Self::NotReady | Self::DuplicateCluster | Self::NotSigned | Self::TooOld(_) => 14,
+            Self::NotReady
+            | Self::TokenUnresolved
+            | Self::DuplicateCluster
+            | Self::NotSigned
+            | Self::TooOld(_) => 14,
             Self::Prohibited => 18,
             Self::NotAuthoritative | Self::RecursionNotDesired => 20,
             Self::UpstreamFailed(UpstreamError::Useless | UpstreamError::Loop) => 22,
@@ -76,6 +82,7 @@ impl fmt::Display for ExtendedErrorKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady => out.write_str("the agent has not loaded the catalog yet"),
+            Self::TokenUnresolved => out.write_str("no server has resolved the agent's DNS token"),
             Self::DuplicateCluster => out.write_str("this cluster may duplicate an earlier one"),
             Self::NotSigned => out.write_str("the zone has not been signed yet"),
             Self::NotAuthoritative => out.write_str("the name is outside the served domains"),

@@ -86,6 +86,7 @@ pub(super) fn query_context<'a>(
     QueryContext {
         view,
         acl: &ALLOW_ALL,
+        is_token_resolved: true,
         tokens: &AclsDisabled,
         config,
         now: Now(1_000),

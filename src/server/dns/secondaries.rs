@@ -27,7 +27,6 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::clock;
 use crate::server::dns::notify_schedule::{NotifySchedule, NotifyTarget};
 use crate::server::dns::responder::DnsResponder;
 
@@ -124,7 +123,7 @@ impl DnsResponder {
         [restricted, unrestricted]: [u64; 2],
         previous: &mut Option<(u64, Authorizer)>,
     ) {
-        let (acl, _) = self.token.authorizer_and_is_lookup_due(clock::now());
+        let Some(acl) = self.token.authorizer() else { return };
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
             Some((old, permissions)) => *old == digest && permissions.is_clone_of(&acl),

@@ -26,26 +26,25 @@ impl DnsToken {
         &*self.tokens
     }
 
-    /// Returns the DNS token's permissions, and whether the caller should first have a server
-    /// resolve the token. An unresolved token denies everything, and its lookup is due at most once
-    /// per `LOOKUP_RETRY_INTERVAL`.
-    pub(in crate::server) fn authorizer_and_is_lookup_due(&self, now: Now) -> (Authorizer, bool) {
+    /// Returns the DNS token's permissions, or `None` if no server has resolved the token.
+    pub(in crate::server) fn authorizer(&self) -> Option<Authorizer> {
         match self.tokens.authorizer(&Principal::Dns) {
-            Ok(acl) => (acl, false),
+            Ok(acl) => Some(acl),
             // An unknown token may not see anything.
-            Err(TokenError::Unknown) => (Authorizer::deny_all(), false),
-            Err(TokenError::Denied) => {
-                let last_lookup = Now(self.last_lookup_ms.load(Ordering::Relaxed));
-                (Authorizer::deny_all(), LOOKUP_RETRY_INTERVAL <= now.since(last_lookup))
-            }
+            Err(TokenError::Unknown) => Some(Authorizer::deny_all()),
+            Err(TokenError::Denied) => None,
         }
+    }
+
+    /// Returns whether an unresolved token should be looked up again.
+    pub(in crate::server) fn is_lookup_due(&self, now: Now) -> bool {
+        LOOKUP_RETRY_INTERVAL <= now.since(Now(self.last_lookup_ms.load(Ordering::Relaxed)))
     }
 
     /// Asks a server to resolve the DNS token, unless the token is already cached.
     pub(in crate::server) async fn fetch_unless_cached(&self) {
         if let Some(lookup) = self.tokens.fetch_token(&Principal::Dns) {
-            // Ignore the result: if the token cannot be resolved, `authorizer_and_is_lookup_due` denies
-            // everything.
+            // Ignore the result: `authorizer` reports it.
             let _ = lookup.await;
             self.last_lookup_ms.store(clock::now().0, Ordering::Relaxed);
         }

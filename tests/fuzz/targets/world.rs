@@ -68,6 +68,7 @@ impl World {
         let known = QueryContext {
             view: &self.view,
             acl: &Authorizer::allow_all(),
+            is_token_resolved: true,
             tokens: &AclsDisabled,
             config: &self.config,
             now: Now(1_000),

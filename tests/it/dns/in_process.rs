@@ -238,6 +238,7 @@ impl InProcessServer {
         let context = QueryContext {
             view: &view,
             acl: &Authorizer::allow_all(),
+            is_token_resolved: true,
             tokens: &AclsDisabled,
             config: &Arc::clone(&self.responder_config),
             now: Now(0),

@@ -47,7 +47,7 @@ impl<'k> ZoneSource<'k> {
             _ if context.config.is_duplicate_cluster() => Err(no_catalog()),
             Some(MatchedZone::Static(zone)) => Ok(Self::Stored(zone)),
             Some(MatchedZone::Unloaded(_)) => Err(no_catalog()),
-            _ if !context.view.is_ready() || context.is_catalog_too_stale() => Err(no_catalog()),
+            _ if context.catalog_error().is_some() => Err(no_catalog()),
             Some(MatchedZone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, context })),
             _ => Err(PrimaryError::new(
                 ResponseCode::NotAuth,

@@ -179,40 +179,35 @@ fn resolve_by_zone_kind<'k>(
         MatchedZone::Outside if target.kind == NameKind::Resolver => LookupOutcome::NoData,
         MatchedZone::Outside => resolve_via_recursors(question, client, context),
         // Names in another datacenter do not depend on the state of the local catalog.
-        MatchedZone::Domain(_) if remote::is_in_remote_datacenter(target, context) => {
+        MatchedZone::Domain(_)
+            if context.is_token_resolved && remote::is_in_remote_datacenter(target, context) =>
+        {
             resolve_in_catalog(question, target, client, context)
         }
-        // Never return NXDOMAIN before the catalog is loaded.
-        MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6
-            if !context.view.is_ready() =>
-        {
-            LookupOutcome::NotReady(ExtendedErrorKind::NotReady)
-        }
-        MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6
-            if context.is_catalog_too_stale() =>
-        {
-            LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age))
-        }
-        MatchedZone::Domain(_) if !context.view.has_entire_catalog() => {
-            remote::remote_outcome_on_cache_miss(question, target, client, context)
-                .unwrap_or_else(|| resolve_in_catalog(question, target, client, context))
-        }
-        MatchedZone::Domain(_) => resolve_in_catalog(question, target, client, context),
-        MatchedZone::Reverse4 | MatchedZone::Reverse6 if !context.view.has_entire_catalog() => {
-            remote::resolve_reverse_via_server(question, client, context)
-        }
-        MatchedZone::Reverse4 | MatchedZone::Reverse6 => {
-            let outcome = resolve_in_catalog(question, target, client, context);
-            // Most addresses are not in the catalog, so fall back to recursors.
-            let can_recurse = context.config.is_recursive && client.recursion_desired;
-            if can_recurse
-                && !outcome.is_found_in_catalog()
-                && !is_local_reverse_apex_query(question, target, context)
-            {
-                return resolve_via_recursors(question, client, context);
+        MatchedZone::Domain(_) => match context.catalog_error() {
+            Some(error) => LookupOutcome::NotReady(error),
+            None if context.view.has_entire_catalog() => {
+                resolve_in_catalog(question, target, client, context)
             }
-            outcome
-        }
+            None => remote::remote_outcome_on_cache_miss(question, target, client, context)
+                .unwrap_or_else(|| resolve_in_catalog(question, target, client, context)),
+        },
+        MatchedZone::Reverse4 | MatchedZone::Reverse6 => match context.catalog_error() {
+            Some(error) => LookupOutcome::NotReady(error),
+            None if context.view.has_entire_catalog() => {
+                let outcome = resolve_in_catalog(question, target, client, context);
+                // Most addresses are not in the catalog, so fall back to recursors.
+                let can_recurse = context.config.is_recursive && client.recursion_desired;
+                if can_recurse
+                    && !outcome.is_found_in_catalog()
+                    && !is_local_reverse_apex_query(question, target, context)
+                {
+                    return resolve_via_recursors(question, client, context);
+                }
+                outcome
+            }
+            None => remote::resolve_reverse_via_server(question, client, context),
+        },
     }
 }
 

@@ -6,7 +6,6 @@ use hickory_proto::rr::{Name, RecordType};
 use ipnet::IpNet;
 
 use crate::responder::question::QuestionSection;
-use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::resolve::{
     DnsClient, LookupOutcome, has_visible_address_in, resolve_ip_in_catalog,
 };
@@ -37,11 +36,8 @@ pub(super) fn fall_back_to_catalog_ptr<'k>(
         return LookupOutcome::InZone(zone, found);
     };
     let wants_ptr = wants_ptr && network.prefix_len() == network.max_prefix_len();
-    if !context.view.is_ready() {
-        return LookupOutcome::NotReady(ExtendedErrorKind::NotReady);
-    }
-    if context.is_catalog_too_stale() {
-        return LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age));
+    if let Some(error) = context.catalog_error() {
+        return LookupOutcome::NotReady(error);
     }
     let exists = if context.view.has_entire_catalog() {
         let exists = has_visible_address_in(context, network);

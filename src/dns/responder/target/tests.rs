@@ -27,6 +27,7 @@ fn check(name: &str, expected: &str) {
     let context = QueryContext {
         view: &view,
         acl: &Authorizer::allow_all(),
+        is_token_resolved: true,
         tokens: &AclsDisabled,
         config: &config,
         now: Now(0),

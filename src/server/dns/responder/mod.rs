@@ -63,8 +63,7 @@ pub(in crate::server) struct ResponderSnapshot {
     view: Guard<Arc<View>>,
     /// The permissions of the agent's DNS token.
     acl: Authorizer,
-    /// Whether a server must resolve the DNS token before queries can be answered.
-    needs_token_lookup: bool,
+    is_token_resolved: bool,
     config: Guard<Arc<ResponderConfig>>,
     zones: Guard<Arc<ZoneSet>>,
     now: Now,
@@ -112,15 +111,14 @@ impl DnsResponder {
     /// Captures the current catalog view, settings, zones and DNS permissions. Hold the result for
     /// one batch of queries only, because it keeps old versions of them in memory.
     pub(in crate::server) fn snapshot(&self) -> ResponderSnapshot {
-        let now = clock::now();
-        let (acl, needs_token_lookup) = self.token.authorizer_and_is_lookup_due(now);
+        let acl = self.token.authorizer();
         ResponderSnapshot {
             view: self.reader.load(),
-            acl,
-            needs_token_lookup,
+            is_token_resolved: acl.is_some(),
+            acl: acl.unwrap_or_else(Authorizer::deny_all),
             config: self.config.load(),
             zones: self.zones.published.load(),
-            now,
+            now: clock::now(),
             age: self.age(),
         }
     }
@@ -132,7 +130,9 @@ impl DnsResponder {
         caller: Option<&DnsCaller>,
     ) -> ResponderSnapshot {
         match caller.and_then(DnsCaller::forwarding_agent_authorizer) {
-            Some(acl) => ResponderSnapshot { acl: acl.clone(), ..self.snapshot() },
+            Some(acl) => {
+                ResponderSnapshot { acl: acl.clone(), is_token_resolved: true, ..self.snapshot() }
+            }
             None => self.snapshot(),
         }
     }
@@ -149,7 +149,10 @@ impl DnsResponder {
         worker: &mut DnsWorker,
         out: &mut Vec<u8>,
     ) -> QueryDisposition {
-        if snapshot.needs_token_lookup && !responder::primary::is_signed_update(incoming) {
+        if !snapshot.is_token_resolved
+            && self.token.is_lookup_due(snapshot.now)
+            && !responder::primary::is_signed_update(incoming)
+        {
             return QueryDisposition::Fetch(Vec::new());
         }
         let upstream = self.fetcher.results_as_upstream_source(FetchResults::NONE, None);
@@ -271,6 +274,7 @@ impl DnsResponder {
         QueryContext {
             view: &snapshot.view,
             acl: &snapshot.acl,
+            is_token_resolved: snapshot.is_token_resolved,
             tokens: self.token.tokens(),
             config: &snapshot.config,
             now: snapshot.now,

@@ -2,9 +2,10 @@ use std::net::UdpSocket;
 
 use lictor_base::model::forward_config::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
+use lictor_base::model::principal::Principal;
 use lictor_dns::responder::QueryOptions;
 use lictor_dns::responder::upstream::{UpstreamQuery, UpstreamResult};
-use lictor_state::acl::AclsDisabled;
+use lictor_state::acl::{AclsDisabled, TokenError};
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
 
@@ -19,22 +20,51 @@ impl UpstreamSource for PanickingUpstream {
     }
 }
 
-#[tokio::test]
-async fn panic_is_answered_with_servfail() {
-    // A recursor must be configured, or the responder would not consult the upstream source.
-    let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let recursors = vec![Recursor::Address(recursor.local_addr().unwrap())];
+/// A resolver whose only token fails in the given way.
+struct FailingToken(TokenError);
+
+impl TokenResolver for FailingToken {
+    fn authorizer(&self, _: &Principal) -> Result<Authorizer, TokenError> {
+        Err(self.0)
+    }
+}
+
+async fn new_responder(tokens: impl TokenResolver, recursors: Vec<Recursor>) -> Arc<DnsResponder> {
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
     let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
     let (publisher, reader) = view_channel();
     publisher.publish_and_wake_all(View::new(Catalog::default()));
     let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
     let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
-    let tokens = Arc::new(AclsDisabled);
-    let catalog = DnsCatalog::from(&reader);
-    let responder =
-        DnsResponder::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng);
+    let (catalog, tokens, zones) =
+        (DnsCatalog::from(&reader), Arc::new(tokens), ZoneSet::default());
+    Arc::new(DnsResponder::new(catalog, tokens, config, zones, forwarder, &mut rng))
+}
 
+#[tokio::test]
+async fn only_a_resolved_token_causes_negative_answers() {
+    let source = SocketAddr::from(([127, 0, 0, 1], 53));
+    for (error, expected) in [
+        (TokenError::Denied, ResponseCode::ServFail),
+        (TokenError::Unknown, ResponseCode::NXDomain),
+    ] {
+        let responder = new_responder(FailingToken(error), Vec::new()).await;
+        for name in ["web.service.consul", "n1.node.consul"] {
+            let query = responder::build_query(name, "A", &QueryOptions::default(), 7).unwrap();
+            let responder = Arc::clone(&responder);
+            let reply =
+                responder.resolve_pending_query(Vec::new(), query, DnsTransport::Udp, source);
+            assert_eq!(reply.await.unwrap()[3] & 0x0f, expected.low(), "{name} with {error:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn panic_is_answered_with_servfail() {
+    // A recursor must be configured, or the responder would not consult the upstream source.
+    let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let recursors = vec![Recursor::Address(recursor.local_addr().unwrap())];
+    let responder = new_responder(AclsDisabled, recursors).await;
     let bytes = responder::build_query("example.com", "A", &QueryOptions::default(), 7).unwrap();
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
     let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
