@@ -17,6 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nix::errno::Errno;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -54,6 +55,28 @@ impl Accept for TcpListener {
         &self,
     ) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         TcpListener::accept(self)
+    }
+}
+
+/// Returns the first result of `inspect`, which runs for up to `concurrency_max` incoming
+/// connections at once. Returns `None` if the listener fails.
+pub async fn find_among_connections<L: Accept, T, F: Future<Output = Option<T>>>(
+    listener: &L,
+    concurrency_max: usize,
+    inspect: impl Fn(L::Stream, L::Peer) -> F,
+) -> Option<T> {
+    let mut inspections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(result) = inspections.next() => if let Some(found) = result {
+                return Some(found);
+            },
+            accepted = listener.accept_connection(), if inspections.len() < concurrency_max => {
+                let (stream, peer) = accepted.ok()?;
+                inspections.push(inspect(stream, peer));
+            }
+        }
     }
 }
 

@@ -2,9 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use ipnet::IpNet;
-use lictor_base::accept::Accept as _;
+use lictor_base::accept::find_among_connections;
 use lictor_base::model::limits::GOSSIP_STREAMS_MAX;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -17,23 +16,11 @@ impl PoolSockets {
     /// Waits for a connection that sends an encrypted frame, and returns its source. Datagrams are
     /// ignored, because their source can be forged. Returns `None` if the listener fails.
     pub async fn wait_for_encrypted_caller(&self, allowed: &[IpNet]) -> Option<IpAddr> {
-        let mut streams = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                biased;
-                Some(found) = streams.next() => if let Some(source) = found {
-                    return Some(source);
-                },
-                accepted = self.incoming.accept_connection(), if streams.len() < GOSSIP_STREAMS_MAX => {
-                    let (stream, source) = accepted.ok()?;
-                    if is_source_allowed(allowed, source.ip()) {
-                        streams.push(async move {
-                            has_encrypted_frame(stream).await.then_some(source.ip())
-                        });
-                    }
-                }
-            }
-        }
+        let inspect = |stream, source: SocketAddr| async move {
+            let ip = source.ip();
+            (is_source_allowed(allowed, ip) && has_encrypted_frame(stream).await).then_some(ip)
+        };
+        find_among_connections(&self.incoming, GOSSIP_STREAMS_MAX, inspect).await
     }
 
     /// Returns whether the agent at `to` requires encryption. The request is in plaintext, so that

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::accept::Accept as _;
+use lictor_base::accept::find_among_connections;
 use lictor_base::durable;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
@@ -247,23 +247,12 @@ async fn probe_until_answered(lan: &PoolSockets, to: SocketAddr) -> IpAddr {
 /// enrolling machine asks for another name, and a load balancer's health check for none.
 async fn wait_for_rpc_caller(config: &Config, listener: &RpcListener) -> Option<IpAddr> {
     let name = &format!("server.{}.", config.datacenter.folded());
-    let mut streams = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(found) = streams.next() => if let Some(source) = found {
-                return Some(source);
-            },
-            accepted = listener.accept_connection(), if streams.len() < RPC_STREAMS_MAX => {
-                let (stream, source) = accepted.ok()?;
-                streams.push(async move {
-                    let hello = read_handshake_record(stream).await?;
-                    let mut parts = hello.windows(name.len());
-                    parts.any(|it| it.eq_ignore_ascii_case(name.as_bytes())).then_some(source.ip())
-                });
-            }
-        }
-    }
+    let inspect = |stream, source: SocketAddr| async move {
+        let hello = read_handshake_record(stream).await?;
+        let mut parts = hello.windows(name.len());
+        parts.any(|it| it.eq_ignore_ascii_case(name.as_bytes())).then_some(source.ip())
+    };
+    find_among_connections(listener, RPC_STREAMS_MAX, inspect).await
 }
 
 /// Reads a TLS record of the type `handshake` (RFC 8446 §5.1).
