@@ -143,6 +143,11 @@ impl CatalogAccess {
             now: clock::now(),
         };
         let cache = CatalogCache::new(Arc::clone(&rpc.transport), route.clone(), options);
+        // In a secondary datacenter, the servers' catalog lacks the global tokens.
+        if config.acl.enabled && config.remote_primary_datacenter().is_none() {
+            let (tokens, has_dns_token) = (tokens.clone(), !config.acl.dns_reads_all);
+            cache.set_own_tokens(move || tokens.hash_agent_and_dns_tokens(has_dns_token));
+        }
         // Track server failures separately for requests to the primary datacenter. Otherwise an
         // outage there would make this agent fail over from the healthy local server that forwards
         // those requests.

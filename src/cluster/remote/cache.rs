@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
@@ -26,6 +27,7 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, timeout};
 
 use crate::remote::ServerRoute;
+use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
@@ -79,6 +81,8 @@ pub(super) struct CatalogCacheInner {
     pub(super) route: ServerRoute,
     /// The keys of this agent's own data, which are always pinned.
     pub(super) own_keys: Vec<ExcerptKey>,
+    /// See [`CatalogCache::set_own_tokens`].
+    pub(super) own_tokens: OnceLock<Box<dyn Fn() -> Vec<SecretHash> + Send + Sync>>,
     pub(super) file: Option<Arc<Mutex<CacheFile>>>,
     /// Wakes the task that writes the cache file.
     pub(super) needs_save: Notify,
@@ -127,13 +131,14 @@ impl CatalogCache {
             contact,
             prefetcher,
             cluster,
-            is_switching: false,
+            switch: ClusterSwitch::None,
             unwritten,
         };
         let shared = CatalogCacheInner {
             transport,
             route,
             own_keys: pinned,
+            own_tokens: OnceLock::new(),
             file,
             needs_save: Notify::new(),
             method,
@@ -239,7 +244,7 @@ impl CatalogCache {
             // The cluster has just been replaced by a new one, in which the service or node may not
             // be registered again yet. Prefer the data that was prefetched from the old cluster.
             let mut state = lock(&self.shared.state);
-            if state.is_switching
+            if state.switch != ClusterSwitch::None
                 && let Some(copied) =
                     state.cache_from_prefetched_data(key, self.now(), &self.shared)
             {
@@ -403,7 +408,7 @@ impl CatalogCache {
     ) -> Option<SubscribeOutcome> {
         let now = self.now();
         let mut state = lock(&self.shared.state);
-        if !state.is_switching {
+        if state.switch == ClusterSwitch::None {
             state.contact.record_response(answer.age);
         }
         if let Some(prefetch) = &request.prefetch {

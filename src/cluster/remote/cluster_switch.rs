@@ -2,17 +2,29 @@
 //!
 //! The new catalog is empty until every agent has registered again. For [`REGISTRATION_GRACE`], the
 //! agent therefore registers its own services but keeps answering from the old cluster's data,
-//! marked as stale.
+//! marked as stale. With ACLs, no agent can register until the operator has restored the tokens, so
+//! that period starts only when the new cluster knows this agent's own tokens.
 
 use std::time::Duration;
 
 use lictor_base::model::lock::lock;
+use lictor_base::model::number::Revision;
+use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::ClusterIdentity;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::remote::cache::CatalogCache;
-use crate::remote::message::SubscribeRequest;
+use crate::remote::message::{SubscribeRequest, decode_message};
+
+/// The progress of a switch to a new cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClusterSwitch {
+    None,
+    AwaitingTokens,
+    Registering,
+}
 
 impl CatalogCache {
     /// Returns the identity of the cluster that the cached data comes from, or `None` if its
@@ -38,7 +50,7 @@ impl CatalogCache {
             new = cluster.id,
             "the servers have formed a new cluster; registering this agent's services again"
         );
-        state.is_switching = true;
+        state.switch = ClusterSwitch::Registering;
         state.contact.record_disconnect();
         state.excerpts.mark_all_entries_outdated();
         // Ignore the return value. It would only request a rewrite of the cache file, and
@@ -50,19 +62,55 @@ impl CatalogCache {
 
     /// Returns whether the servers have just formed a new cluster, and the cache still serves the
     /// old cluster's data while agents register with the new one.
-    pub(super) fn is_switching_cluster(&self) -> bool {
-        lock(&self.shared.state).is_switching
+    #[must_use]
+    pub fn is_switching_cluster(&self) -> bool {
+        lock(&self.shared.state).switch != ClusterSwitch::None
+    }
+
+    /// Sets the function that returns the tokens with which this agent registers and answers DNS.
+    pub fn set_own_tokens(&self, tokens: impl Fn() -> Vec<SecretHash> + Send + Sync + 'static) {
+        let _ = self.shared.own_tokens.set(Box::new(tokens));
+    }
+
+    /// Returns a message for the operator while the new cluster does not know this agent's tokens.
+    #[must_use]
+    pub fn restore_wait_warning(&self) -> Option<&'static str> {
+        (lock(&self.shared.state).switch == ClusterSwitch::AwaitingTokens)
+            .then_some(RESTORE_WAIT_WARNING)
     }
 
     /// Waits until the new cluster has a leader and the other agents have had time to register.
     pub(super) async fn finish_switch_after_grace_period(&self) {
-        let request = SubscribeRequest::default();
-        while !self.fetch_changes(&request).await.is_ok_and(|it| !it.is_behind && it.age.is_none())
-        {
-            sleep(LEADER_POLL_INTERVAL).await;
+        let mut deadline = None;
+        loop {
+            match self.check_own_tokens().await {
+                None => sleep(LEADER_POLL_INTERVAL).await,
+                Some(true) => break,
+                Some(false) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => break,
+                Some(false) => {
+                    if deadline.is_none() {
+                        deadline = Some(Instant::now() + RESTORE_WAIT_MAX);
+                        tracing::warn!("{RESTORE_WAIT_WARNING}");
+                    }
+                    lock(&self.shared.state).switch = ClusterSwitch::AwaitingTokens;
+                    sleep(TOKEN_POLL_INTERVAL).await;
+                }
+            }
         }
+        lock(&self.shared.state).switch = ClusterSwitch::Registering;
         sleep(REGISTRATION_GRACE).await;
-        lock(&self.shared.state).is_switching = false;
+        lock(&self.shared.state).switch = ClusterSwitch::None;
+    }
+
+    /// Returns whether the servers know all of this agent's tokens, or `None` without a leader.
+    async fn check_own_tokens(&self) -> Option<bool> {
+        let tokens = self.shared.own_tokens.get().map(|tokens| tokens()).unwrap_or_default();
+        let known = tokens.iter().map(|secret| (ExcerptKey::Token(*secret), Revision(0))).collect();
+        let request = SubscribeRequest { known, ..SubscribeRequest::default() };
+        let response = self.fetch_changes(&request).await.ok();
+        let response = response.filter(|it| !it.is_behind && it.age.is_none())?;
+        let excerpts = response.changed.iter().map(|(_, bytes)| decode_message::<Excerpt>(bytes));
+        Some(excerpts.flatten().filter(|it| it.grants.is_some()).count() == tokens.len())
     }
 }
 
@@ -71,3 +119,11 @@ impl CatalogCache {
 const REGISTRATION_GRACE: Duration = Duration::from_secs(8);
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+const TOKEN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the cache waits for the operator to restore this agent's tokens, or to set new ones.
+const RESTORE_WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+const RESTORE_WAIT_WARNING: &str = "The new cluster does not know this agent's tokens, so DNS keeps \
+    the old cluster's answers for up to an hour. Restore a snapshot, or give this agent new tokens.";

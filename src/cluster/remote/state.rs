@@ -16,6 +16,7 @@ use lictor_state::cluster::{ClusterIdentity, RpcMethod};
 use lictor_state::publish::ViewPublisher;
 
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
+use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::excerpts::ExcerptStore;
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
@@ -29,9 +30,8 @@ pub(super) struct CatalogCacheState {
     pub(super) contact: ServerContact,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
-    /// Whether the servers have just formed a new cluster, and the cache still serves the old
-    /// cluster's data while agents register again (see `cluster_switch`).
-    pub(super) is_switching: bool,
+    /// The progress of a switch to a new cluster, during which the cache serves the old data.
+    pub(super) switch: ClusterSwitch,
     /// Changes since the cache file was last written.
     pub(super) unwritten: UnwrittenChanges,
 }

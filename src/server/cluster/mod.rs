@@ -170,7 +170,9 @@ impl ClusterRole {
     pub(crate) fn operator_warning(&self) -> Option<String> {
         match self {
             Self::Server(bootstrap) => bootstrap.operator_warning(),
-            Self::Client(remote) => remote.notice(),
+            Self::Client(remote) => {
+                remote.notice().or_else(|| remote.cache.restore_wait_warning().map(str::to_owned))
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_config::{AgentTokens, Config};
 use lictor_state::acl::AgentTokenKind;
-use lictor_state::acl::stored::ANONYMOUS_SECRET;
+use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use tokio::sync::watch;
 
 use crate::server::tokens::file;
@@ -68,6 +68,18 @@ impl AgentTokenStore {
             Principal::Token(secret) => Some(secret),
         };
         Principal::from_secret(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
+    }
+
+    /// Returns the configured token for this agent's writes and, if `has_dns_token`, that for DNS.
+    pub(in crate::server) fn hash_agent_and_dns_tokens(
+        &self,
+        has_dns_token: bool,
+    ) -> Vec<SecretHash> {
+        let tokens = self.load();
+        let default = tokens.default.as_ref();
+        let dns = tokens.dns.as_ref().or(default).filter(|_| has_dns_token);
+        let secrets = tokens.agent.as_ref().or(default).into_iter().chain(dns);
+        secrets.map(|secret| SecretHash::from_secret(secret.as_str())).collect()
     }
 
     /// Replaces one of the agent's tokens, or clears it if `secret` is `None`.

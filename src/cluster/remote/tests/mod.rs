@@ -8,6 +8,8 @@ mod upgrade;
 
 mod pinned;
 
+mod cluster_switch;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;

@@ -120,6 +120,20 @@ impl ServerResolver {
                 .get(upstream_query)
                 .filter(|cached| cached.permissions_hash == permissions_hash)
         };
+        let stale_answer = || {
+            let cached = cached()?;
+            let answer = query.parse_reply(&cached.bytes)?;
+            Some(UpstreamResult::Answered(Arc::new(mark_stale_and_zero_ttls(
+                answer,
+                cached.received_at,
+            ))))
+        };
+        // A new cluster may not have the name yet.
+        if self.cache.is_switching_cluster()
+            && let Some(answer) = stale_answer()
+        {
+            return answer;
+        }
         // If the servers already appear to be unreachable and an earlier reply is cached, use a
         // short timeout, so that the cached reply is served quickly.
         let is_outage =
@@ -145,18 +159,7 @@ impl ServerResolver {
             }
             Err(error) => {
                 tracing::debug!(name = %upstream_query.name, error = %error, "no server answered a DNS question");
-                let answer = cached().and_then(|cached| {
-                    Some((query.parse_reply(&cached.bytes)?, cached.received_at))
-                });
-                answer.map_or(
-                    UpstreamResult::Failed(UpstreamError::Unreachable),
-                    |(answer, received_at)| {
-                        UpstreamResult::Answered(Arc::new(mark_stale_and_zero_ttls(
-                            answer,
-                            received_at,
-                        )))
-                    },
-                )
+                stale_answer().unwrap_or(UpstreamResult::Failed(UpstreamError::Unreachable))
             }
         }
     }
