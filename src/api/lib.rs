@@ -86,6 +86,7 @@ use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel, UiSetting
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{Authorizer, DefaultPolicy, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
+use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -150,6 +151,10 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn abandon_previous_cluster(&self) -> BackendFuture<'_>;
     /// Returns a message for the operator while this new cluster may duplicate an earlier one.
     fn duplicate_cluster_warning(&self) -> Option<String> {
+        None
+    }
+    /// Returns what a backup needs besides the catalog. `None` on a client agent.
+    fn recovery_settings(&self) -> Option<RecoverySettings> {
         None
     }
     /// Fires a user event on all agents, including this one.

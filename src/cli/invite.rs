@@ -5,7 +5,7 @@
 use clap::Args;
 use lictor_base::model::enrolment::join_token_id;
 use lictor_base::model::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, JoinSecret};
-use lictor_base::model::name::{NameError, NodeName};
+use lictor_base::model::name::NodeName;
 
 use crate::cli::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};
 use crate::cli::arguments::reject_extra_args;
@@ -31,7 +31,7 @@ pub(super) struct Flags {
     #[arg(long, value_name = "NAMES")]
     services: Vec<String>,
     /// Removes this machine, which must be down, and gives its name to the token's machine
-    #[arg(long, value_name = "NODE", value_parser = parse_node_name)]
+    #[arg(long, value_name = "NODE", value_parser = NodeName::new)]
     replace: Option<NodeName>,
     /// Lists the join tokens, without their secrets
     #[arg(long)]
@@ -123,10 +123,6 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
         }
     }
     Ok(())
-}
-
-fn parse_node_name(text: &str) -> Result<NodeName, NameError> {
-    NodeName::new(text)
 }
 
 fn list(client: &AgentClient, format: OutputFormat, output: &mut Output) -> Result<(), CliError> {

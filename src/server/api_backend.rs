@@ -23,6 +23,7 @@ use lictor_base::model::time::Now;
 use lictor_base::platform::host;
 use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
+use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -62,6 +63,7 @@ pub(in crate::server) struct RunningAgentHandle {
     pub(in crate::server) requests: mpsc::Sender<MainLoopRequest>,
     pub(in crate::server) identity: ServerIdentity,
     pub(in crate::server) datacenter: Datacenter,
+    pub(in crate::server) domain: String,
     pub(in crate::server) members: PoolHandle,
     pub(in crate::server) role: ClusterRole,
     pub(in crate::server) duplicate_guard: Arc<DuplicateGuard>,
@@ -238,6 +240,17 @@ impl AgentBackend for RunningAgentHandle {
 
     fn duplicate_cluster_warning(&self) -> Option<String> {
         self.duplicate_guard.warning()
+    }
+
+    fn recovery_settings(&self) -> Option<RecoverySettings> {
+        let ClusterRole::Server(bootstrap) = &self.role else { return None };
+        let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
+        Some(RecoverySettings {
+            cluster_id: bootstrap.cluster_id()?,
+            datacenter: self.datacenter.clone(),
+            domain: self.domain.clone(),
+            gossip_keys: keyring.map(|it| it.report.keys).unwrap_or_default(),
+        })
     }
 
     fn fire_event(&self, mut event: UserEvent) -> BackendFuture<'_> {

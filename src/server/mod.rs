@@ -84,6 +84,8 @@ mod certificates;
 
 mod enrolment;
 
+pub(crate) mod recovery;
+
 #[cfg(test)]
 pub(crate) mod fixture;
 
@@ -222,6 +224,9 @@ pub enum ServerError {
     /// `-init` or `-join-token` failed.
     #[error("cannot enrol this machine: {0}")]
     Enrolment(String),
+    /// A data directory cannot be created from a snapshot.
+    #[error("cannot recover from the snapshot: {0}")]
+    Recovery(String),
     /// `-init` has found a member of an earlier cluster.
     #[error(
         "`init` would create a second cluster: an earlier one has a member at {member}. To rejoin \

@@ -176,6 +176,7 @@ fn build_agent_handle(
         requests,
         identity: settings::server_identity(config, identity),
         datacenter: config.datacenter.clone(),
+        domain: config.domain.clone(),
         members: cluster.lan_pool.clone(),
         role: cluster.role.clone(),
         wan_members: cluster.wan_pool.clone(),

@@ -129,7 +129,7 @@ class ClusterTest(unittest.TestCase):
 class Production(ClusterTest):
     def follow_page(self):
         """Runs the page's commands unchanged, and returns them and the secrets that the operator handles."""
-        init, invite = from_page("-init"), from_page("lictor invite")
+        init, invite = from_page("-init"), from_page("lictor invite -uses")
         self.first.start(init)
         server_token, client_token = self.first.output(invite).splitlines()
         self.token = (self.first.data / "management.token").read_text().strip()
@@ -442,7 +442,7 @@ class Certificates(ClusterTest):
 
 
 class Recovery(ClusterTest):
-    """Follows "Recover from losing all servers" on the page `security`."""
+    """Follows the recovery procedures on the pages `production` and `security`."""
 
     def save_snapshot(self):
         self.admin("kv put before disaster")
@@ -458,6 +458,43 @@ class Recovery(ClusterTest):
         self.wait_for_web(*hosts)
         self.wait_for_renewal(*hosts)
         self.assertEqual(self.clients[0].output("lictor kv get before", self.token), "disaster")
+
+    def test_backup_from_before_a_rotation_recovers_at_a_new_address(self):
+        new, client = self.stranger, self.clients[0]
+        # The old CA stays trusted for one lifetime, which must include the recovery.
+        self.init(SERVER.replace(f'"{CERTIFICATE_TTL}s"', '"1h"') + " -init")
+        self.enrol_other_servers()
+        token = self.admin("invite -uses 2")
+        for host in self.clients:
+            host.start(f"{AGENT} -join-token {token} -retry-join {new.address} {service('web')}")
+        self.wait_for_voters()
+        self.wait_for_web(*self.members)
+        self.save_snapshot()
+        client.output("lictor snapshot backup backups", self.token)
+        self.admin("operator ca rotate")
+        for host in self.clients:
+            # An agent renews its certificate at every start.
+            host.kill()
+            host.start()
+            until(lambda h=host: h.certificate()["generation"] == 2, f"the new CA at {host.name}")
+        self.wait_for_web(*self.clients)
+
+        with repeat(lambda: client.dig("web.service.consul")) as answers:
+            self.erase(*self.servers)
+            recover = f"lictor operator recover -snapshot {{}} {DATA_DIR}"
+            self.assertIn("lacks the gossip keys", new.run(recover.format("backup.snap")).stderr)
+            self.assertIn("server-1, server-2", new.run(recover.format("backups/* -node client-1")).stderr)
+            steps = new.output(recover.format("backups/*"))
+            self.assertIn("machines that were removed since then are valid again", steps)
+            new.start(SERVER)
+            for host, invite in zip(self.servers[1:], re.findall("lictor invite .*", steps), strict=True):
+                host.start(f"{SERVER} -join-token {new.output(invite)}")
+            self.first = new
+            self.wait_for_voters()
+            self.assert_recovered(new, *self.servers[1:], *self.clients)
+        self.assertEqual([answer for answer in answers if answer != [c.address for c in self.clients]], [])
+        self.assertEqual([host.certificate()["generation"] for host in self.clients], [1, 1])
+        until(lambda: new.run("lictor status -check", self.token).returncode == 0, "a healthy status")
 
     def test_saved_identity_recovers_the_cluster(self):
         self.create_cluster()
@@ -574,7 +611,7 @@ def select_tests(patterns):
         for test in unittest.defaultTestLoader.getTestCaseNames(case)
     ]
     selected = [name for name in names if not patterns or {name, name.split(".")[0]} & set(patterns)]
-    return sorted(selected, key=lambda name: not re.search("Certificates|removed_machine|saved_identity", name))
+    return sorted(selected, key=lambda name: not re.search("Certificates|removed_machine|saved_identity|backup", name))
 
 
 def run_in_subprocess(name):

@@ -1,4 +1,5 @@
-//! Tests a client agent whose only server is replaced by one with a different name and no data.
+//! Tests a client agent whose only server is replaced by one with a different name, which has no
+//! data or is recovered from a backup.
 
 use std::process::Command;
 
@@ -51,4 +52,48 @@ fn client_agent_waits_for_old_cluster_until_start_over() {
     assert!(is_success, "{output}");
     client.wait_for_line("the servers have formed a new cluster");
     wait_until("the service is registered again", has_web);
+}
+
+#[test]
+fn client_agent_follows_a_server_recovered_from_a_backup() {
+    let [old_dir, new_dir, backups] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let path = |dir: &tempfile::TempDir| dir.path().to_str().unwrap().to_owned();
+    let backup = |agent: &TestAgent| {
+        let (is_success, output) =
+            run_cli(agent, &["snapshot", "backup", "-keep=1", &path(&backups)]);
+        assert!(is_success, "{output}");
+        output
+    };
+    let settings = ["-datacenter", "recovered", "-encrypt", "MDEyMzQ1Njc4OWFiY2RlZg=="];
+    let old = TestAgent::server(old_dir.path()).args(settings).start();
+    let client = old.client_agent("c1").args(settings).start();
+    client.http_ok("PUT", "/v1/kv/saved", "1");
+    // The configured key alone no longer reaches the client agent.
+    for action in ["-install", "-use"] {
+        assert!(run_cli(&old, &["keyring", action, "ZmVkY2JhOTg3NjU0MzIxMA=="]).0);
+    }
+    assert!(run_cli(&old, &["keyring", "-remove", settings[3]]).0);
+    backup(&client);
+    let file = fs_err::read_dir(backups.path()).unwrap().next().unwrap().unwrap().path();
+    let older = backups.path().join("lictor-20010101T030000Z.snap");
+    fs_err::rename(file, &older).unwrap();
+    let recover = |dir| {
+        run_cli(&client, &["operator", "recover", "-snapshot", older.to_str().unwrap(), &path(dir)])
+    };
+    old.kill();
+
+    let (is_success, refusal) = recover(&old_dir);
+    assert!(!is_success && refusal.contains("contains an agent's data"), "{refusal}");
+    let (is_success, output) = recover(&new_dir);
+    assert!(is_success && output.contains("valid again"), "{output}");
+    let new = TestAgent::server(new_dir.path()).args(settings).args(["-node", "n9"]).start();
+    assert_eq!(new.http_ok("GET", "/v1/kv/saved?raw", ""), "1");
+    assert!(!new.http_ok("GET", "/v1/catalog/nodes", "").contains("\"n1\""));
+    new.http_ok("PUT", &format!("/v1/agent/join/127.0.0.1:{}", local_member(&client)["Port"]), "");
+    client.wait_for_line("the servers have formed a new cluster");
+    wait_until("a write through the client agent", || {
+        client.http("PUT", "/v1/kv/new", b"").0 == 200
+    });
+
+    assert!(backup(&new).contains("another cluster") && older.exists());
 }

@@ -40,9 +40,9 @@ pub(super) enum OperatorCommand {
     /// Counts services and their instances
     #[command(subcommand)]
     Usage(usage::UsageCommand),
-    /// Recovers the cluster from one server after a majority is permanently lost
+    /// Recovers the cluster from one server or a backup after a majority is permanently lost
     #[command(
-        after_help = "lictor operator recover /var/lib/lictor\nlictor operator recover /mnt/s1 /mnt/s2"
+        after_help = "lictor operator recover /mnt/s1 /mnt/s2\nlictor operator recover -snapshot backup.snap /var/lib/lictor"
     )]
     Recover(recover::Flags),
     /// Lets empty servers replace a cluster whose servers will not return

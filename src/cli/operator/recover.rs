@@ -1,30 +1,104 @@
-//! Implements `lictor operator recover`, which turns one stopped server into a single-server
-//! cluster after a majority is permanently lost.
+//! Implements `lictor operator recover`, which turns one stopped server or a snapshot into a
+//! single-server cluster after a majority is permanently lost.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use lictor_base::model::name::NodeName;
 
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use crate::cli::snapshot::read_snapshot;
 use crate::cli::table::{render_with_header, row};
+use crate::server::recovery::{RecoveredMachine, recover_from_snapshot};
 use crate::server::{LostEntry, ServerError, StoppedServer};
 
 /// Flags of `lictor operator recover`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// Data dirs of the surviving servers, or copies of them
+    /// Data dirs of the surviving servers, or copies of them; with -snapshot, an empty one
     #[arg(value_name = "DIR")]
     data_dirs: Vec<PathBuf>,
     /// Recovers from this data dir instead of the most up-to-date one
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
+    /// Creates the data dir from this backup, after all servers were lost
+    #[arg(long, value_name = "FILE")]
+    snapshot: Option<PathBuf>,
+    /// With -snapshot and join tokens, the server to take the place of; by default the one with
+    /// this host's name, or else the first
+    #[arg(long, value_name = "NAME", value_parser = NodeName::new)]
+    node: Option<NodeName>,
     /// Skips the confirmation
     #[arg(long)]
     yes: bool,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let message = match (&flags.snapshot, flags.data_dirs.as_slice()) {
+        (None, _) if flags.node.is_some() => "-node requires -snapshot",
+        (None, _) => return recover_from_data_dirs(flags, output),
+        (Some(_), _) if flags.keep.is_some() => "-keep cannot be combined with -snapshot",
+        (Some(file), [data_dir]) => {
+            return recover_from_file(file, flags.node.as_ref(), data_dir, output);
+        }
+        (Some(_), _) => "-snapshot requires exactly one data dir, which must be empty",
+    };
+    Err(CliError::Message(message.to_owned()))
+}
+
+fn recover_from_file(
+    file: &Path,
+    node: Option<&NodeName>,
+    data_dir: &Path,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let archive = read_snapshot(file, output)?;
+    for skipped in &archive.provenance.skipped {
+        output.print_diagnostic(&format!("Left out: {skipped}"));
+    }
+    let time = archive.meta.time().map(|time| format!(" of {time}")).unwrap_or_default();
+    let has_cluster_id = archive.meta.recovery.is_some();
+    let machine = recover_from_snapshot(archive, node, data_dir).map_err(CliError::Agent)?;
+    let dir = data_dir.display();
+    let mut lines = vec![format!("Created `{dir}` from the snapshot{time}.")];
+    match machine {
+        Some(machine) => lines.extend(describe_next_steps(&machine, data_dir)),
+        None => lines.extend([
+            "Tokens that were deleted since then are valid again.".to_owned(),
+            "Start this server, then the others with empty data dirs.".to_owned(),
+        ]),
+    }
+    if !has_cluster_id {
+        lines.push(
+            "If client agents wait for the old servers, run `lictor operator start-over`."
+                .to_owned(),
+        );
+    }
+    output.print_lines(&lines)
+}
+
+fn describe_next_steps(machine: &RecoveredMachine, data_dir: &Path) -> Vec<String> {
+    let RecoveredMachine { node, lost_servers, has_management_token } = machine;
+    let mut lines = vec![
+        "Tokens that were revoked and machines that were removed since then are valid again."
+            .to_owned(),
+        "Machines that were enrolled since then must enrol again.".to_owned(),
+        format!("Start this server. Its name is {node}."),
+    ];
+    if !lost_servers.is_empty() {
+        lines.push("Then print a join token for each of the other servers:".to_owned());
+    }
+    let token_file = data_dir.join("management.token");
+    let flag = has_management_token.then(|| format!(" -token-file {}", token_file.display()));
+    let flag = flag.unwrap_or_default();
+    lines.extend(
+        lost_servers.iter().map(|it| format!("  lictor invite -server -replace {it}{flag}")),
+    );
+    lines
+}
+
+fn recover_from_data_dirs(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let mut servers = Vec::new();
     for data_dir in flags.data_dirs.iter().chain(&flags.keep) {
         if servers.iter().all(|server: &StoppedServer| server.data_dir() != data_dir) {

@@ -1,5 +1,7 @@
 //! Implements `lictor snapshot`, which saves, restores, inspects and decodes snapshots.
 
+mod backup;
+
 mod consul_dir;
 
 mod file_name;
@@ -14,7 +16,7 @@ use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use lictor_config::RULE_PARSER;
 use lictor_state::catalog::archive::{
-    self, Archive, ArchiveError, ArchiveProvenance, KeyPrefixStats, TableStats,
+    self, Archive, ArchiveError, ArchiveMeta, ArchiveProvenance, KeyPrefixStats, TableStats,
 };
 use serde_json::{Value, json};
 
@@ -32,6 +34,11 @@ pub(super) enum SnapshotCommand {
         after_help = "lictor snapshot save backup.snap\nlictor snapshot save -stale backup.snap"
     )]
     Save(SaveFlags),
+    /// Saves the state and the gossip keys in a directory, and deletes old backups
+    #[command(
+        after_help = "lictor snapshot backup /var/backups/lictor\nlictor snapshot backup -keep 30 /var/backups/lictor"
+    )]
+    Backup(backup::Flags),
     /// Replaces the whole state with a lictor or Consul snapshot
     #[command(
         after_help = "lictor snapshot restore backup.snap\nlictor snapshot restore -http-addr 10.0.0.6:8500 backup.snap"
@@ -120,13 +127,13 @@ pub(super) struct DecodeFlags {
 pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Save(flags) => save(flags, output),
+        SnapshotCommand::Backup(flags) => backup::run(flags, output),
         SnapshotCommand::Restore(flags) => restore(flags, output),
         SnapshotCommand::Inspect(flags) => inspect(flags, output),
         SnapshotCommand::Decode(flags) => decode(flags, output),
     }
 }
 
-/// Downloads a snapshot to a temporary name, and renames it only after it has been verified.
 fn save(flags: &SaveFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.transfer.operands)?;
     let client = AgentClient::new_without_timeout(&flags.transfer.client, output)?;
@@ -134,20 +141,39 @@ fn save(flags: &SaveFlags, output: &mut Output) -> Result<(), CliError> {
         Some(properties) => file_name::append_agent_properties(&client, file, properties)?,
         None => file.to_owned(),
     };
-    let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
-    let saved = download_and_verify_snapshot(&client, &unverified).and_then(|archive| {
-        fs_err::rename(&unverified, &file)
+    let request = ApiRequest::get(SAVE_ERROR_CONTEXT, "/v1/snapshot");
+    save_and_report(&client, &request, Path::new(&file), output).map(drop)
+}
+
+/// Downloads a snapshot to a temporary name, and renames it only after it has been verified.
+fn save_and_report(
+    client: &AgentClient,
+    request: &ApiRequest<'_>,
+    file: &Path,
+    output: &mut Output,
+) -> Result<ArchiveMeta, CliError> {
+    let mut unverified = file.as_os_str().to_owned();
+    unverified.push(format!("{UNVERIFIED_SUFFIX}{}", std::process::id()));
+    let unverified = PathBuf::from(unverified);
+    let saved = download_and_verify_snapshot(client, request, &unverified).and_then(|archive| {
+        fs_err::rename(&unverified, file)
             .map_err(io_error_with_context("Error renaming snapshot file"))?;
-        Ok(archive.meta.index)
+        Ok(archive.meta)
     });
     if saved.is_err() {
         // Ignore the error: the file may never have been created.
         let _ = fs_err::remove_file(&unverified);
     }
-    output.print_text(&format!("Saved and verified snapshot to index {}", saved?))
+    let meta = saved?;
+    output.print_text(&format!("Saved and verified snapshot to index {}", meta.index))?;
+    Ok(meta)
 }
 
-fn download_and_verify_snapshot(client: &AgentClient, path: &Path) -> Result<Archive, CliError> {
+fn download_and_verify_snapshot(
+    client: &AgentClient,
+    request: &ApiRequest<'_>,
+    path: &Path,
+) -> Result<Archive, CliError> {
     // Use mode 0600, because the snapshot contains the secrets of all tokens.
     let mut unverified = fs_err::OpenOptions::new()
         .write(true)
@@ -156,9 +182,7 @@ fn download_and_verify_snapshot(client: &AgentClient, path: &Path) -> Result<Arc
         .mode(0o600)
         .open(path)
         .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
-    let request = ApiRequest::get("Error saving snapshot", "/v1/snapshot");
-    client
-        .stream_blocking(&request, |chunk| unverified.write_all(chunk).map_err(CliError::File))?;
+    client.stream_blocking(request, |chunk| unverified.write_all(chunk).map_err(CliError::File))?;
     unverified
         .flush()
         .and_then(|()| unverified.sync_all())
@@ -333,6 +357,11 @@ fn open_snapshot(path: &Path, output: &mut Output) -> Result<File, CliError> {
     }
 }
 
+/// Reads and verifies a snapshot file, or the newest snapshot in a Consul server's directory.
+pub(super) fn read_snapshot(path: &Path, output: &mut Output) -> Result<Archive, CliError> {
+    read_and_verify_snapshot(open_snapshot(path, output)?, VERIFY_ERROR_CONTEXT)
+}
+
 fn open_file(path: &Path) -> Result<File, CliError> {
     fs_err::File::open(path)
         .map(fs_err::File::into_file)
@@ -355,6 +384,11 @@ fn parse_file_arg(args: &[String]) -> Result<&str, CliError> {
 fn io_error_with_context(context: &str) -> impl Fn(io::Error) -> CliError {
     move |error| CliError::Message(format!("{context}: {error}"))
 }
+
+/// Precedes the process ID in the name of a file that is being downloaded.
+const UNVERIFIED_SUFFIX: &str = ".unverified.tmp";
+
+const SAVE_ERROR_CONTEXT: &str = "Error saving snapshot";
 
 const OPEN_ERROR_CONTEXT: &str = "Error opening snapshot file";
 

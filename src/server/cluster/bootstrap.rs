@@ -4,7 +4,8 @@
 //! Bootstrapping is delayed if there are signs of an earlier cluster whose servers may come back
 //! with their data (see `lictor_cluster::leader::MissingCluster`). The wait ends after
 //! `bootstrap_wait`, or with `lictor operator start-over`. Both mark the failed servers as left, so
-//! that their client agents can switch to the new cluster.
+//! that their client agents can switch to the new cluster. A server that was recovered from a
+//! cluster's backup does that without a wait.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,6 +24,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::cluster::pool::PoolHandle;
+use crate::server::recovery::read_recovered_cluster_id;
 
 /// Decides when this server bootstraps a new cluster.
 pub(crate) struct BootstrapCoordinator {
@@ -35,6 +37,8 @@ pub(crate) struct BootstrapCoordinator {
     wait: Duration,
     /// The `retry_join` addresses. Unreachable ones may be the servers of an earlier cluster.
     seeds: Vec<SeedAddress>,
+    /// The cluster from whose backup this server's data directory was created.
+    recovered_from: Option<ClusterTag>,
     pool: PoolHandle,
     raft: RaftNode,
     state: Mutex<BootstrapState>,
@@ -57,10 +61,19 @@ impl BootstrapCoordinator {
             expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
             wait: config.settings.bootstrap_wait,
             seeds: config.join.retry_join.clone(),
+            recovered_from: config
+                .data_dir
+                .as_deref()
+                .and_then(read_recovered_cluster_id)
+                .map(ClusterTag::Id),
             pool: members.clone(),
             raft: raft.clone(),
             state: Mutex::default(),
         }
+    }
+
+    pub(in crate::server) fn cluster_id(&self) -> Option<u64> {
+        self.raft.cluster_id()
     }
 
     /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
@@ -137,9 +150,11 @@ impl BootstrapCoordinator {
         loop {
             let reason = match self.raft.cluster_id() {
                 None => self.bootstrap_or_get_wait_reason(&mut logged).await,
-                cluster_id => MissingCluster::find_among_members(cluster_id, &members.members())
-                    .as_ref()
-                    .map(describe_earlier_cluster_members),
+                cluster_id => {
+                    let others = self.abandon_recovered_cluster().await;
+                    let missing = MissingCluster::find_among_members(cluster_id, &others);
+                    missing.as_ref().map(describe_earlier_cluster_members)
+                }
             };
             if self
                 .record_wait_for_earlier_cluster(reason)
@@ -154,6 +169,19 @@ impl BootstrapCoordinator {
                 () = sleep(CHECK_INTERVAL) => {}
             }
         }
+    }
+
+    /// Marks the failed servers of the cluster that this one was recovered from as left. Returns the
+    /// members that do not belong to that cluster.
+    async fn abandon_recovered_cluster(&self) -> Vec<Member> {
+        let is_old = |member: &Member| Some(ClusterTag::from_member(member)) == self.recovered_from;
+        let (old, others): (Vec<_>, _) = self.pool.members().iter().cloned().partition(is_old);
+        for server in old.iter().filter(|it| it.is_server() && it.status == MemberStatus::Failed) {
+            if let Err(reason) = self.pool.force_leave(&server.name, false).await {
+                tracing::warn!(reason, "cannot mark the lost server `{}` as left", server.name);
+            }
+        }
+        others
     }
 
     /// Records why this server is waiting for the servers of an earlier cluster to come back, and

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use lictor_base::durable;
 use lictor_base::model::enrolment::{AgentCredentials, Founding, Membership, ServerAddress};
 use lictor_base::model::gossip_key::GossipKey;
 use lictor_base::model::invitation::Invitation;
@@ -25,7 +24,7 @@ use crate::server::enrolment::earlier_cluster::{
 use crate::server::enrolment::token_check::check_token_matches_identity;
 use crate::server::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, accept_certificate,
-    generate_secret, request_certificate, save_credentials,
+    generate_secret, request_certificate, save_credentials, write_keyrings, write_management_token,
 };
 use crate::server::host::Host;
 use crate::server::{ServerError, clock, identity, settings};
@@ -86,8 +85,11 @@ pub(in crate::server) async fn enrol_at_first_start(
     let Some(membership) = grant.membership else {
         return Err(ServerError::Enrolment("the server sent no membership".to_owned()));
     };
-    write_secret_files(path, &membership, credentials.founding.as_ref())
+    write_keyrings(path, &membership.gossip_keys, membership.is_server)
         .map_err(ServerError::File)?;
+    if let Some(founding) = &credentials.founding {
+        write_management_token(path, &founding.management_token).map_err(ServerError::File)?;
+    }
     forget_earlier_cluster(path).map_err(ServerError::File)?;
     credentials.membership = Some(membership);
     accept_certificate(&mut credentials, grant.certificate);
@@ -155,7 +157,7 @@ fn create_cluster(
         agent_token: generate_secret(),
         servers: vec![address],
     };
-    Ok(CertificateGrant { certificate, membership: Some(membership) })
+    Ok(CertificateGrant { certificate, membership: Some(membership), is_from_leader: true })
 }
 
 /// Asks the token's servers in turn until one decides, then the hosts of `retry_join`. Machines
@@ -218,23 +220,6 @@ async fn resolve_fallback_servers(
     addresses.sort_unstable();
     addresses.dedup();
     addresses
-}
-
-/// Writes the gossip keyrings and, on the first server, the management token.
-fn write_secret_files(
-    data_dir: &Path,
-    membership: &Membership,
-    founding: Option<&Founding>,
-) -> io::Result<()> {
-    fs_err::create_dir_all(data_dir.join("serf"))?;
-    let keys = serde_json::to_vec(&membership.gossip_keys)?;
-    durable::write_atomically(&data_dir.join("serf/local.keyring"), &keys)?;
-    if membership.is_server {
-        durable::write_atomically(&data_dir.join("serf/remote.keyring"), &keys)?;
-    }
-    let Some(founding) = founding else { return Ok(()) };
-    let line = format!("{}\n", founding.management_token.as_str());
-    durable::write_atomically(&data_dir.join("management.token"), line.as_bytes())
 }
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -24,10 +24,9 @@ use lictor_state::publish::ViewReader;
 use crate::server::cluster::ClusterContext;
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::dns::responder::DnsResponder;
-use crate::server::enrolment::token_check::UNKNOWN_MACHINE;
 use crate::server::enrolment::{
-    CertificateError, CertificateGrant, CertificateRequest, RequestProof, build_agent_token,
-    generate_secret, live_servers,
+    CertificateError, CertificateGrant, CertificateRequest, RequestProof, UNKNOWN_MACHINE,
+    build_agent_token, generate_secret, live_servers,
 };
 use crate::server::{clock, settings};
 
@@ -114,7 +113,12 @@ impl CertificateIssuer {
                 (AgentRole::Client { dns_names, addresses }, None)
             }
         };
-        Ok(CertificateGrant { certificate: self.sign(&key, &node, role)?, membership })
+        let is_from_leader = self.proposer.cluster_status().is_leader;
+        Ok(CertificateGrant {
+            certificate: self.sign(&key, &node, role)?,
+            membership,
+            is_from_leader,
+        })
     }
 
     /// Uses the join token, and returns the secrets that the new machine needs.

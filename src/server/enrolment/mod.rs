@@ -22,6 +22,8 @@ mod issuer;
 
 mod renewal;
 
+mod recovered;
+
 #[cfg(test)]
 mod tests;
 
@@ -31,8 +33,10 @@ use std::path::Path;
 
 use lictor_base::durable;
 use lictor_base::model::enrolment::{
-    AgentCredentials, CREDENTIALS_FILE, IssuedCertificate, Membership, ServerAddress,
+    AgentCredentials, CREDENTIALS_FILE, EnrolmentError, IssuedCertificate, Membership,
+    ServerAddress,
 };
+use lictor_base::model::gossip_key::GossipKey;
 use lictor_base::model::invitation::JoinSecret;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -46,6 +50,7 @@ use uuid::Uuid;
 pub(in crate::server) use self::earlier_cluster::DuplicateGuard;
 pub(in crate::server) use self::first_start::enrol_at_first_start;
 pub(in crate::server) use self::issuer::CertificateIssuer;
+pub(in crate::server) use self::recovered::RecoveredIdentity;
 pub(in crate::server) use self::renewal::{CertificateRenewer, load_certificate};
 use crate::server::clock;
 
@@ -81,6 +86,9 @@ struct CertificateGrant {
     certificate: IssuedCertificate,
     /// Only set in response to [`RequestProof::Join`].
     membership: Option<Membership>,
+    /// A leader's CA is the current one, even if a restore has lowered its generation.
+    #[serde(default)]
+    is_from_leader: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
@@ -97,6 +105,17 @@ enum CertificateError {
          was created"
     )]
     OtherCluster,
+}
+
+// The protocol has no error codes, and released servers send these messages.
+impl CertificateError {
+    fn is_removed_machine(&self) -> bool {
+        matches!(self, Self::Refused(reason) if *reason == EnrolmentError::Removed.to_string())
+    }
+
+    fn is_unknown_machine(&self) -> bool {
+        matches!(self, Self::Unavailable(reason) if reason == UNKNOWN_MACHINE)
+    }
 }
 
 async fn request_certificate(
@@ -120,6 +139,26 @@ async fn request_certificate(
 fn save_credentials(data_dir: &Path, credentials: &AgentCredentials) -> io::Result<()> {
     durable::write_atomically(&data_dir.join(CREDENTIALS_FILE), &serde_json::to_vec(credentials)?)?;
     fs_err::File::open(data_dir)?.sync_all()
+}
+
+/// Writes the keyring of the LAN pool and, for a server, that of the WAN pool.
+pub(in crate::server) fn write_keyrings(
+    data_dir: &Path,
+    keys: &[GossipKey],
+    is_server: bool,
+) -> io::Result<()> {
+    fs_err::create_dir_all(data_dir.join("serf"))?;
+    let keys = serde_json::to_vec(keys)?;
+    durable::write_atomically(&data_dir.join("serf/local.keyring"), &keys)?;
+    if is_server {
+        durable::write_atomically(&data_dir.join("serf/remote.keyring"), &keys)?;
+    }
+    Ok(())
+}
+
+fn write_management_token(data_dir: &Path, token: &TokenSecret) -> io::Result<()> {
+    let line = format!("{}\n", token.as_str());
+    durable::write_atomically(&data_dir.join("management.token"), line.as_bytes())
 }
 
 /// Stores a new certificate. The local clock times its renewal, so that a skewed clock cannot make
@@ -158,3 +197,6 @@ fn build_agent_token(node: &NodeName, datacenter: &Datacenter, secret: TokenSecr
         ..AclToken::new(accessor, secret)
     }
 }
+
+/// The reason with which a server declines to renew a stranger's certificate.
+const UNKNOWN_MACHINE: &str = "this server does not know the machine";

@@ -1,12 +1,14 @@
 //! Keeps this agent's certificate and its trust in the cluster CA current.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::enrolment::{AgentCredentials, EnrolmentError, IssuedCertificate};
+use lictor_base::durable;
+use lictor_base::model::enrolment::{AgentCredentials, IssuedCertificate};
 use lictor_base::model::gossip_key::KeyringOperation;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
@@ -282,20 +284,19 @@ impl CertificateRenewer {
         }
         while let Some((server, response)) = responses.next().await {
             match response {
-                Ok(grant) if generation_min <= grant.certificate.generation => {
+                Ok(grant)
+                    if grant.is_from_leader || generation_min <= grant.certificate.generation =>
+                {
                     // Recovery from an older backup undoes a removal.
                     self.members.set_removed(false);
                     return self.install(grant.certificate);
                 }
                 Ok(_) => result = result.or(Err(format!("{server} has an outdated CA"))),
                 Err(error) => {
-                    let reason = error.to_string();
-                    if reason == EnrolmentError::Removed.to_string()
-                        && !self.members.set_removed(true)
-                    {
-                        tracing::error!("{reason}");
+                    if error.is_removed_machine() && !self.members.set_removed(true) {
+                        tracing::error!("{error}");
                     }
-                    result = result.or(Err(reason));
+                    result = result.or(Err(error.to_string()));
                 }
             }
         }
@@ -343,8 +344,23 @@ impl CertificateRenewer {
         self.expiry = authority::certificate_expiry(&certificate);
         metrics::counter!("lictor.certificate.renewals").increment(1);
         tracing::debug!(generation = certificate.generation, "renewed the certificate");
+        if let Err(error) = self.save_current_root(&certificate) {
+            tracing::error!(%error, "cannot store the cluster CA's certificate");
+        }
         self.update_credentials(|credentials| accept_certificate(credentials, certificate));
         Ok(())
+    }
+
+    /// Writes [`AUTHORITY_FILE`] if the CA has changed.
+    fn save_current_root(&self, certificate: &IssuedCertificate) -> io::Result<()> {
+        let (Some(data_dir), Some(root)) = (&self.data_dir, certificate.roots.first()) else {
+            return Ok(());
+        };
+        let path = data_dir.join(AUTHORITY_FILE);
+        if fs_err::read_to_string(&path).is_ok_and(|stored| stored == root.certificate) {
+            return Ok(());
+        }
+        durable::write_atomically(&path, root.certificate.as_bytes())
     }
 
     fn update_credentials(&mut self, change: impl FnOnce(&mut AgentCredentials)) {
@@ -357,6 +373,9 @@ impl CertificateRenewer {
         }
     }
 }
+
+/// The file with the current CA's certificate. The package saves a backup whenever it changes.
+const AUTHORITY_FILE: &str = "ca.pem";
 
 /// The largest backward step of the clock that causes no renewal. It is less than the time by which
 /// certificates are backdated.

@@ -111,7 +111,7 @@ async fn renewal_returns_no_secret() {
     for secret in [AGENT_SECRET, "PRIVATE KEY"] {
         assert!(!response.to_string().contains(secret), "{secret}");
     }
-    let CertificateGrant { certificate, membership } = parse_response(response).unwrap();
+    let CertificateGrant { certificate, membership, .. } = parse_response(response).unwrap();
     assert_eq!(membership, None);
     assert_eq!((certificate.generation, certificate.lifetime), (1, LIFETIME));
 }

@@ -46,10 +46,7 @@ pub(super) async fn check_token_matches_identity(
         match response {
             // Only this machine's own cluster can refuse it as removed.
             Ok(_) | Err(CertificateError::Refused(_)) => return Ok(()),
-            Err(CertificateError::Unavailable(reason)) => {
-                is_unknown |= reason.contains(UNKNOWN_MACHINE);
-            }
-            Err(CertificateError::OtherCluster) => {}
+            Err(error) => is_unknown |= error.is_unknown_machine(),
         }
     }
     if is_unknown {
@@ -70,10 +67,6 @@ fn has_authority(certificate: &IssuedCertificate, hash: Digest) -> bool {
     let chain = CertificateDer::pem_slice_iter(certificate.chain.as_bytes());
     chain.flatten().any(|it| Digest::of(&it) == hash)
 }
-
-/// The reason with which a server declines to renew a stranger's certificate. The protocol has no
-/// error code for it.
-pub(super) const UNKNOWN_MACHINE: &str = "this server does not know the machine";
 
 /// The limit on the delay that a token with an unknown CA adds to a restart.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

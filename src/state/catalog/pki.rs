@@ -137,6 +137,13 @@ impl Catalog {
         self.pki.machine_by_accessor(self.acl.secrets.get(&secret)?)
     }
 
+    /// Gives a machine a new key and revokes its old one, in a catalog that is about to be restored.
+    pub fn replace_machine_key(&mut self, node: &NodeName, key: Digest, now: Now) {
+        let Some(machine) = self.pki.remove_machine(node) else { return };
+        self.pki.revoked.insert(machine.key, now);
+        self.pki.put_machine(Machine { key, ..Machine::clone(&machine) });
+    }
+
     /// Checks an enrolment without applying it, so that a server can refuse it without writing to
     /// the Raft log.
     ///

@@ -3,23 +3,23 @@
 //! The snapshot is validated while it is uploaded. It is then replicated through Raft in chunks,
 //! which take effect only when a final command commits the restore.
 
-use std::io::{self, Read as _};
+use std::io;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use lictor_base::model::limits::{
-    RESTORE_CHUNK_BYTES, SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
+    SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
 use lictor_base::model::time::parse_duration;
 use lictor_config::RULE_PARSER;
 use lictor_state::catalog::archive::{
     self, Archive, ArchiveError, ArchiveProvenance, SkippedRecords,
 };
-use lictor_state::catalog::backup::BackupEncoder;
 use lictor_state::catalog::chunk_reader::ChunkReader;
-use lictor_state::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
-use lictor_state::catalog::{Command, CommandLevel, Reply};
+use lictor_state::catalog::command::AbortRestore;
+use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::ProposeError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -49,35 +49,20 @@ pub(crate) async fn restore_snapshot(
     let busy = || ApiError::Refused("another snapshot is being restored; try again".to_owned());
     let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
-    let (task_api, is_forced) = (api.clone(), call.params.has("force"));
+    let id = uuid::Uuid::new_v4().to_string();
+    let options = RestoreOptions { id: id.clone(), grace, is_forced: call.params.has("force") };
+    let task_api = api.clone();
     let decoder =
-        tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, is_forced));
+        tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, &options));
     let pumped = send_body_to_decoder(&api, body, sender).await;
     let decoded = decoder.await.map_err(|error| ApiError::Internal(error.to_string()))?;
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot {
-        index,
-        provenance,
-        parts,
-        has_selection_fields,
-        has_check_settings,
-        level,
-    } = decoded?;
-    let id = uuid::Uuid::new_v4().to_string();
-    tracing::info!(index, parts = parts.len(), "restoring a snapshot");
+    let ValidatedSnapshot { index, provenance, commands, has_check_settings } = decoded?;
+    tracing::info!(index, parts = commands.len() - 1, "restoring a snapshot");
     let started = Instant::now();
-    let commit = CommitRestore {
-        restore: id.clone(),
-        parts: u32::try_from(parts.len()).unwrap_or(u32::MAX),
-        grace,
-        has_selection_fields,
-        level,
-        keeps_check_history: true,
-        keeps_check_settings: true,
-    };
-    let restored = replicate_and_commit_snapshot(&api, &call, parts, commit).await;
+    let restored = propose_in_order(&api, &call, commands).await;
     if restored.is_err() {
         // Discard the snapshot chunks that were already replicated. If this fails too, the leader
         // discards them after a timeout.
@@ -111,14 +96,18 @@ fn restored_global_tokens_warning(api: &Api) -> Option<String> {
     })
 }
 
+struct RestoreOptions {
+    id: String,
+    grace: Option<Duration>,
+    is_forced: bool,
+}
+
 struct ValidatedSnapshot {
     index: u64,
     provenance: ArchiveProvenance,
-    /// The serialized catalog, split into chunks that each fit in one Raft command.
-    parts: Vec<Bytes>,
-    has_selection_fields: bool,
+    /// The chunks of the serialized catalog, then the command that commits them.
+    commands: Vec<Command>,
     has_check_settings: bool,
-    level: Option<CommandLevel>,
 }
 
 /// Decodes and validates an uploaded snapshot, and serializes its catalog into chunks for Raft. The
@@ -126,12 +115,12 @@ struct ValidatedSnapshot {
 fn decode_snapshot(
     api: &Api,
     mut receiver: mpsc::Receiver<io::Result<Bytes>>,
-    is_forced: bool,
+    options: &RestoreOptions,
 ) -> Result<ValidatedSnapshot, ApiError> {
     let refused = |error: ArchiveError| ApiError::Refused(error.to_string());
     let reader = ChunkReader::new(std::iter::from_fn(|| receiver.blocking_recv()));
     let archive = archive::read(reader, RULE_PARSER).map_err(refused)?;
-    if archive.provenance.is_from_consul && !is_forced {
+    if archive.provenance.is_from_consul && !options.is_forced {
         validate_consul_restore(&archive, &api.options.datacenter, &api.services.reader.load())?;
     }
     let Archive { meta: description, mut catalog, mut provenance } = archive;
@@ -145,25 +134,13 @@ fn decode_snapshot(
         });
         catalog.clear_pki();
     }
-    let (mut backup, mut parts) = (BackupEncoder::new(&catalog), Vec::new());
-    loop {
-        let mut part = Vec::with_capacity(RESTORE_CHUNK_BYTES);
-        let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
-        if read.map_err(ArchiveError::Io).map_err(refused)? == 0 {
-            let (index, has_selection_fields) = (description.index, catalog.has_selection_fields());
-            let (level, has_check_settings) =
-                (catalog.backup_level(), catalog.has_check_settings());
-            return Ok(ValidatedSnapshot {
-                index,
-                provenance,
-                parts,
-                has_selection_fields,
-                has_check_settings,
-                level,
-            });
-        }
-        parts.push(part.into());
-    }
+    let commands = catalog.plan_restore(&options.id, options.grace);
+    Ok(ValidatedSnapshot {
+        index: description.index,
+        provenance,
+        commands: commands.map_err(ArchiveError::Io).map_err(refused)?,
+        has_check_settings: catalog.has_check_settings(),
+    })
 }
 
 /// Sends the request body to the decoder in chunks, until the body ends or the decoder stops
@@ -205,19 +182,15 @@ async fn send_body_to_decoder(
     Err(error)
 }
 
-/// Replicates the snapshot's chunks (`parts`) through Raft, then commits the restore. Chunks are
-/// proposed one at a time because they must be applied in order.
-async fn replicate_and_commit_snapshot(
+async fn propose_in_order(
     api: &Api,
     call: &ApiCall,
-    parts: Vec<Bytes>,
-    commit: CommitRestore,
+    commands: Vec<Command>,
 ) -> Result<(), ApiError> {
-    for (number, bytes) in (0..).zip(parts) {
-        let part = StageRestorePart { restore: commit.restore.clone(), number, bytes };
-        propose_restore_command(api, call, Command::StagePart(part)).await?;
+    for command in commands {
+        propose_restore_command(api, call, command).await?;
     }
-    propose_restore_command(api, call, Command::Restore(commit)).await
+    Ok(())
 }
 
 async fn propose_restore_command(

@@ -25,6 +25,7 @@ use crate::response::QueryMeta;
 use crate::telemetry::record_elapsed_ms;
 
 /// Responds with a snapshot of the whole state. The read is linearizable unless `?stale` is set.
+/// `?recovery` adds the gossip keys, which `acl:write` could obtain anyway.
 pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_save_and_restore_snapshots().or_deny("acl:write", "")?;
     call.require_local_datacenter(&api.options)?;
@@ -48,7 +49,10 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     let members = raft_servers_to_json(&api, &cluster, &view).into_iter().map(|server| {
         ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
     });
-    let description = ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect());
+    let description = ArchiveMeta {
+        recovery: api.services.backend.recovery_settings().filter(|_| call.params.has("recovery")),
+        ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
+    };
     let index = QueryMeta {
         revision: view.revision().max(Revision(1)),
         has_leader: cluster.leader.is_some(),

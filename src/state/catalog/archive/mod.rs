@@ -30,10 +30,13 @@ mod stats;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use lictor_base::model::gossip_key::GossipKey;
+use lictor_base::model::name::Datacenter;
+use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 
 pub use self::decode::decode;
-pub use self::read::{Archive, ArchiveError, read};
+pub use self::read::{Archive, ArchiveError, read, read_meta};
 pub use self::records::{AclRuleParser, ArchiveProvenance, SkippedRecords, read_last_index};
 pub use self::stats::{KeyPrefixStats, TableStats, key_prefix_stats, table_stats};
 pub use self::write::{write, write_with_state_file};
@@ -60,6 +63,21 @@ pub struct ArchiveMeta {
     pub configuration_index: u64,
     /// The size of `state.bin`, in bytes.
     pub size: u64,
+    /// Only a backup has this field. Consul and older versions ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoverySettings>,
+}
+
+/// The state outside the catalog that a server needs to take the place of a lost cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RecoverySettings {
+    #[serde(rename = "ClusterID")]
+    pub cluster_id: u64,
+    pub datacenter: Datacenter,
+    pub domain: String,
+    /// The gossip keyring, primary key first.
+    pub gossip_keys: Vec<GossipKey>,
 }
 
 /// The Raft membership of the cluster that took the snapshot.
@@ -94,7 +112,14 @@ impl ArchiveMeta {
             configuration: ArchivedRaftConfig { servers },
             configuration_index: 1,
             size: 0,
+            recovery: None,
         }
+    }
+
+    /// Returns the time at which the snapshot was taken, if its ID has the usual form.
+    #[must_use]
+    pub fn time(&self) -> Option<Now> {
+        self.id.rsplit_once('-')?.1.parse().ok().map(Now)
     }
 }
 

@@ -82,6 +82,22 @@ pub fn read(source: impl Read, rule_parser: AclRuleParser) -> Result<Archive, Ar
     Ok(archive)
 }
 
+/// Reads only the metadata, which is a snapshot's first file, and verifies nothing.
+///
+/// # Errors
+/// Returns [`ArchiveError`] if the snapshot does not start with valid metadata.
+pub fn read_meta(source: impl Read) -> Result<ArchiveMeta, ArchiveError> {
+    let mut tar = tar::Archive::new(GzDecoder::new(BufReader::new(source)));
+    let first = tar.entries().map_err(ArchiveError::Io)?.raw(true).next();
+    let mut first = first.ok_or(ArchiveError::Gzip("EOF"))?.map_err(ArchiveError::Io)?;
+    parse_meta(&read_text_file(&mut first, META_FILE)?)
+}
+
+fn parse_meta(json: &[u8]) -> Result<ArchiveMeta, ArchiveError> {
+    serde_json::from_slice(json)
+        .map_err(|error| ArchiveError::Content(format!("failed to decode {META_FILE}: {error}")))
+}
+
 /// Validates the gzip header, using the error messages of Go's decoder.
 fn check_gzip_header(head: &[u8]) -> Result<(), ArchiveError> {
     match head {
@@ -192,9 +208,7 @@ impl SnapshotFiles {
                 return Err(ArchiveError::Hash(name));
             }
         }
-        let meta: ArchiveMeta = serde_json::from_slice(&meta_json).map_err(|error| {
-            ArchiveError::Content(format!("failed to decode {META_FILE}: {error}"))
-        })?;
+        let meta = parse_meta(&meta_json)?;
         let (mut catalog, provenance) = content.map_err(ArchiveError::State)?;
         let indexes = catalog.tables.applied.0..INDEX_MAX;
         if meta.size != size || !indexes.contains(&meta.index) {

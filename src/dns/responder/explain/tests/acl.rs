@@ -74,6 +74,7 @@ impl AclFixture {
         let context = QueryContext {
             view: &self.view,
             acl,
+            is_token_resolved: true,
             tokens: &MasterTokenOnly,
             config: &self.config,
             now: Now(1_000),

@@ -138,6 +138,7 @@ fn check(case: ExplainCase<'_>, expected: &Expect) {
     let context = QueryContext {
         view: &view,
         acl: &Authorizer::allow_all(),
+        is_token_resolved: true,
         tokens: &AclsDisabled,
         config: &config,
         now: Now(1_000),

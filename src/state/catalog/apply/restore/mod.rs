@@ -4,20 +4,23 @@
 //! ("stages"). A final command swaps in the new state atomically. Each chunk is decoded on arrival,
 //! so that the final command has little work left.
 
+use std::io::{self, Read as _};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use imbl::OrdMap;
 use lictor_base::model::check::{Check, ExternalCheckDefinition};
+use lictor_base::model::limits::RESTORE_CHUNK_BYTES;
 use lictor_base::model::number::Revision;
 
-use crate::catalog::CommandLevel;
 use crate::catalog::apply::{pki, zones};
-use crate::catalog::backup::BackupDecoder;
+use crate::catalog::backup::{BackupDecoder, BackupEncoder};
 use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
+use crate::catalog::{Command, CommandLevel};
 
 /// Buffers one chunk of the backup that is being restored. Chunk 0 starts a new restore and
 /// discards the chunks of any earlier one.
@@ -146,6 +149,35 @@ fn discard_uploaded_backup_chunks(catalog: &mut Catalog, changes: &mut Changes) 
 }
 
 impl Catalog {
+    /// Returns the commands that replace a cluster's catalog with this one. They must be proposed
+    /// in order. `id` must be unique, and `grace` becomes [`CommitRestore::grace`].
+    ///
+    /// # Errors
+    /// Returns an error if the catalog cannot be encoded.
+    pub fn plan_restore(&self, id: &str, grace: Option<Duration>) -> io::Result<Vec<Command>> {
+        let (mut backup, mut commands) = (BackupEncoder::new(self), Vec::new());
+        let mut number = 0;
+        loop {
+            let mut chunk = Vec::with_capacity(RESTORE_CHUNK_BYTES);
+            if backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut chunk)? == 0 {
+                break;
+            }
+            let part = StageRestorePart { restore: id.to_owned(), number, bytes: chunk.into() };
+            commands.push(Command::StagePart(part));
+            number += 1;
+        }
+        commands.push(Command::Restore(CommitRestore {
+            restore: id.to_owned(),
+            parts: number,
+            grace,
+            has_selection_fields: self.has_selection_fields(),
+            level: self.backup_level(),
+            keeps_check_history: true,
+            keeps_check_settings: true,
+        }));
+        Ok(commands)
+    }
+
     /// Returns whether any node or service has a priority, a locality or named ports.
     #[must_use]
     pub fn has_selection_fields(&self) -> bool {

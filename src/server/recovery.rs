@@ -1,0 +1,169 @@
+//! Creates a server's data directory from a snapshot, after all servers of a cluster were lost.
+//!
+//! A Raft node without a network restores the snapshot, so the result is an ordinary single-server
+//! cluster. It has a new cluster ID, and therefore rejects the old servers if they return. It knows
+//! no member's address, so a rehearsal cannot disturb the cluster that made the backup.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fs_err as fs;
+use lictor_base::durable;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::service::CONSUL_SERVICE;
+use lictor_cluster::raft::{self, DataDir, RaftOptions};
+use lictor_state::acl::AclsDisabled;
+use lictor_state::catalog::archive::{Archive, RecoverySettings};
+use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
+use lictor_state::catalog::{Catalog, Command, Reply};
+use lictor_state::cluster::{NullTransport, Proposer as _};
+use lictor_state::publish::view_channel;
+
+use crate::server::enrolment::{RecoveredIdentity, write_keyrings};
+use crate::server::{ServerError, clock, identity};
+
+/// The identity of a recovered server in a cluster with join tokens.
+pub(crate) struct RecoveredMachine {
+    pub(crate) node: NodeName,
+    /// The other servers, which remain machines until the operator replaces them.
+    pub(crate) lost_servers: Vec<NodeName>,
+    /// Whether the data directory has the file `management.token`.
+    pub(crate) has_management_token: bool,
+}
+
+/// Creates the data directory `path` from `archive`. In a cluster with join tokens, the server takes
+/// the place of the machine `node`. An interruption leaves a directory that no agent can start on,
+/// or one without any of the snapshot's data.
+pub(crate) fn recover_from_snapshot(
+    Archive { meta, mut catalog, .. }: Archive,
+    node: Option<&NodeName>,
+    path: &Path,
+) -> Result<Option<RecoveredMachine>, ServerError> {
+    let identity = RecoveredIdentity::create(&mut catalog, meta.recovery.as_ref(), node)?;
+    let _lock = DataDir::open(path)?;
+    if path.join("raft").exists() || path.join("held").exists() {
+        let reason = format!("{} contains an agent's data; use an empty directory", path.display());
+        return Err(ServerError::Recovery(reason));
+    }
+    let staging = path.join(STAGING_DIR);
+    if staging.exists() {
+        fs::remove_dir_all(&staging).map_err(ServerError::File)?;
+    }
+    let node = match &identity {
+        Some(identity) => identity.machine.node.clone(),
+        None => identity::resolve_node_name(node)?,
+    };
+    let commands = plan_commands(&catalog).map_err(ServerError::File)?;
+    drop(catalog);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let apply = apply_commands(DataDir::open(&staging)?, node, commands);
+    runtime.map_err(ServerError::Runtime)?.block_on(apply)?;
+
+    install_files(&staging, path, meta.recovery.as_ref(), identity.as_ref())
+        .map_err(ServerError::File)?;
+    Ok(identity.map(|identity| identity.machine))
+}
+
+/// Returns the ID of the cluster whose backup this data directory was created from.
+pub(in crate::server) fn read_recovered_cluster_id(data_dir: &Path) -> Option<u64> {
+    fs::read_to_string(data_dir.join(RECOVERED_FILE)).ok()?.trim().parse().ok()
+}
+
+/// Returns the commands that restore `catalog`, and take the lost servers' nodes out of DNS.
+fn plan_commands(catalog: &Catalog) -> io::Result<Vec<Command>> {
+    let mut commands = catalog.plan_restore("recovery", None)?;
+    for entry in catalog.nodes() {
+        if entry.services.get(CONSUL_SERVICE).is_some_and(|service| service.is_leader_managed()) {
+            let (node, target) = (entry.node.name.clone(), DeregistrationTarget::Node);
+            commands.push(Command::Deregister(Deregistration { node, target }));
+        }
+    }
+    Ok(commands)
+}
+
+/// Bootstraps a cluster in `data_dir`. A sole voter corrects its name and address at every start.
+async fn apply_commands(
+    data_dir: DataDir,
+    node: NodeName,
+    commands: Vec<Command>,
+) -> Result<(), ServerError> {
+    let options = RaftOptions {
+        data_dir: Some(data_dir),
+        node,
+        transport: Arc::new(NullTransport),
+        address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        bootstrap: true,
+        leader_timeout: LEADER_TIMEOUT,
+        multiplier_min: TIMEOUT_MULTIPLIER,
+        clock: clock::now,
+        tokens: Arc::new(AclsDisabled),
+    };
+    let raft = raft::start(options, view_channel().0).await?;
+    for command in commands {
+        let reason = match raft.propose(&Principal::Agent, command).await {
+            Ok(Reply::Done(_)) => continue,
+            Ok(reply) => format!("the restore was rejected: {reply:?}"),
+            Err(error) => error.to_string(),
+        };
+        return Err(ServerError::Recovery(reason));
+    }
+    Ok(raft.shutdown().await?)
+}
+
+/// Moves the Raft state from `staging` to `data_dir`, and adds the other files. The watermark comes
+/// first and the log last, because an agent refuses to start with only the watermark.
+fn install_files(
+    staging: &Path,
+    data_dir: &Path,
+    settings: Option<&RecoverySettings>,
+    identity: Option<&RecoveredIdentity>,
+) -> io::Result<()> {
+    let install = |name| {
+        fs::rename(staging.join(name), data_dir.join(name))?;
+        fs::File::open(data_dir)?.sync_all()
+    };
+    ["watermark", "cluster", "state"].into_iter().try_for_each(install)?;
+    if let Some(RecoverySettings { cluster_id, gossip_keys, .. }) = settings {
+        let id = cluster_id.to_string();
+        durable::write_atomically(&data_dir.join(RECOVERED_FILE), id.as_bytes())?;
+        if !gossip_keys.is_empty() {
+            write_keyrings(data_dir, gossip_keys, true)?;
+        }
+    }
+    identity.map(|identity| identity.save(data_dir)).transpose()?;
+    install("raft")?;
+    fs::remove_dir_all(staging)?;
+    // root usually runs this command, and the agent runs as the directory's owner.
+    if nix::unistd::geteuid().is_root() {
+        let directory = fs::metadata(data_dir)?;
+        change_owner_of_contents(data_dir, directory.uid(), directory.gid())?;
+    }
+    Ok(())
+}
+
+fn change_owner_of_contents(directory: &Path, user: u32, group: u32) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            change_owner_of_contents(&entry.path(), user, group)?;
+        }
+        lchown(entry.path(), Some(user), Some(group))?;
+    }
+    Ok(())
+}
+
+/// The file that holds the ID of the cluster that made the backup.
+const RECOVERED_FILE: &str = "recovered-from";
+
+/// The subdirectory in which the Raft state is built.
+const STAGING_DIR: &str = "recovering";
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The highest multiplier, so that a slow disk does not end the leader's term.
+const TIMEOUT_MULTIPLIER: u32 = 10;
