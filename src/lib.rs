@@ -51,7 +51,7 @@
 //! | session expiry | `cluster/leader/sessions`, `server/leading.rs` |
 //!
 //! # Crates and modules
-//! Each crate is a directory of `src`, except this one, whose modules are in `src` itself. A crate
+//! Each crate is a directory of `src`, except this one, whose files are in `src` itself. A crate
 //! depends only on crates above it in this table. `tests/it/tidy.rs` has the finer rules for
 //! modules.
 //!
@@ -82,9 +82,10 @@
 //! | [config](lictor_config) | `config` | loads configuration, service definitions and zone files; errors name file, line and column |
 //! | [agent](lictor_agent) | `agent` | runs this node's health checks and syncs its services and checks to the catalog |
 //! | [api](lictor_api) | `api` | Consul's HTTP API, ACL login and the web UI |
-//! | lictor | `server` | the running agent: sockets, startup and shutdown, log, metrics |
+//! | [server](lictor_server) | `server` | the running agent: sockets, startup and shutdown, log, metrics |
 //! | | `sim` | the cluster simulator with fault injection, for tests only |
-//! | | `cli` | the command line |
+//! | [cli](lictor_cli) | `cli` | the command line; it does not depend on `server`, so both build in parallel |
+//! | lictor | `recover` | `lictor operator recover`; this file connects `cli` to `server` |
 //!
 //! Public modules named `fixture` contain helpers for the tests of other crates. They are always
 //! compiled, so that `cargo test` reuses the crates that `cargo run` built; the linker drops them.
@@ -113,9 +114,38 @@
 //! | `UserEvent` | an event fired by `lictor event` | a `tracing` event |
 //! | `RemoteJob` | a program that `lictor exec` runs on agents | `Probe`: may run a script for a check |
 
-pub mod server;
+mod recover;
 
-#[cfg(test)]
-mod sim;
+use std::ffi::OsString;
+use std::process::ExitCode;
 
-pub mod cli;
+use lictor_cli::{CliError, Output, RecoverFlags, ServerCommands};
+use lictor_config::{Config, ConfigSources};
+use lictor_server::ServerError;
+
+/// Runs a command line and returns its exit code. Called only by `main`.
+#[must_use]
+pub fn run(arguments: Vec<OsString>) -> ExitCode {
+    lictor_server::install_panic_hook();
+    lictor_cli::run(arguments, &Server)
+}
+
+struct Server;
+
+impl ServerCommands for Server {
+    fn run_agent(&self, sources: &ConfigSources) -> Result<ExitCode, CliError> {
+        lictor_server::run(sources).map_err(to_cli_error)
+    }
+
+    fn recover(&self, flags: &RecoverFlags, output: &mut Output) -> Result<(), CliError> {
+        recover::run(flags, output)
+    }
+
+    fn describe_pending_import(&self, config: &Config) -> Vec<String> {
+        lictor_server::describe_pending_import(config)
+    }
+}
+
+fn to_cli_error(error: ServerError) -> CliError {
+    CliError::Agent { hint: error.hint(), source: Box::new(error) }
+}

@@ -6,5 +6,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    lictor::cli::run(std::env::args_os().collect())
+    lictor::run(std::env::args_os().collect())
 }

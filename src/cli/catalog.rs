@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::api::catalog::{CatalogNode, NodeServices};
-use crate::cli::client::{AgentClient, ApiRequest, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::listing::{ListResult, ListingFlags};
-use crate::cli::output::Output;
-use crate::cli::table::{self, render_with_header, row};
+use crate::api::catalog::{CatalogNode, NodeServices};
+use crate::client::{AgentClient, ApiRequest, endpoint};
+use crate::error::CliError;
+use crate::listing::{ListResult, ListingFlags};
+use crate::output::Output;
+use crate::table::{self, render_with_header, row};
 
 /// Subcommands of `lictor catalog`.
 #[derive(Subcommand)]

@@ -10,9 +10,9 @@ use nix::sys::signal::{Signal, kill, raise};
 use nix::unistd::Pid;
 use tokio::process::{Child, ChildStdin, Command};
 
-use crate::cli::error::CliError;
-use crate::cli::guard::ProcessGuard;
-use crate::cli::process_tree::{self, ProcessTree};
+use crate::error::CliError;
+use crate::guard::ProcessGuard;
+use crate::process_tree::{self, ProcessTree};
 
 /// Flags of the commands that run a program.
 #[derive(Args)]

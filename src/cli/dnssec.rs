@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use lictor_dns::signer::{KeyAlgorithm, ZoneKey};
 
-use crate::cli::error::CliError;
-use crate::cli::file;
-use crate::cli::output::Output;
+use crate::error::CliError;
+use crate::file;
+use crate::output::Output;
 
 /// Subcommands of `lictor dnssec`.
 #[derive(Subcommand)]

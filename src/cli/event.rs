@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use crate::cli::api::IdResponse;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::api::IdResponse;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor event`.
 #[derive(Args)]

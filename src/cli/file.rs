@@ -9,9 +9,9 @@ use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::text;
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
-pub(in crate::cli) fn read_bytes(file: &OsStr) -> Result<Vec<u8>, CliError> {
+pub(crate) fn read_bytes(file: &OsStr) -> Result<Vec<u8>, CliError> {
     let source: Box<dyn Read> = match file.to_str() {
         Some("-") => Box::new(std::io::stdin()),
         _ => Box::new(fs_err::File::open(file).map_err(CliError::File)?),
@@ -26,7 +26,7 @@ pub(in crate::cli) fn read_bytes(file: &OsStr) -> Result<Vec<u8>, CliError> {
     Ok(bytes)
 }
 
-pub(in crate::cli) fn read_text(file: &OsStr) -> Result<String, CliError> {
+pub(crate) fn read_text(file: &OsStr) -> Result<String, CliError> {
     let bytes = read_bytes(file)?;
     let text = text::decode(&bytes).map_err(|error| CliError::WithHint {
         message: format!("Error! {}: {}", error.location(&file.to_string_lossy()), error.kind),
@@ -36,7 +36,7 @@ pub(in crate::cli) fn read_text(file: &OsStr) -> Result<String, CliError> {
 }
 
 /// Creates a file with the given permissions. Fails if it exists.
-pub(in crate::cli) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
+pub(crate) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
     let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
     let written = file.and_then(|mut file| {
         file.write_all(text.as_bytes())?;

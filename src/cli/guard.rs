@@ -10,8 +10,8 @@ use std::process::{Child, Command, Stdio};
 use clap::Args;
 use lictor_base::platform::process::executable_path;
 
-use crate::cli::error::CliError;
-use crate::cli::process_tree::{self, ProcessTree};
+use crate::error::CliError;
+use crate::process_tree::{self, ProcessTree};
 
 /// Flags of the internal command `lictor guard-program`.
 #[derive(Args)]

@@ -6,11 +6,11 @@ use std::fmt::Write;
 
 use clap::Args;
 
-use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::ApiRequest;
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
+use crate::api::agent::AgentSelf;
+use crate::client::ApiRequest;
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
 
 /// Flags of `lictor info`.
 #[derive(Args)]

@@ -7,13 +7,13 @@ use lictor_base::model::enrolment::join_token_id;
 use lictor_base::model::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, JoinSecret};
 use lictor_base::model::name::NodeName;
 
-use crate::cli::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};
-use crate::cli::arguments::reject_extra_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::operator::validate_duration;
-use crate::cli::output::Output;
-use crate::cli::table::{OutputFormat, render_with_header, row};
+use crate::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};
+use crate::arguments::reject_extra_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::operator::validate_duration;
+use crate::output::Output;
+use crate::table::{OutputFormat, render_with_header, row};
 
 /// Flags of `lictor invite`.
 #[derive(Args)]

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::{self, CliError};
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::{self, CliError};
+use crate::output::Output;
 
 /// Flags of `lictor join`.
 #[derive(Args)]

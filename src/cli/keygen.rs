@@ -4,9 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::arguments::warn_ignored_args;
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor keygen`.
 #[derive(Args)]

@@ -7,11 +7,11 @@ use clap::Args;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cli::api::operator::KeyringResponse;
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::api::operator::KeyringResponse;
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor keyring`.
 #[derive(Args)]

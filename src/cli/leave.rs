@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use crate::cli::arguments::reject_extra_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::arguments::reject_extra_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor leave` and `lictor operator start-over`.
 #[derive(Args)]

@@ -4,12 +4,12 @@ use clap::Args;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cli::arguments::{reject_extra_args, warn_ignored_args};
-use crate::cli::client::{AgentClient, ClientFlags};
-use crate::cli::color::Palette;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::arguments::{reject_extra_args, warn_ignored_args};
+use crate::client::{AgentClient, ClientFlags};
+use crate::color::Palette;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 /// Flags shared by all commands that print data from an agent.
 #[derive(Args)]

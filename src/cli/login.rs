@@ -11,11 +11,11 @@ use fs_err::{self as fs, OpenOptions};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::require_flag;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::file;
-use crate::cli::output::Output;
+use crate::acl::require_flag;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::file;
+use crate::output::Output;
 
 #[derive(Args)]
 pub(super) struct Flags {

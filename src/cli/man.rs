@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::error::CliError;
-use crate::cli::help;
-use crate::cli::output::Output;
+use crate::error::CliError;
+use crate::help;
+use crate::output::Output;
 
 /// Flags of `lictor man`.
 #[derive(Args)]

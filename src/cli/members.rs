@@ -3,13 +3,13 @@
 use clap::Args;
 use regex::Regex;
 
-use crate::cli::api::agent::AgentMember;
-use crate::cli::client::ApiRequest;
-use crate::cli::color::Palette;
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
-use crate::cli::table::{render_with_state_column, row};
+use crate::api::agent::AgentMember;
+use crate::client::ApiRequest;
+use crate::color::Palette;
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
+use crate::table::{render_with_state_column, row};
 
 /// Flags of `lictor members`.
 #[derive(Args)]

@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor monitor`.
 #[derive(Args)]

@@ -13,12 +13,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::PrettyFormatter;
 
-use crate::cli::color::Palette;
-use crate::cli::error::CliError;
-use crate::cli::terminal::escape_json_strings;
+use crate::color::Palette;
+use crate::error::CliError;
+use crate::terminal::escape_json_strings;
 
 /// The stdout and stderr of a command.
-pub(super) struct Output {
+pub struct Output {
     stdout: OutputStream,
     stderr: OutputStream,
 }
@@ -72,7 +72,10 @@ impl Output {
     }
 
     /// Prints lines of untrusted text. On a terminal, newlines within a line are escaped.
-    pub(super) fn print_lines(&mut self, lines: &[impl AsRef<[u8]>]) -> Result<(), CliError> {
+    ///
+    /// # Errors
+    /// Returns an error if writing fails.
+    pub fn print_lines(&mut self, lines: &[impl AsRef<[u8]>]) -> Result<(), CliError> {
         let is_terminal = self.stdout.is_terminal;
         let sanitized = lines.iter().map(|line| match line.as_ref() {
             line if is_terminal => Cow::Owned(escape_for_terminal(line, &[]).into_bytes()),
@@ -112,7 +115,10 @@ impl Output {
     }
 
     /// Prompts the user, and returns whether the answer is `y` or `yes`.
-    pub(super) fn prompt_for_confirmation(&mut self, question: &str) -> Result<bool, CliError> {
+    ///
+    /// # Errors
+    /// Returns an error if writing or reading fails.
+    pub fn prompt_for_confirmation(&mut self, question: &str) -> Result<bool, CliError> {
         self.print_line(question)?;
         let mut answer = String::new();
         std::io::stdin().read_line(&mut answer).map_err(CliError::File)?;
@@ -165,7 +171,7 @@ impl Output {
     ///
     /// On a terminal, continuation lines are indented, so that untrusted text cannot look like a
     /// separate message.
-    pub(super) fn print_diagnostic(&mut self, text: &str) {
+    pub fn print_diagnostic(&mut self, text: &str) {
         if !self.stderr.is_terminal {
             return self.print_stderr(text);
         }

@@ -6,10 +6,10 @@ use lictor_config::{ConfigChange, ConfigOutline};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor reload`.
 #[derive(Args)]

@@ -7,11 +7,11 @@ use std::time::Duration;
 use clap::Args;
 use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 
-use crate::cli::api::agent::{AgentConfig, AgentSelf};
-use crate::cli::api::coordinate::{CoordinateDatacenterMap, CoordinateEntry, NetworkCoordinate};
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::api::agent::{AgentConfig, AgentSelf};
+use crate::api::coordinate::{CoordinateDatacenterMap, CoordinateEntry, NetworkCoordinate};
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor rtt`.
 #[derive(Args)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use lictor_base::model::session::SessionBehavior;
 use serde_json::json;
 
-use crate::cli::api::IdResponse;
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::error::CliError;
+use crate::api::IdResponse;
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::error::CliError;
 
 /// A session owned by this command.
 pub(super) struct CliSession<'a> {

@@ -7,7 +7,7 @@ use lictor_base::platform::process::is_sighup_ignored;
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// Receives the signals that can be forwarded to a child program. Signals for program faults, such
 /// as SIGSEGV, are excluded, and SIGKILL and SIGSTOP cannot be caught.

@@ -11,11 +11,11 @@ use lictor_config::{
 };
 use lictor_dns::responder::primary::ZoneImport;
 
-use crate::cli::client::{AgentClient, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::{reload, tls};
-use crate::server::takeover::describe_pending_import;
+use crate::ServerCommands;
+use crate::client::{AgentClient, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::{reload, tls};
 
 /// Flags of `lictor validate`.
 #[derive(Args)]
@@ -46,7 +46,11 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+pub(super) fn run(
+    flags: &Flags,
+    server: &dyn ServerCommands,
+    output: &mut Output,
+) -> Result<(), CliError> {
     let paths = flags.config_file.iter().chain(&flags.config_dir).chain(&flags.paths);
     let sources = ConfigSources {
         paths: paths.cloned().collect(),
@@ -76,7 +80,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                 let certificates = tls::certificate_expiry_warnings(&loaded.config)
                     .map_err(tls::tls_to_cli_error)?;
                 diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
-                diagnostics.extend(describe_pending_import(&loaded.config));
+                diagnostics.extend(server.describe_pending_import(&loaded.config));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;

@@ -3,9 +3,9 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 /// Flags of `lictor version`.
 #[derive(Args, Default)]

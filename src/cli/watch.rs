@@ -12,13 +12,13 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 
-use crate::cli::arguments::parse_go_bool;
-use crate::cli::child::{self, ChildProcess, ShellFlags};
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint};
-use crate::cli::error::{self, CliError};
-use crate::cli::kv::key_url_path;
-use crate::cli::output::Output;
-use crate::cli::signals::SignalListener;
+use crate::arguments::parse_go_bool;
+use crate::child::{self, ChildProcess, ShellFlags};
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint};
+use crate::error::{self, CliError};
+use crate::kv::key_url_path;
+use crate::output::Output;
+use crate::signals::SignalListener;
 
 /// Flags of `lictor watch`.
 #[derive(Args)]

@@ -32,22 +32,22 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
-use crate::server::clock;
-use crate::server::cluster::ClusterRole;
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::cluster::unavailability::Unavailability;
-use crate::server::diagnostics::ClusterDiagnostics;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::enrolment::DuplicateGuard;
-use crate::server::settings::ServerIdentity;
-use crate::server::telemetry::gauges::collect_metrics;
-use crate::server::telemetry::metrics::MetricsRecorder;
-use crate::server::telemetry::monitor::LogMonitors;
-use crate::server::telemetry::statistics::{AgentStats, StatsCollector};
+use crate::clock;
+use crate::cluster::ClusterRole;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::unavailability::Unavailability;
+use crate::diagnostics::ClusterDiagnostics;
+use crate::dns::responder::DnsResponder;
+use crate::enrolment::DuplicateGuard;
+use crate::settings::ServerIdentity;
+use crate::telemetry::gauges::collect_metrics;
+use crate::telemetry::metrics::MetricsRecorder;
+use crate::telemetry::monitor::LogMonitors;
+use crate::telemetry::statistics::{AgentStats, StatsCollector};
 
 /// A request to the agent's main loop, such as a reload or a shutdown.
-pub(in crate::server) enum MainLoopRequest {
+pub(crate) enum MainLoopRequest {
     /// Reloads the configuration and replies with the result.
     Reload(ReloadReport, oneshot::Sender<Result<Vec<ConfigChange>, String>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
@@ -59,39 +59,39 @@ pub(in crate::server) enum MainLoopRequest {
 }
 
 /// The HTTP API's handle to the running agent.
-pub(in crate::server) struct RunningAgentHandle {
-    pub(in crate::server) requests: mpsc::Sender<MainLoopRequest>,
-    pub(in crate::server) identity: ServerIdentity,
-    pub(in crate::server) datacenter: Datacenter,
-    pub(in crate::server) domain: String,
-    pub(in crate::server) members: PoolHandle,
-    pub(in crate::server) role: ClusterRole,
-    pub(in crate::server) duplicate_guard: Arc<DuplicateGuard>,
+pub(crate) struct RunningAgentHandle {
+    pub(crate) requests: mpsc::Sender<MainLoopRequest>,
+    pub(crate) identity: ServerIdentity,
+    pub(crate) datacenter: Datacenter,
+    pub(crate) domain: String,
+    pub(crate) members: PoolHandle,
+    pub(crate) role: ClusterRole,
+    pub(crate) duplicate_guard: Arc<DuplicateGuard>,
     /// The WAN pool, which contains the servers of all datacenters. `None` on a client agent.
-    pub(in crate::server) wan_members: Option<PoolHandle>,
+    pub(crate) wan_members: Option<PoolHandle>,
     /// Whether gossip is encrypted, in both the LAN and the WAN pool.
-    pub(in crate::server) is_encrypted: bool,
+    pub(crate) is_encrypted: bool,
     /// Routes requests to other datacenters. `None` on a client agent.
-    pub(in crate::server) datacenters: Option<DatacenterRouter>,
+    pub(crate) datacenters: Option<DatacenterRouter>,
     /// The current configuration as JSON.
-    pub(in crate::server) config: Arc<ArcSwap<Value>>,
-    pub(in crate::server) metrics: MetricsRecorder,
-    pub(in crate::server) reader: ViewReader,
-    pub(in crate::server) proposer: Arc<dyn Proposer>,
-    pub(in crate::server) agent: Agent,
-    pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
-    pub(in crate::server) tokens: Arc<dyn TokenResolver>,
+    pub(crate) config: Arc<ArcSwap<Value>>,
+    pub(crate) metrics: MetricsRecorder,
+    pub(crate) reader: ViewReader,
+    pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) agent: Agent,
+    pub(crate) diagnostics: Arc<ClusterDiagnostics>,
+    pub(crate) tokens: Arc<dyn TokenResolver>,
     /// Clients that stream the log over HTTP.
-    pub(in crate::server) monitors: LogMonitors,
-    pub(in crate::server) responder: Arc<DnsResponder>,
+    pub(crate) monitors: LogMonitors,
+    pub(crate) responder: Arc<DnsResponder>,
     /// Counters of dropped log lines, one per log destination.
-    pub(in crate::server) log_lines_dropped: Vec<ErrorCounter>,
+    pub(crate) log_lines_dropped: Vec<ErrorCounter>,
 }
 
 impl RunningAgentHandle {
     /// Builds the services that the HTTP API depends on. `relay` forwards HTTP requests to the
     /// servers, and is set only on a client agent. Cancelling `stop` ends blocking queries.
-    pub(in crate::server) fn build_api_services(
+    pub(crate) fn build_api_services(
         self: Arc<Self>,
         rules: &Arc<ArcSwap<HttpRules>>,
         relay: Option<Arc<dyn Relay>>,

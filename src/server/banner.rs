@@ -9,25 +9,25 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::UiSettings;
 
-use crate::server::notify;
+use crate::notify;
 
-pub(in crate::server) struct Banner<'a> {
-    pub(in crate::server) node: &'a NodeName,
-    pub(in crate::server) node_id: &'a str,
-    pub(in crate::server) datacenter: &'a Datacenter,
-    pub(in crate::server) is_server: bool,
+pub(crate) struct Banner<'a> {
+    pub(crate) node: &'a NodeName,
+    pub(crate) node_id: &'a str,
+    pub(crate) datacenter: &'a Datacenter,
+    pub(crate) is_server: bool,
     /// Whether the server may bootstrap a cluster on its own.
-    pub(in crate::server) is_bootstrap: bool,
-    pub(in crate::server) advertised: IpAddr,
+    pub(crate) is_bootstrap: bool,
+    pub(crate) advertised: IpAddr,
     /// The listen addresses of the HTTP API.
-    pub(in crate::server) http: &'a [String],
-    pub(in crate::server) dns: &'a [SocketAddr],
+    pub(crate) http: &'a [String],
+    pub(crate) dns: &'a [SocketAddr],
     /// The listen addresses for RPC and gossip.
-    pub(in crate::server) cluster: &'a [SocketAddr],
+    pub(crate) cluster: &'a [SocketAddr],
 }
 
 /// Prints the startup banner in Consul's format.
-pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
+pub(crate) fn print_banner(banner: &Banner<'_>) {
     let mut text = String::from("==> Starting lictor agent...\n");
     let version = concat!("v", env!("CARGO_PKG_VERSION"));
     let server = format!("{} (Bootstrap: {})", banner.is_server, banner.is_bootstrap);
@@ -52,7 +52,7 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
 
 /// Reports that all listeners are up, with a line such as
 /// `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
-pub(in crate::server) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
+pub(crate) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
     log_listeners(http, dns);
     // Testcontainers' Consul module waits for exactly this text.
     print_and_flush_stdout("==> Consul agent running!\n");

@@ -23,40 +23,40 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::RpcEndpoint;
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::diagnostics::ClusterDiagnostics;
-use crate::server::dns::DnsCatalog;
-use crate::server::host::Host;
-use crate::server::relay::ServerRelay;
-use crate::server::settings::{self, AgentIdentity};
-use crate::server::start::spawn_with_restart_on_panic;
-use crate::server::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
-use crate::server::{ServerError, clock};
+use crate::cluster::RpcEndpoint;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::cluster::pool::PoolHandle;
+use crate::diagnostics::ClusterDiagnostics;
+use crate::dns::DnsCatalog;
+use crate::host::Host;
+use crate::relay::ServerRelay;
+use crate::settings::{self, AgentIdentity};
+use crate::start::spawn_with_restart_on_panic;
+use crate::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
+use crate::{ServerError, clock};
 
 /// The handles through which the agent's components use the catalog. Clones share the same state.
 #[derive(Clone)]
-pub(in crate::server) struct CatalogAccess {
-    pub(in crate::server) reader: ViewReader,
-    pub(in crate::server) proposer: Arc<dyn Proposer>,
-    pub(in crate::server) backend: CatalogBackend,
+pub(crate) struct CatalogAccess {
+    pub(crate) reader: ViewReader,
+    pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) backend: CatalogBackend,
     /// Routes requests to other datacenters. `None` on a client agent.
-    pub(in crate::server) datacenters: Option<DatacenterRouter>,
+    pub(crate) datacenters: Option<DatacenterRouter>,
     /// Cache of the primary datacenter's ACL tokens. `None` in the primary datacenter itself.
-    pub(in crate::server) primary_cache: Option<CatalogCache>,
+    pub(crate) primary_cache: Option<CatalogCache>,
     /// The ACL tokens that the agent uses for its own requests.
-    pub(in crate::server) tokens: AgentTokenStore,
+    pub(crate) tokens: AgentTokenStore,
     /// Resolves the tokens of requests.
-    pub(in crate::server) resolver: Arc<dyn TokenResolver>,
-    pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
+    pub(crate) resolver: Arc<dyn TokenResolver>,
+    pub(crate) diagnostics: Arc<ClusterDiagnostics>,
     /// Opens connections to servers.
-    pub(in crate::server) dialer: TcpDialer,
+    pub(crate) dialer: TcpDialer,
 }
 
 /// The source of this agent's catalog data.
 #[derive(Clone)]
-pub(in crate::server) enum CatalogBackend {
+pub(crate) enum CatalogBackend {
     /// A server replicates the catalog through Raft.
     Raft(RaftNode),
     /// A client agent fetches individual services, nodes and tokens from the servers on demand, and
@@ -67,8 +67,8 @@ pub(in crate::server) enum CatalogBackend {
 /// A client agent's catalog cache, and the state that selects the server for each of its RPCs.
 #[derive(Clone)]
 pub(crate) struct RemoteCatalog {
-    pub(in crate::server) cache: CatalogCache,
-    pub(in crate::server) route: ServerRoute,
+    pub(crate) cache: CatalogCache,
+    pub(crate) route: ServerRoute,
     /// Selects the server for requests to the primary datacenter. It is one of this datacenter's
     /// servers, which forwards the request.
     primary_route: ServerRoute,
@@ -85,7 +85,7 @@ pub(crate) struct RemoteCatalog {
 impl CatalogAccess {
     /// Opens a server's Raft state or a client agent's persisted cache. Cancelling `stop` ends
     /// pending requests to other datacenters.
-    pub(in crate::server) async fn open(
+    pub(crate) async fn open(
         config: &Config,
         identity: &AgentIdentity,
         data_dir: Option<DataDir>,
@@ -198,7 +198,7 @@ impl CatalogAccess {
         }
     }
 
-    pub(in crate::server) fn dns_catalog(&self) -> DnsCatalog {
+    pub(crate) fn dns_catalog(&self) -> DnsCatalog {
         match &self.backend {
             CatalogBackend::Raft(_) => DnsCatalog::Local(
                 self.reader.clone(),
@@ -211,7 +211,7 @@ impl CatalogAccess {
 
     /// Returns the relay that sends HTTP requests to the servers if this agent cannot answer them,
     /// or `None` on a server.
-    pub(in crate::server) fn build_http_relay(
+    pub(crate) fn build_http_relay(
         &self,
         config: &Config,
         stop: &CancellationToken,
@@ -229,7 +229,7 @@ impl CatalogAccess {
 
 impl CatalogBackend {
     /// Returns the Raft node, or `None` on a client agent.
-    pub(in crate::server) fn raft(&self) -> Option<&RaftNode> {
+    pub(crate) fn raft(&self) -> Option<&RaftNode> {
         match self {
             Self::Raft(raft) => Some(raft),
             Self::Remote(_) => None,
@@ -238,7 +238,7 @@ impl CatalogBackend {
 
     /// Returns the value of the `cluster` gossip tag at startup, which identifies the cluster that
     /// this agent belongs to.
-    pub(in crate::server) fn cluster_tag(&self) -> ClusterTag {
+    pub(crate) fn cluster_tag(&self) -> ClusterTag {
         match self {
             Self::Raft(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
             Self::Remote(remote) => {
@@ -248,7 +248,7 @@ impl CatalogBackend {
     }
 
     /// Waits for a catalog failure that requires a restart, and returns its reason.
-    pub(in crate::server) async fn wait_for_fatal_raft_error(&self) -> String {
+    pub(crate) async fn wait_for_fatal_raft_error(&self) -> String {
         match self {
             Self::Raft(raft) => raft.wait_for_fatal_error().await,
             // Losing the servers is never fatal for a client agent, since they can come back.
@@ -257,7 +257,7 @@ impl CatalogBackend {
     }
 
     /// Shuts down Raft, which closes its files. Does nothing on a client agent.
-    pub(in crate::server) async fn shutdown(&self) {
+    pub(crate) async fn shutdown(&self) {
         if let Self::Raft(raft) = self
             && let Err(error) = raft.shutdown().await
         {
@@ -269,7 +269,7 @@ impl CatalogBackend {
 impl RemoteCatalog {
     /// Spawns the tasks that keep the cache and the server list up to date until `stop` is
     /// cancelled.
-    pub(in crate::server) fn spawn_tasks(
+    pub(crate) fn spawn_tasks(
         &self,
         members: &PoolHandle,
         stop: &CancellationToken,
@@ -287,17 +287,14 @@ impl RemoteCatalog {
 
     /// Fails over to another server after the connection to `server` broke. Returns the
     /// disconnected peer, if known.
-    pub(in crate::server) fn fail_over_after_disconnect(
-        &self,
-        server: SocketAddr,
-    ) -> Option<RaftPeer> {
+    pub(crate) fn fail_over_after_disconnect(&self, server: SocketAddr) -> Option<RaftPeer> {
         self.route.fail_over(server);
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
     /// Returns a warning for the operator while this agent waits for the servers of the cluster
     /// that it belongs to, and ignores live servers that are not part of that cluster.
-    pub(in crate::server) fn notice(&self) -> Option<String> {
+    pub(crate) fn notice(&self) -> Option<String> {
         self.notice.load().as_deref().cloned()
     }
 

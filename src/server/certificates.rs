@@ -7,10 +7,10 @@ use lictor_base::tls::AgentTls;
 use tokio::time::{Instant, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::clock;
+use crate::clock;
 
 /// Checks the certificates periodically until `stop` is cancelled.
-pub(in crate::server) async fn monitor_certificate_expiry(tls: AgentTls, stop: CancellationToken) {
+pub(crate) async fn monitor_certificate_expiry(tls: AgentTls, stop: CancellationToken) {
     let mut ticks = interval(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
     let polling = async {
@@ -34,7 +34,7 @@ pub(in crate::server) async fn monitor_certificate_expiry(tls: AgentTls, stop: C
 }
 
 /// Logs a warning for each certificate that has expired or expires soon.
-pub(in crate::server) fn warn_about_expiring_certificates(tls: &AgentTls) {
+pub(crate) fn warn_about_expiring_certificates(tls: &AgentTls) {
     for warning in tls.expiry_warnings(clock::now()) {
         tracing::warn!("{warning}");
     }

@@ -13,7 +13,7 @@ use lictor_config::ConfigSources;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// Polls the configuration files, certificates and keys for changes.
-pub(in crate::server) struct ConfigWatcher {
+pub(crate) struct ConfigWatcher {
     sources: ConfigSources,
     /// The state of the files when the configuration was loaded.
     loaded: FileScan,
@@ -24,7 +24,7 @@ pub(in crate::server) struct ConfigWatcher {
 impl ConfigWatcher {
     /// Records the current state of the files, which later changes are detected against. Call this
     /// just after loading them.
-    pub(in crate::server) fn new(sources: ConfigSources, tls: &TlsConfig) -> Self {
+    pub(crate) fn new(sources: ConfigSources, tls: &TlsConfig) -> Self {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let loaded = FileScan::new(&sources, tls);
@@ -34,7 +34,7 @@ impl ConfigWatcher {
     /// Waits until the files differ from the loaded ones and are unchanged between two scans, since
     /// an editor may still be writing, or a key may follow its certificate. This method is cancel
     /// safe.
-    pub(in crate::server) async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         loop {
             self.ticks.tick().await;
             let (sources, previous) = (self.sources.clone(), self.last_scan.clone());

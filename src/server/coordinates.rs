@@ -18,25 +18,25 @@ use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::clock;
-use crate::server::cluster::pool::PoolHandle;
+use crate::clock;
+use crate::cluster::pool::PoolHandle;
 
 #[derive(Clone)]
-pub(in crate::server) struct CoordinateReporter {
-    pub(in crate::server) node: NodeName,
-    pub(in crate::server) members: PoolHandle,
-    pub(in crate::server) reader: ViewReader,
-    pub(in crate::server) proposer: Arc<dyn Proposer>,
+pub(crate) struct CoordinateReporter {
+    pub(crate) node: NodeName,
+    pub(crate) members: PoolHandle,
+    pub(crate) reader: ViewReader,
+    pub(crate) proposer: Arc<dyn Proposer>,
     /// Whether the local catalog view contains network coordinates. False on a client agent, which
     /// does not cache them.
-    pub(in crate::server) view_has_coordinates: bool,
+    pub(crate) view_has_coordinates: bool,
 }
 
 impl CoordinateReporter {
     /// Reports this node's coordinate immediately if the catalog has the node without one, and
     /// later whenever the coordinate has changed noticeably. Early measurements change the most, so
     /// the first updates are sent at short intervals.
-    pub(in crate::server) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         let mut rng =
             fastrand::Rng::with_seed(crc32fast::hash(self.node.folded().as_bytes()).into());
         let topics =

@@ -14,13 +14,11 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_config::Config;
 use serde_json::{Value, json};
 
-use crate::server::settings::{
-    AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes,
-};
+use crate::settings::{AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes};
 
 /// Returns the effective configuration for the API, including both configured and auto-detected
 /// values.
-pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
+pub(crate) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
     let mut all = serde_json::from_str(DEFAULTS).unwrap_or_default();
     for part in [
         config.debug_json(),

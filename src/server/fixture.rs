@@ -27,22 +27,22 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::RunningAgentHandle;
-use crate::server::banner::Banner;
-use crate::server::catalog_access::{CatalogBackend, RemoteCatalog};
-use crate::server::cluster::ClusterRole;
-use crate::server::cluster::sockets::{ClusterSockets, RpcListener};
-use crate::server::dns::DnsSockets;
-use crate::server::host::{Host, ProcessResources};
-use crate::server::http::HttpListener;
-use crate::server::open_files::OpenFileBudget;
-use crate::server::running::AgentSignals;
-use crate::server::sockets::ServerSockets;
-use crate::server::telemetry::log::LogHandle;
-use crate::server::telemetry::metrics::MetricsRecorder;
-use crate::server::{ServerError, load_config, run_agent};
+use crate::api_backend::RunningAgentHandle;
+use crate::banner::Banner;
+use crate::catalog_access::{CatalogBackend, RemoteCatalog};
+use crate::cluster::ClusterRole;
+use crate::cluster::sockets::{ClusterSockets, RpcListener};
+use crate::dns::DnsSockets;
+use crate::host::{Host, ProcessResources};
+use crate::http::HttpListener;
+use crate::open_files::OpenFileBudget;
+use crate::running::AgentSignals;
 use crate::sim::SimHost;
-pub(in crate::server) use crate::sim::SimListener;
+pub(crate) use crate::sim::SimListener;
+use crate::sockets::ServerSockets;
+use crate::telemetry::log::LogHandle;
+use crate::telemetry::metrics::MetricsRecorder;
+use crate::{ServerError, load_config, run_agent};
 
 pub(crate) struct FixtureOptions {
     pub(crate) sources: ConfigSources,
@@ -137,9 +137,7 @@ impl Host for SimulatedHost {
 }
 
 /// Accepts the HTTP connections of programs on the agent's host, which no network fault affects.
-pub(in crate::server) struct LoopbackListener(
-    tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>,
-);
+pub(crate) struct LoopbackListener(tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
 
 impl Accept for LoopbackListener {
     type Stream = DuplexStream;

@@ -14,19 +14,19 @@ use lictor_state::publish::ViewPublisher;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::RunningAgentHandle;
-use crate::server::banner::{self, Banner};
-use crate::server::catalog_access::CatalogBackend;
-use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::open_files::OpenFileBudget;
-use crate::server::sockets::{DualStackBinder, InheritedSockets, ServerSockets};
-use crate::server::start::spawn_with_restart_on_panic;
-use crate::server::telemetry::log::{self, LogHandle};
-use crate::server::telemetry::metrics::MetricsRecorder;
-use crate::server::{ServerError, memory};
+use crate::api_backend::RunningAgentHandle;
+use crate::banner::{self, Banner};
+use crate::catalog_access::CatalogBackend;
+use crate::cluster::sockets::ClusterSockets;
+use crate::open_files::OpenFileBudget;
+use crate::sockets::{DualStackBinder, InheritedSockets, ServerSockets};
+use crate::start::spawn_with_restart_on_panic;
+use crate::telemetry::log::{self, LogHandle};
+use crate::telemetry::metrics::MetricsRecorder;
+use crate::{ServerError, memory};
 
 /// The sockets, the disk and the process of an agent. Startup calls the methods in this order.
-pub(in crate::server) trait Host: Sync {
+pub(crate) trait Host: Sync {
     fn network(&self) -> Network;
 
     /// Binds only the RPC and gossip ports. The caller closes them before `bind_sockets`.
@@ -62,21 +62,21 @@ pub(in crate::server) trait Host: Sync {
 }
 
 /// The resources that exist once per process.
-pub(in crate::server) struct ProcessResources {
-    pub(in crate::server) log: LogHandle,
-    pub(in crate::server) metrics: MetricsRecorder,
-    pub(in crate::server) files: OpenFileBudget,
+pub(crate) struct ProcessResources {
+    pub(crate) log: LogHandle,
+    pub(crate) metrics: MetricsRecorder,
+    pub(crate) files: OpenFileBudget,
 }
 
 /// The machine and the process that this program runs in.
 #[derive(Default)]
-pub(in crate::server) struct SystemHost {
+pub(crate) struct SystemHost {
     inherited: Mutex<InheritedSockets>,
 }
 
 impl SystemHost {
     /// Takes over the sockets that the service manager has passed to this process.
-    pub(in crate::server) fn from_env() -> Self {
+    pub(crate) fn from_env() -> Self {
         Self { inherited: Mutex::new(InheritedSockets::from_env()) }
     }
 }

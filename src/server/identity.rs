@@ -10,12 +10,10 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::text;
 use uuid::Uuid;
 
-use crate::server::ServerError;
+use crate::ServerError;
 
 /// Returns the configured node name, falling back to the hostname.
-pub(in crate::server) fn resolve_node_name(
-    configured: Option<&NodeName>,
-) -> Result<NodeName, ServerError> {
+pub(crate) fn resolve_node_name(configured: Option<&NodeName>) -> Result<NodeName, ServerError> {
     if let Some(name) = configured {
         return Ok(name.clone());
     }
@@ -26,15 +24,15 @@ pub(in crate::server) fn resolve_node_name(
 }
 
 /// A node's UUID.
-pub(in crate::server) struct NodeId {
-    pub(in crate::server) text: String,
+pub(crate) struct NodeId {
+    pub(crate) text: String,
     /// Whether the UUID was just generated, so that no other agent knows it yet.
-    pub(in crate::server) is_new: bool,
+    pub(crate) is_new: bool,
 }
 
 /// Returns the configured UUID, or else the persisted one, or else a new one. The result is
 /// persisted in `data_dir`.
-pub(in crate::server) fn load_or_create_node_id(
+pub(crate) fn load_or_create_node_id(
     configured: Option<&str>,
     data_dir: Option<&Path>,
 ) -> Result<NodeId, ServerError> {
@@ -59,7 +57,7 @@ pub(in crate::server) fn load_or_create_node_id(
 
 /// Persists the node's UUID. The write is atomic, because a partial UUID would change the node's
 /// identity.
-pub(in crate::server) fn persist_node_id(id: &str, data_dir: &Path) -> Result<(), ServerError> {
+pub(crate) fn persist_node_id(id: &str, data_dir: &Path) -> Result<(), ServerError> {
     durable::write_atomically(&data_dir.join("node-id"), id.as_bytes()).map_err(ServerError::File)
 }
 
@@ -69,7 +67,7 @@ fn generate_id() -> String {
 
 /// Returns the configured address, or else the bind address, or else the host's only private IPv4
 /// address.
-pub(in crate::server) fn resolve_advertise_addr(
+pub(crate) fn resolve_advertise_addr(
     configured: Option<IpAddr>,
     bound: IpAddr,
 ) -> Result<IpAddr, ServerError> {

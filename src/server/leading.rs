@@ -23,21 +23,21 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::server::clock;
-use crate::server::cluster::pool::PoolHandle;
+use crate::clock;
+use crate::cluster::pool::PoolHandle;
 
 /// The task that performs a server's leader duties.
-pub(in crate::server) struct LeaderLoop {
-    pub(in crate::server) reader: ViewReader,
-    pub(in crate::server) proposer: Arc<dyn Proposer>,
-    pub(in crate::server) members: PoolHandle,
+pub(crate) struct LeaderLoop {
+    pub(crate) reader: ViewReader,
+    pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) members: PoolHandle,
     /// Initial autopilot settings for a new cluster.
-    pub(in crate::server) autopilot: AutopilotConfig,
-    pub(in crate::server) datacenter: Datacenter,
+    pub(crate) autopilot: AutopilotConfig,
+    pub(crate) datacenter: Datacenter,
     /// Secret of the initial management token, which the leader creates.
-    pub(in crate::server) initial_management: Option<TokenSecret>,
+    pub(crate) initial_management: Option<TokenSecret>,
     /// Session renewals received by this server.
-    pub(in crate::server) renewals: SessionRenewals,
+    pub(crate) renewals: SessionRenewals,
 }
 
 /// Session TTL timers for the current leadership term.
@@ -51,7 +51,7 @@ struct LeaderTimers {
 
 impl LeaderLoop {
     /// Performs the leader duties whenever this server is the leader, until `stop` is cancelled.
-    pub(in crate::server) async fn run(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
         let mut changed = self.register_member_node_waiter();
         let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);

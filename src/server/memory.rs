@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Periodically frees a large block, which makes the allocator release unused memory, until `stop`
 /// is cancelled.
-pub(in crate::server) async fn release_memory_periodically(stop: CancellationToken) {
+pub(crate) async fn release_memory_periodically(stop: CancellationToken) {
     let mut clock = tokio::time::interval(INTERVAL);
     let polling = async {
         loop {

@@ -11,12 +11,12 @@ use lictor_base::platform::net::send_unix_datagram;
 use sd_notify::NotifyState;
 
 /// Notifies systemd that all listeners are up.
-pub(in crate::server) fn send_ready() {
+pub(crate) fn send_ready() {
     send(&[NotifyState::Ready, NotifyState::Status("ready")]);
 }
 
 /// Notifies systemd that a reload has started. The caller must follow up with [`send_reloaded`].
-pub(in crate::server) fn send_reloading() {
+pub(crate) fn send_reloading() {
     // Include the current time. systemd requires it to be later than its reload signal, to be sure
     // that this notification is not about an earlier reload.
     match NotifyState::monotonic_usec_now() {
@@ -27,7 +27,7 @@ pub(in crate::server) fn send_reloading() {
 
 /// Notifies systemd of a reload's result. After a rejected reload the agent is ready too, with its
 /// old configuration.
-pub(in crate::server) fn send_reloaded<T>(result: &Result<T, String>) {
+pub(crate) fn send_reloaded<T>(result: &Result<T, String>) {
     let status = match result {
         Ok(_) => "ready".to_owned(),
         Err(error) => {
@@ -40,11 +40,11 @@ pub(in crate::server) fn send_reloaded<T>(result: &Result<T, String>) {
 }
 
 /// Notifies systemd that shutdown has begun.
-pub(in crate::server) fn send_stopping() {
+pub(crate) fn send_stopping() {
     send(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-pub(in crate::server) fn send(states: &[NotifyState<'_>]) {
+pub(crate) fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = send_with_descriptors(states, &[]) {
         warn_send_failed(&error);
     }
@@ -52,7 +52,7 @@ pub(in crate::server) fn send(states: &[NotifyState<'_>]) {
 
 /// Sends a notification with file descriptors. The `sd_notify` crate only formats the message,
 /// because its own functions cannot reach a socket in the abstract namespace.
-pub(in crate::server) fn send_with_descriptors(
+pub(crate) fn send_with_descriptors(
     states: &[NotifyState<'_>],
     descriptors: &[BorrowedFd<'_>],
 ) -> io::Result<()> {

@@ -16,20 +16,20 @@ use lictor_base::platform::files::raise_open_file_limit;
 
 /// Concurrency limits for each component, derived from the open file limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OpenFileBudget {
-    pub(crate) http_connections: usize,
+pub struct OpenFileBudget {
+    pub http_connections: usize,
     /// DNS-over-TCP connections.
-    pub(crate) dns_connections: usize,
+    pub dns_connections: usize,
     /// Inbound connections to the RPC port.
-    pub(crate) rpc_connections: usize,
+    pub rpc_connections: usize,
     /// In-flight queries to recursors.
-    pub(crate) forwarded_queries: usize,
-    pub(crate) checks: CheckConcurrency,
+    pub forwarded_queries: usize,
+    pub checks: CheckConcurrency,
 }
 
 impl OpenFileBudget {
     /// Raises the soft open file limit and divides it among the components.
-    pub(in crate::server) fn raise_and_divide_open_file_limit() -> Self {
+    pub(crate) fn raise_and_divide_open_file_limit() -> Self {
         let limit = raise_open_file_limit().unwrap_or(OPEN_FILES_MIN);
         if limit < OPEN_FILES_MIN {
             tracing::warn!(
@@ -41,7 +41,8 @@ impl OpenFileBudget {
         Self::from_limit(limit)
     }
 
-    pub(crate) fn from_limit(limit: u64) -> Self {
+    #[must_use]
+    pub fn from_limit(limit: u64) -> Self {
         let limit = usize::try_from(limit.max(OPEN_FILES_MIN)).unwrap_or(usize::MAX);
         let process_files = PROCESS_FILES + (limit / 16).min(PROCESS_EXTRA_FILES_MAX);
         let rest = limit - DATABASE_FILES - process_files;

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 
-use crate::server::ServerError;
+use crate::ServerError;
 
 /// A file that contains this process's ID and is removed on drop.
-pub(in crate::server) struct PidFile {
+pub(crate) struct PidFile {
     path: PathBuf,
 }
 
 impl PidFile {
     /// Writes the PID file, overwriting any existing one.
-    pub(in crate::server) fn write(path: &Path) -> Result<Self, ServerError> {
+    pub(crate) fn write(path: &Path) -> Result<Self, ServerError> {
         match fs::write(path, format!("{}\n", std::process::id())) {
             // The agent can still answer queries on a full disk.
             Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {

@@ -14,9 +14,9 @@ use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::reply::Topic;
 
-use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::cluster::unavailability::Unavailability;
+use crate::catalog_access::{CatalogAccess, CatalogBackend};
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::unavailability::Unavailability;
 
 /// Waits until the agent is in sync with the catalog, and the catalog has the node's `serfHealth`
 /// check, its coordinate and the initial management token. The first query after `ready` can then
@@ -24,7 +24,7 @@ use crate::server::cluster::unavailability::Unavailability;
 ///
 /// Gives up after `READY_TIMEOUT`, because an agent can still answer from local state without a
 /// leader.
-pub(in crate::server) async fn wait_until_ready(
+pub(crate) async fn wait_until_ready(
     config: &Config,
     agent: &Agent,
     catalog: &CatalogAccess,

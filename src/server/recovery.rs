@@ -24,22 +24,25 @@ use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::cluster::{NullTransport, Proposer as _};
 use lictor_state::publish::view_channel;
 
-use crate::server::enrolment::{RecoveredIdentity, write_keyrings};
-use crate::server::{ServerError, clock, identity};
+use crate::enrolment::{RecoveredIdentity, write_keyrings};
+use crate::{ServerError, clock, identity};
 
 /// The identity of a recovered server in a cluster with join tokens.
-pub(crate) struct RecoveredMachine {
-    pub(crate) node: NodeName,
+pub struct RecoveredMachine {
+    pub node: NodeName,
     /// The other servers, which remain machines until the operator replaces them.
-    pub(crate) lost_servers: Vec<NodeName>,
+    pub lost_servers: Vec<NodeName>,
     /// Whether the data directory has the file `management.token`.
-    pub(crate) has_management_token: bool,
+    pub has_management_token: bool,
 }
 
 /// Creates the data directory `path` from `archive`. In a cluster with join tokens, the server takes
 /// the place of the machine `node`. An interruption leaves a directory that no agent can start on,
 /// or one without any of the snapshot's data.
-pub(crate) fn recover_from_snapshot(
+///
+/// # Errors
+/// Fails if `path` is in use, or the snapshot lacks what its machines need.
+pub fn recover_from_snapshot(
     Archive { meta, mut catalog, .. }: Archive,
     node: Option<&NodeName>,
     path: &Path,
@@ -70,7 +73,7 @@ pub(crate) fn recover_from_snapshot(
 }
 
 /// Returns the ID of the cluster whose backup this data directory was created from.
-pub(in crate::server) fn read_recovered_cluster_id(data_dir: &Path) -> Option<u64> {
+pub(crate) fn read_recovered_cluster_id(data_dir: &Path) -> Option<u64> {
     fs::read_to_string(data_dir.join(RECOVERED_FILE)).ok()?.trim().parse().ok()
 }
 

@@ -24,41 +24,38 @@ use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::command::NodeAttributes;
 
-use crate::server::clock;
-use crate::server::cluster::RpcEndpoint;
-use crate::server::cluster::sockets::ClusterSockets;
+use crate::clock;
+use crate::cluster::RpcEndpoint;
+use crate::cluster::sockets::ClusterSockets;
 
 /// The name, ID and addresses of this agent.
-pub(in crate::server) struct AgentIdentity {
-    pub(in crate::server) node: NodeName,
+pub(crate) struct AgentIdentity {
+    pub(crate) node: NodeName,
     /// The node's UUID.
-    pub(in crate::server) id: String,
+    pub(crate) id: String,
     /// Whether the UUID was generated during this startup.
-    pub(in crate::server) is_id_new: bool,
-    pub(in crate::server) advertised: IpAddr,
+    pub(crate) is_id_new: bool,
+    pub(crate) advertised: IpAddr,
     /// The addresses that the DNS server listens on.
-    pub(in crate::server) dns: Vec<SocketAddr>,
+    pub(crate) dns: Vec<SocketAddr>,
 }
 
 /// The identity that the API reports for this agent.
-pub(in crate::server) struct ServerIdentity {
-    pub(in crate::server) node: NodeName,
+pub(crate) struct ServerIdentity {
+    pub(crate) node: NodeName,
     /// The node's UUID.
-    pub(in crate::server) id: String,
+    pub(crate) id: String,
     /// Whether the server is configured to bootstrap a cluster. `false` in dev mode, which
     /// bootstraps implicitly.
-    pub(in crate::server) is_bootstrap: bool,
+    pub(crate) is_bootstrap: bool,
 }
 
-pub(in crate::server) fn server_identity(
-    config: &Config,
-    identity: &AgentIdentity,
-) -> ServerIdentity {
+pub(crate) fn server_identity(config: &Config, identity: &AgentIdentity) -> ServerIdentity {
     let is_bootstrap = is_bootstrap_mode(config);
     ServerIdentity { node: identity.node.clone(), id: identity.id.clone(), is_bootstrap }
 }
 
-pub(in crate::server) fn build_raft_options(
+pub(crate) fn build_raft_options(
     config: &Config,
     identity: &AgentIdentity,
     data_dir: Option<DataDir>,
@@ -78,7 +75,7 @@ pub(in crate::server) fn build_raft_options(
     }
 }
 
-pub(in crate::server) fn build_agent_options(
+pub(crate) fn build_agent_options(
     config: &Config,
     identity: &AgentIdentity,
     checks_running: CheckConcurrency,
@@ -113,7 +110,7 @@ pub(in crate::server) fn build_agent_options(
 
 /// Returns the services and checks from the configuration files. Services without a token get the
 /// `file_services` token.
-pub(in crate::server) fn configured_services_and_checks(config: &Config) -> FileDefinitions {
+pub(crate) fn configured_services_and_checks(config: &Config) -> FileDefinitions {
     let (mut services, checks) = (config.services.clone(), config.checks.clone());
     if let Some(token) = &config.acl.tokens.file_services {
         for service in services.iter_mut().filter(|service| service.token.is_empty()) {
@@ -131,10 +128,7 @@ pub(in crate::server) fn configured_services_and_checks(config: &Config) -> File
 }
 
 /// Returns the node attributes that this agent registers in the catalog.
-pub(in crate::server) fn node_attributes(
-    config: &Config,
-    identity: &AgentIdentity,
-) -> NodeAttributes {
+pub(crate) fn node_attributes(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
     let networks =
         [("lan", identity.advertised), ("wan", advertised_wan_address(config, identity))];
@@ -159,21 +153,18 @@ pub(in crate::server) fn node_attributes(
 
 /// Returns whether the configuration explicitly lets this server bootstrap a cluster alone. Returns
 /// `false` in dev mode, even though a dev server also bootstraps alone.
-pub(in crate::server) fn is_bootstrap_mode(config: &Config) -> bool {
+pub(crate) fn is_bootstrap_mode(config: &Config) -> bool {
     !config.dev && (config.bootstrap || config.bootstrap_expect == 1)
 }
 
 /// Returns the address that is advertised to other datacenters.
-pub(in crate::server) fn advertised_wan_address(
-    config: &Config,
-    identity: &AgentIdentity,
-) -> IpAddr {
+pub(crate) fn advertised_wan_address(config: &Config, identity: &AgentIdentity) -> IpAddr {
     config.advertise_addr_wan.unwrap_or(identity.advertised)
 }
 
 /// Builds the entry that describes this agent in the LAN gossip pool, with the tags that Consul's
 /// tools read. Only a server has a `raft_id`.
-pub(in crate::server) fn build_lan_member(
+pub(crate) fn build_lan_member(
     config: &Config,
     identity: &AgentIdentity,
     sockets: &ClusterSockets,
@@ -215,7 +206,7 @@ pub(in crate::server) fn build_lan_member(
 
 /// Builds the entry that describes this server in the WAN gossip pool. Returns `None` for a client
 /// agent.
-pub(in crate::server) fn build_wan_member(
+pub(crate) fn build_wan_member(
     config: &Config,
     identity: &AgentIdentity,
     sockets: &ClusterSockets,
@@ -227,14 +218,11 @@ pub(in crate::server) fn build_wan_member(
 }
 
 /// Returns the names that server certificates must contain.
-pub(in crate::server) fn server_cert_names(config: &Config) -> ServerCertNames {
+pub(crate) fn server_cert_names(config: &Config) -> ServerCertNames {
     ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
 }
 
-pub(in crate::server) fn build_api_options(
-    config: &Config,
-    identity: &AgentIdentity,
-) -> ApiOptions {
+pub(crate) fn build_api_options(config: &Config, identity: &AgentIdentity) -> ApiOptions {
     let acl = &config.acl;
     let initial_management = acl.tokens.initial_management.as_ref().filter(|_| config.server);
     ApiOptions {
@@ -267,7 +255,7 @@ pub(in crate::server) fn build_api_options(
     }
 }
 
-pub(in crate::server) fn build_http_rules(config: &Config) -> HttpRules {
+pub(crate) fn build_http_rules(config: &Config) -> HttpRules {
     let headers = config.http.response_headers.iter().filter_map(|(name, value)| {
         // The configuration loader has already validated these headers.
         Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_str(value).ok()?))

@@ -20,34 +20,34 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::{MainLoopRequest, RunningAgentHandle};
-use crate::server::banner::Banner;
-use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::cluster::{ClusterContext, ClusterService, RpcEndpoint};
-use crate::server::coordinates::CoordinateReporter;
-use crate::server::dns::DnsServer;
-use crate::server::enrolment::{self, CertificateRenewer, DuplicateGuard};
-use crate::server::host::{Host, ProcessResources};
-use crate::server::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
-use crate::server::leading::LeaderLoop;
-use crate::server::open_files::OpenFileBudget;
-use crate::server::pid_file::PidFile;
-use crate::server::readiness::wait_until_ready;
-use crate::server::relay::RelayHandler;
-use crate::server::running::{RunningAgent, ShutdownTokens};
-use crate::server::settings::{self, AgentIdentity};
-use crate::server::sockets::ServerSockets;
-use crate::server::takeover::ConsulTakeover;
-use crate::server::telemetry::catalog_log::CatalogChangeLogger;
-use crate::server::telemetry::log::LogHandle;
-use crate::server::telemetry::metrics::MetricsRecorder;
-use crate::server::telemetry::{gauges, statsd};
-use crate::server::watches::WatchSet;
-use crate::server::{ServerError, certificates, debug_config, identity};
+use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
+use crate::banner::Banner;
+use crate::catalog_access::{CatalogAccess, CatalogBackend};
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::{ClusterContext, ClusterService, RpcEndpoint};
+use crate::coordinates::CoordinateReporter;
+use crate::dns::DnsServer;
+use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
+use crate::host::{Host, ProcessResources};
+use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
+use crate::leading::LeaderLoop;
+use crate::open_files::OpenFileBudget;
+use crate::pid_file::PidFile;
+use crate::readiness::wait_until_ready;
+use crate::relay::RelayHandler;
+use crate::running::{RunningAgent, ShutdownTokens};
+use crate::settings::{self, AgentIdentity};
+use crate::sockets::ServerSockets;
+use crate::takeover::ConsulTakeover;
+use crate::telemetry::catalog_log::CatalogChangeLogger;
+use crate::telemetry::log::LogHandle;
+use crate::telemetry::metrics::MetricsRecorder;
+use crate::telemetry::{gauges, statsd};
+use crate::watches::WatchSet;
+use crate::{ServerError, certificates, debug_config, identity};
 
 /// Starts an agent and reports that it is ready.
-pub(in crate::server) async fn start(
+pub(crate) async fn start(
     LoadedConfig { config, outline, warnings, .. }: LoadedConfig,
     sources: ConfigSources,
     host: &dyn Host,
@@ -287,7 +287,7 @@ fn spawn_catalog_tasks(
 }
 
 /// Spawns a task that is restarted from scratch if it panics.
-pub(in crate::server) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Send + 'static>(
+pub(crate) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Send + 'static>(
     name: &'static str,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,

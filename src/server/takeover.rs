@@ -11,10 +11,10 @@ use lictor_agent::{AgentOptions, FileDefinitions};
 use lictor_base::durable;
 use lictor_config::Config;
 
-use crate::server::ServerError;
+use crate::ServerError;
 
 /// A pending import from a Consul agent's data directory.
-pub(in crate::server) struct ConsulTakeover<'a> {
+pub(crate) struct ConsulTakeover<'a> {
     source: &'a Path,
     target: &'a Path,
 }
@@ -22,7 +22,7 @@ pub(in crate::server) struct ConsulTakeover<'a> {
 impl<'a> ConsulTakeover<'a> {
     /// Returns the import to perform, or `None` if `import_dir` is not set or this agent has run
     /// before.
-    pub(in crate::server) fn find_pending_import(config: &'a Config) -> Option<Self> {
+    pub(crate) fn find_pending_import(config: &'a Config) -> Option<Self> {
         let (source, target) =
             (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
         lictor_agent::is_first_start(target).then_some(Self { source, target })
@@ -30,7 +30,7 @@ impl<'a> ConsulTakeover<'a> {
 
     /// Copies the node ID, ACL tokens and gossip keyrings, which use the same file formats in
     /// lictor. Keeping the ID preserves the node's sessions.
-    pub(in crate::server) fn copy_id_tokens_and_keyrings(&self) -> Result<(), ServerError> {
+    pub(crate) fn copy_id_tokens_and_keyrings(&self) -> Result<(), ServerError> {
         let copy = || {
             let mut names = fs::read_dir(self.source)?.flatten().map(|entry| entry.file_name());
             if !names.any(|name| CONSUL_DIR_ENTRIES.iter().any(|known| name == *known)) {
@@ -53,7 +53,7 @@ impl<'a> ConsulTakeover<'a> {
     }
 
     /// Imports the Consul agent's services and checks, which is the last step of the import.
-    pub(in crate::server) async fn import_services_and_checks(
+    pub(crate) async fn import_services_and_checks(
         &self,
         options: &AgentOptions,
         files: &FileDefinitions,
@@ -75,7 +75,8 @@ impl<'a> ConsulTakeover<'a> {
 }
 
 /// Returns the warnings and notes of `lictor validate` about the data that `import_dir` will skip.
-pub(crate) fn describe_pending_import(config: &Config) -> Vec<String> {
+#[must_use]
+pub fn describe_pending_import(config: &Config) -> Vec<String> {
     let is_pending = config.data_dir.as_deref().is_none_or(lictor_agent::is_first_start);
     let Some(source) = config.settings.import_dir.as_deref().filter(|_| is_pending) else {
         return Vec::new();

@@ -21,9 +21,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::server::start::spawn_with_restart_on_panic;
+use crate::start::spawn_with_restart_on_panic;
 
-pub(in crate::server) struct WatchSet {
+pub(crate) struct WatchSet {
     runner: Arc<WatchRunner>,
     /// The running watches. Dropping a guard cancels its watch.
     running: Vec<(WatchDefinition, DropGuard)>,
@@ -36,10 +36,7 @@ struct WatchRunner {
 }
 
 impl WatchSet {
-    pub(in crate::server) fn start(
-        api: Arc<dyn HttpService>,
-        definitions: &[WatchDefinition],
-    ) -> Self {
+    pub(crate) fn start(api: Arc<dyn HttpService>, definitions: &[WatchDefinition]) -> Self {
         let runner = Arc::new(WatchRunner { api, handlers: WatchHandlerRunner::default() });
         let mut watches = Self { runner, running: Vec::new(), tasks: JoinSet::new() };
         watches.apply_watch_definitions(definitions);
@@ -48,7 +45,7 @@ impl WatchSet {
 
     /// Starts new watches and stops removed ones. Unchanged watches keep running, and their
     /// handlers are not triggered.
-    pub(in crate::server) fn apply_watch_definitions(&mut self, definitions: &[WatchDefinition]) {
+    pub(crate) fn apply_watch_definitions(&mut self, definitions: &[WatchDefinition]) {
         let mut before = std::mem::take(&mut self.running);
         for watch in definitions {
             let existing = before.extract_if(.., |(old, _)| old == watch).next();
@@ -59,7 +56,7 @@ impl WatchSet {
     }
 
     /// Stops all watches and kills any handler processes that are still running.
-    pub(in crate::server) async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
 

@@ -13,7 +13,7 @@ use fs_err as fs;
 const MULTI_MODULE_CRATES: &[&str] = &["base", "state", "dns", "cluster"];
 
 /// The crates that the import rules treat as a single module.
-const SINGLE_MODULE_CRATES: &[&str] = &["config", "agent", "api"];
+const SINGLE_MODULE_CRATES: &[&str] = &["config", "agent", "api", "server", "cli"];
 
 /// Each module and the other modules that it may import. These boundaries are finer than those
 /// between crates.
@@ -122,19 +122,9 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ),
     (
         "cli",
-        &[
-            "model",
-            "platform",
-            "signer",
-            "acl",
-            "catalog",
-            "responder",
-            "forward",
-            "tls",
-            "config",
-            "server",
-        ],
+        &["model", "platform", "signer", "acl", "catalog", "responder", "forward", "tls", "config"],
     ),
+    ("recover", &["model", "raft", "server", "cli"]),
 ];
 
 /// Pairs of a module and the only submodule that it may import from another module.
@@ -408,6 +398,9 @@ fn forbidden_imports(source: &Source) -> Vec<String> {
 
 /// Returns the module that the file at `path` belongs to, or `None` for a crate root.
 fn module_of(path: &str) -> Option<&str> {
+    if path.starts_with("src/server/sim/") {
+        return Some("sim");
+    }
     let mut parts = path.strip_prefix("src/")?.split('/');
     let first = parts.next()?;
     let module = if MULTI_MODULE_CRATES.contains(&first) { parts.next()? } else { first };
@@ -418,6 +411,7 @@ fn module_of(path: &str) -> Option<&str> {
 /// Rewrites the paths in `text` as if the workspace were one crate, so that every module is
 /// `crate::MODULE`.
 fn as_one_crate(module: &str, text: &str) -> String {
+    let module = if module == "sim" { "server" } else { module };
     let text = if SINGLE_MODULE_CRATES.contains(&module) {
         text.replace("crate::", &format!("crate::{module}::"))
     } else {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli::acl::format::string_field;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, HttpResponse};
-use crate::cli::output::Output;
+use crate::acl::format::string_field;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, HttpResponse};
+use crate::output::Output;
 
 /// Returns a warning if `secret` is unknown or belongs to another node. Returns `None` whenever
 /// that cannot be determined. The warning never contains `secret`.

@@ -3,18 +3,18 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::format::{format_auth_method, format_auth_methods};
-use crate::cli::acl::{
+use crate::acl::format::{format_auth_method, format_auth_methods};
+use crate::acl::{
     AclOutputFlags, initial_fields_for_update, read_file_stdin_or_literal, save_acl_object,
     set_field_if_some,
 };
-use crate::cli::client::{AgentClient, ApiRequest, decode_json, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::operator::validate_duration;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, decode_json, endpoint};
+use crate::error::CliError;
+use crate::operator::validate_duration;
+use crate::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum AuthMethodCommand {
+pub(crate) enum AuthMethodCommand {
     /// Creates an auth method
     #[command(
         after_help = "lictor acl auth-method create -name sso -type jwt -config @sso.json\nlictor acl auth-method create -name kube -type kubernetes -kubernetes-host https://10.0.0.1:6443 -kubernetes-ca-cert @ca.crt -kubernetes-service-account-jwt @token"
@@ -41,7 +41,7 @@ pub(in crate::cli) enum AuthMethodCommand {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct AuthMethodNameFlags {
+pub(crate) struct AuthMethodNameFlags {
     /// Name of the auth method
     #[arg(long)]
     name: Option<String>,
@@ -50,7 +50,7 @@ pub(in crate::cli) struct AuthMethodNameFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct AuthMethodFlags {
+pub(crate) struct AuthMethodFlags {
     /// Name of the auth method
     #[arg(long)]
     name: Option<String>,
@@ -193,7 +193,7 @@ fn require_name_flag(name: Option<&String>) -> Result<&String, CliError> {
 }
 
 /// Returns the value of a required flag, or an error if it is missing or empty.
-pub(in crate::cli) fn require_flag<'a>(
+pub(crate) fn require_flag<'a>(
     value: Option<&'a String>,
     flag: &str,
 ) -> Result<&'a String, CliError> {

@@ -3,18 +3,18 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::auth_method::require_flag;
-use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
-use crate::cli::acl::{
+use crate::acl::auth_method::require_flag;
+use crate::acl::format::{format_binding_rule, format_binding_rules};
+use crate::acl::{
     AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object,
     set_field_if_some,
 };
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::error::CliError;
+use crate::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum BindingRuleCommand {
+pub(crate) enum BindingRuleCommand {
     /// Creates a binding rule
     #[command(
         after_help = "lictor acl binding-rule create -method sso -bind-type role -bind-name 'team-${value.team}'\nlictor acl binding-rule create -method kube -bind-type service -bind-name '${serviceaccount.name}' -selector 'serviceaccount.namespace==prod'"
@@ -43,7 +43,7 @@ pub(in crate::cli) enum BindingRuleCommand {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct BindingRuleIdFlags {
+pub(crate) struct BindingRuleIdFlags {
     /// ID of the binding rule, or a unique prefix
     #[arg(long)]
     id: Option<String>,
@@ -52,7 +52,7 @@ pub(in crate::cli) struct BindingRuleIdFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct BindingRuleListFlags {
+pub(crate) struct BindingRuleListFlags {
     /// Lists only the rules of this auth method
     #[arg(long, value_name = "NAME")]
     method: Option<String>,
@@ -61,7 +61,7 @@ pub(in crate::cli) struct BindingRuleListFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct BindingRuleFlags {
+pub(crate) struct BindingRuleFlags {
     /// ID of the rule to update, or a unique prefix
     #[arg(long)]
     id: Option<String>,

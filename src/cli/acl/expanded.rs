@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use lictor_state::acl::PolicyTemplate;
 use serde_json::Value;
 
-use crate::cli::acl::format::{format_datacenters, format_token_header, string_field};
+use crate::acl::format::{format_datacenters, format_token_header, string_field};
 
 /// Formats a token with the rules of all its policies, identities and roles.
 pub(super) fn format_expanded_token(token: &Value) -> String {

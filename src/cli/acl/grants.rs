@@ -6,12 +6,12 @@ use clap::Args;
 use lictor_config::parse_templated_policies;
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::policy::list_policies_request;
-use crate::cli::acl::role::list_roles_request;
-use crate::cli::acl::{resolve_id_prefix, set_field_if_some, set_list_unless_empty};
-use crate::cli::client::AgentClient;
-use crate::cli::error::CliError;
-use crate::cli::file;
+use crate::acl::policy::list_policies_request;
+use crate::acl::role::list_roles_request;
+use crate::acl::{resolve_id_prefix, set_field_if_some, set_list_unless_empty};
+use crate::client::AgentClient;
+use crate::error::CliError;
+use crate::file;
 
 /// Flags that attach policies and identities to a role or token.
 #[derive(Args)]

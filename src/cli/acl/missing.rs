@@ -5,15 +5,15 @@
 
 use clap::Args;
 
-use crate::cli::acl::token::ANONYMOUS_ACCESSOR;
-use crate::cli::api::acl::{AclMissingRules, CountedRule, TokenMissingRules};
-use crate::cli::client::ApiRequest;
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
+use crate::acl::token::ANONYMOUS_ACCESSOR;
+use crate::api::acl::{AclMissingRules, CountedRule, TokenMissingRules};
+use crate::client::ApiRequest;
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
 
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Shows only the token with this accessor ID prefix, or `anonymous`
     #[arg(long)]
     id: Option<String>,

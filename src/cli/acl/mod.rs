@@ -29,14 +29,14 @@ use std::ffi::OsStr;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-pub(in crate::cli) use crate::cli::acl::auth_method::require_flag;
-use crate::cli::acl::format::format_token;
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::file;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
+pub(crate) use crate::acl::auth_method::require_flag;
+use crate::acl::format::format_token;
+use crate::arguments::too_many_args_error;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::CliError;
+use crate::file;
+use crate::listing::ListingFlags;
+use crate::output::Output;
 
 /// Subcommands of `lictor acl`.
 #[derive(Subcommand)]
@@ -154,7 +154,7 @@ impl IdOrNameFlags {
 
 /// Flags of the commands that show or delete a policy or role.
 #[derive(Args)]
-pub(in crate::cli) struct AclSelectFlags {
+pub(crate) struct AclSelectFlags {
     #[command(flatten)]
     object: IdOrNameFlags,
     #[command(flatten)]
@@ -163,7 +163,7 @@ pub(in crate::cli) struct AclSelectFlags {
 
 /// Output flags of the commands that print ACL objects.
 #[derive(Args)]
-pub(in crate::cli) struct AclOutputFlags {
+pub(crate) struct AclOutputFlags {
     /// Also shows hashes and Raft indexes
     #[arg(long)]
     meta: bool,
@@ -393,7 +393,7 @@ fn set_list_unless_empty(object: &mut Map<String, Value>, key: &str, new_value: 
 }
 
 /// Names and IDs of the policies that exist in every cluster.
-pub(in crate::cli) const BUILTIN_POLICIES: [(&str, &str); 2] = [
+pub(crate) const BUILTIN_POLICIES: [(&str, &str); 2] = [
     ("global-management", "00000000-0000-0000-0000-000000000001"),
     ("builtin/global-read-only", "00000000-0000-0000-0000-000000000002"),
 ];

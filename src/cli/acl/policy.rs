@@ -3,17 +3,17 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::format::{format_policies, format_policy, string_field};
-use crate::cli::acl::{
+use crate::acl::format::{format_policies, format_policy, string_field};
+use crate::acl::{
     AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, initial_fields_for_update,
     read_file_stdin_or_literal, save_acl_object, set_field_if_some,
 };
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest};
+use crate::error::CliError;
+use crate::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum PolicyCommand {
+pub(crate) enum PolicyCommand {
     /// Creates a policy
     #[command(
         after_help = "lictor acl policy create -name web -rules @web.hcl\nlictor acl policy create -name reader -rules 'key_prefix \"\" { policy = \"read\" }'"
@@ -40,7 +40,7 @@ pub(in crate::cli) enum PolicyCommand {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct PolicyFlags {
+pub(crate) struct PolicyFlags {
     #[command(flatten)]
     policy: IdOrNameFlags,
     /// Description of the policy

@@ -3,18 +3,18 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::format::{format_role, format_roles, string_field};
-use crate::cli::acl::grants::{GrantFlags, TemplateUpdateFlags, prepend_existing_list_entries};
-use crate::cli::acl::{
+use crate::acl::format::{format_role, format_roles, string_field};
+use crate::acl::grants::{GrantFlags, TemplateUpdateFlags, prepend_existing_list_entries};
+use crate::acl::{
     AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, initial_fields_for_update,
     save_acl_object, set_field_if_some,
 };
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::error::CliError;
+use crate::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum RoleCommand {
+pub(crate) enum RoleCommand {
     /// Creates a role
     #[command(
         after_help = "lictor acl role create -name web -policy-name web -policy-name reader\nlictor acl role create -name db -service-identity db"
@@ -41,7 +41,7 @@ pub(in crate::cli) enum RoleCommand {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct RoleFlags {
+pub(crate) struct RoleFlags {
     #[command(flatten)]
     role: IdOrNameFlags,
     /// Description of the role
@@ -75,7 +75,7 @@ impl RoleFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct RoleUpdateFlags {
+pub(crate) struct RoleUpdateFlags {
     #[command(flatten)]
     common: RoleFlags,
     #[command(flatten)]

@@ -5,15 +5,15 @@ use std::fmt::Write as _;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use crate::cli::acl::AclOutputFlags;
-use crate::cli::acl::format::{format_policy, string_field};
-use crate::cli::acl::grants::{TemplateSource, parse_template_variable};
-use crate::cli::client::{ApiRequest, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::acl::AclOutputFlags;
+use crate::acl::format::{format_policy, string_field};
+use crate::acl::grants::{TemplateSource, parse_template_variable};
+use crate::client::{ApiRequest, endpoint};
+use crate::error::CliError;
+use crate::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum TemplatedPolicyCommand {
+pub(crate) enum TemplatedPolicyCommand {
     /// Lists the policy templates
     #[command(
         after_help = "lictor acl templated-policy list\nlictor acl templated-policy list -format json"
@@ -32,7 +32,7 @@ pub(in crate::cli) enum TemplatedPolicyCommand {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TemplatePreviewFlags {
+pub(crate) struct TemplatePreviewFlags {
     /// Name of the template, such as `builtin/service`
     #[arg(long)]
     name: Option<String>,
@@ -47,7 +47,7 @@ pub(in crate::cli) struct TemplatePreviewFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TemplateReadFlags {
+pub(crate) struct TemplateReadFlags {
     /// Name of the template, such as `builtin/service`
     #[arg(long)]
     name: Option<String>,

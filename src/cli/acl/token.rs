@@ -3,22 +3,22 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::expanded::format_expanded_token;
-use crate::cli::acl::format::{format_token, format_tokens, string_field};
-use crate::cli::acl::grants::{
+use crate::acl::expanded::format_expanded_token;
+use crate::acl::format::{format_token, format_tokens, string_field};
+use crate::acl::grants::{
     GrantFlags, LinkKind, TemplateUpdateFlags, append_to_list, build_links, parse_node_identities,
     parse_service_identities, prepend_existing_list_entries,
 };
-use crate::cli::acl::{
+use crate::acl::{
     AclOutputFlags, delete_acl_object, resolve_id_prefix, save_acl_object, set_field_if_some,
     set_list_unless_empty,
 };
-use crate::cli::client::{AgentClient, ApiRequest, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, endpoint};
+use crate::error::CliError;
+use crate::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum TokenCommand {
+pub(crate) enum TokenCommand {
     /// Creates a token with the same permissions as an existing one
     #[command(
         after_help = "lictor acl token clone -id 52335370\nlictor acl token clone -id 52335370 -description \"for the new host\""
@@ -152,7 +152,7 @@ impl AppendFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TokenCreateFlags {
+pub(crate) struct TokenCreateFlags {
     /// Accessor ID; random by default
     #[arg(long, value_name = "UUID")]
     accessor: Option<String>,
@@ -172,7 +172,7 @@ pub(in crate::cli) struct TokenCreateFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TokenUpdateFlags {
+pub(crate) struct TokenUpdateFlags {
     #[command(flatten)]
     accessor: AccessorFlags,
     /// Adds to the token's policies instead of replacing them
@@ -198,7 +198,7 @@ pub(in crate::cli) struct TokenUpdateFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TokenCloneFlags {
+pub(crate) struct TokenCloneFlags {
     #[command(flatten)]
     accessor: AccessorFlags,
     /// Description of the new token
@@ -209,7 +209,7 @@ pub(in crate::cli) struct TokenCloneFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TokenDeleteFlags {
+pub(crate) struct TokenDeleteFlags {
     #[command(flatten)]
     accessor: AccessorFlags,
     #[command(flatten)]
@@ -217,7 +217,7 @@ pub(in crate::cli) struct TokenDeleteFlags {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct TokenReadFlags {
+pub(crate) struct TokenReadFlags {
     #[command(flatten)]
     accessor: AccessorFlags,
     /// Also shows the rules of the token's policies, identities and roles

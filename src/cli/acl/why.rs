@@ -2,15 +2,15 @@
 
 use clap::Args;
 
-use crate::cli::api::acl::AclExplanation;
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::api::acl::AclExplanation;
+use crate::arguments::too_many_args_error;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Permission and resource name, such as `service:write web` or `operator:read`
     #[arg(value_name = "KIND:ACCESS NAME")]
     words: Vec<String>,

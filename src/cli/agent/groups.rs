@@ -1,6 +1,6 @@
 //! Groups the flags of `lictor agent` under the headings of its help.
 
-use crate::cli::agent::flag::{AgentFlag, FLAGS};
+use crate::agent::flag::{AgentFlag, FLAGS};
 
 /// Returns each flag with its heading, in display order.
 pub(super) fn flags_with_headings() -> impl Iterator<Item = (&'static str, &'static AgentFlag)> {

@@ -7,16 +7,16 @@ use clap::builder::OsStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use lictor_config::{ConfigSources, FlagSetting};
 
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::error::CliError;
-use crate::cli::validate::parse_config_format;
-use crate::server;
+use crate::ServerCommands;
+use crate::arguments::too_many_args_error;
+use crate::error::CliError;
+use crate::validate::parse_config_format;
 
 mod flag;
 
 mod groups;
 
-use crate::cli::agent::flag::{FLAGS, FlagEffect, FlagValueKind};
+use crate::agent::flag::{FLAGS, FlagEffect, FlagValueKind};
 
 /// Flags of `lictor agent`.
 #[derive(Debug, Default)]
@@ -30,13 +30,13 @@ pub(super) struct Flags {
 }
 
 /// Runs the agent until it shuts down.
-pub(super) fn run(flags: Flags) -> Result<ExitCode, CliError> {
+pub(super) fn run(flags: Flags, server: &dyn ServerCommands) -> Result<ExitCode, CliError> {
     if !flags.extra_args.is_empty() {
         return Err(too_many_args_error("0", flags.extra_args.len()));
     }
     let mut sources = flags.sources;
     sources.format = flags.format.as_deref().map(parse_config_format).transpose()?;
-    server::run(&sources).map_err(CliError::Agent)
+    server.run_agent(&sources)
 }
 
 impl clap::Args for Flags {

@@ -6,10 +6,10 @@ use clap::{CommandFactory, FromArgMatches};
 use expect_test::{Expect, expect};
 use lictor_config::is_supported_key;
 
-use crate::cli::agent::Flags;
-use crate::cli::agent::flag::{FLAGS, FlagEffect};
-use crate::cli::arguments::{CommandLine, rewrite_for_clap};
-use crate::cli::{Cli, TopCommand, command_tree};
+use crate::agent::Flags;
+use crate::agent::flag::{FLAGS, FlagEffect};
+use crate::arguments::{CommandLine, rewrite_for_clap};
+use crate::{Cli, TopCommand, command_tree};
 
 #[test]
 fn flag_sets_its_config_key() {

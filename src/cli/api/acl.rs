@@ -4,32 +4,32 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AclMissingRules {
-    pub(in crate::cli) enabled: bool,
-    pub(in crate::cli) truncated: bool,
-    pub(in crate::cli) unanswered: Vec<String>,
-    pub(in crate::cli) tokens: Vec<TokenMissingRules>,
+pub(crate) struct AclMissingRules {
+    pub(crate) enabled: bool,
+    pub(crate) truncated: bool,
+    pub(crate) unanswered: Vec<String>,
+    pub(crate) tokens: Vec<TokenMissingRules>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct TokenMissingRules {
+pub(crate) struct TokenMissingRules {
     #[serde(rename = "AccessorID")]
-    pub(in crate::cli) accessor: String,
-    pub(in crate::cli) description: String,
-    pub(in crate::cli) rules: Vec<CountedRule>,
+    pub(crate) accessor: String,
+    pub(crate) description: String,
+    pub(crate) rules: Vec<CountedRule>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct CountedRule {
-    pub(in crate::cli) rule: String,
-    pub(in crate::cli) count: u64,
+pub(crate) struct CountedRule {
+    pub(crate) rule: String,
+    pub(crate) count: u64,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AclExplanation {
-    pub(in crate::cli) allow: bool,
-    pub(in crate::cli) reason: String,
+pub(crate) struct AclExplanation {
+    pub(crate) allow: bool,
+    pub(crate) reason: String,
 }

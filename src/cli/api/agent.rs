@@ -6,66 +6,66 @@ use lictor_base::model::history::HistoryLine;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
-use crate::cli::api::null_is_default;
+use crate::api::null_is_default;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::cli) struct AgentSelf {
+pub(crate) struct AgentSelf {
     #[serde(deserialize_with = "null_is_default")]
-    pub(in crate::cli) config: AgentConfig,
+    pub(crate) config: AgentConfig,
     #[serde(deserialize_with = "null_is_default")]
-    pub(in crate::cli) debug_config: DebugConfig,
+    pub(crate) debug_config: DebugConfig,
     /// The agent's runtime statistics, keyed by section and then by name, as `lictor info` prints
     /// them.
     #[serde(deserialize_with = "null_is_default")]
-    pub(in crate::cli) stats: BTreeMap<String, BTreeMap<String, String>>,
+    pub(crate) stats: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl AgentSelf {
-    pub(in crate::cli) fn has_notice(&self, key: &str) -> bool {
+    pub(crate) fn has_notice(&self, key: &str) -> bool {
         self.stats.get("notices").is_some_and(|notices| notices.contains_key(key))
     }
 
-    pub(in crate::cli) fn into_messages_for_operator(mut self) -> Vec<String> {
+    pub(crate) fn into_messages_for_operator(mut self) -> Vec<String> {
         self.stats.remove("notices").unwrap_or_default().into_values().collect()
     }
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::cli) struct AgentConfig {
-    pub(in crate::cli) datacenter: String,
-    pub(in crate::cli) node_name: String,
+pub(crate) struct AgentConfig {
+    pub(crate) datacenter: String,
+    pub(crate) node_name: String,
 }
 
 #[derive(Default, Deserialize)]
-pub(in crate::cli) struct DebugConfig {
+pub(crate) struct DebugConfig {
     /// Listen addresses, such as `udp://127.0.0.1:8600`.
     #[serde(rename = "DNSAddrs")]
-    pub(in crate::cli) dns_addrs: Option<Vec<String>>,
+    pub(crate) dns_addrs: Option<Vec<String>>,
     #[serde(rename = "DNSDomain")]
-    pub(in crate::cli) dns_domain: Option<String>,
+    pub(crate) dns_domain: Option<String>,
     #[serde(rename = "DNSARecordLimit")]
-    pub(in crate::cli) a_record_limit: Option<Number>,
+    pub(crate) a_record_limit: Option<Number>,
     #[serde(rename = "DNSOnlyPassing")]
-    pub(in crate::cli) only_passing: Option<bool>,
+    pub(crate) only_passing: Option<bool>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AgentMember {
-    pub(in crate::cli) name: String,
+pub(crate) struct AgentMember {
+    pub(crate) name: String,
     addr: String,
     port: u16,
     #[serde(default)]
-    pub(in crate::cli) tags: BTreeMap<String, String>,
+    pub(crate) tags: BTreeMap<String, String>,
     status: u8,
     #[serde(flatten)]
     rest: BTreeMap<String, Value>,
 }
 
 impl AgentMember {
-    pub(in crate::cli) fn status(&self) -> &'static str {
+    pub(crate) fn status(&self) -> &'static str {
         match self.status {
             1 => "alive",
             2 => "leaving",
@@ -76,7 +76,7 @@ impl AgentMember {
     }
 
     /// Returns the gossip address and port, with an IPv6 address in brackets.
-    pub(in crate::cli) fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         if self.addr.contains(':') {
             return format!("[{}]:{}", self.addr, self.port);
         }
@@ -84,15 +84,15 @@ impl AgentMember {
     }
 
     /// Returns the value of a tag, or `""` if the tag is missing.
-    pub(in crate::cli) fn tag(&self, name: &str) -> &str {
+    pub(crate) fn tag(&self, name: &str) -> &str {
         self.tags.get(name).map(String::as_str).unwrap_or_default()
     }
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AgentHistory {
-    pub(in crate::cli) known_since: Option<String>,
-    pub(in crate::cli) unanswered: Vec<String>,
-    pub(in crate::cli) summary: Vec<HistoryLine>,
+pub(crate) struct AgentHistory {
+    pub(crate) known_since: Option<String>,
+    pub(crate) unanswered: Vec<String>,
+    pub(crate) summary: Vec<HistoryLine>,
 }

@@ -8,80 +8,80 @@ use serde::{Deserialize, Serialize};
 /// An element of `/v1/catalog/nodes` or `/v1/catalog/service/NAME`.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct CatalogNode {
+pub(crate) struct CatalogNode {
     #[serde(rename = "ID")]
-    pub(in crate::cli) id: String,
+    pub(crate) id: String,
     #[serde(rename = "Node")]
-    pub(in crate::cli) name: String,
-    pub(in crate::cli) address: String,
-    pub(in crate::cli) datacenter: String,
-    pub(in crate::cli) tagged_addresses: Option<BTreeMap<String, String>>,
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(crate) datacenter: String,
+    pub(crate) tagged_addresses: Option<BTreeMap<String, String>>,
     #[serde(alias = "NodeMeta")]
-    pub(in crate::cli) meta: Option<BTreeMap<String, String>>,
+    pub(crate) meta: Option<BTreeMap<String, String>>,
 }
 
 /// The response of `/v1/catalog/node/NAME`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct NodeServices {
+pub(crate) struct NodeServices {
     /// Keyed by service ID.
-    pub(in crate::cli) services: Option<BTreeMap<String, AgentService>>,
+    pub(crate) services: Option<BTreeMap<String, AgentService>>,
 }
 
 /// An element of `/v1/internal/ui/nodes`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct NodeInfo {
-    pub(in crate::cli) node: String,
+pub(crate) struct NodeInfo {
+    pub(crate) node: String,
     #[serde(default)]
-    pub(in crate::cli) address: String,
-    pub(in crate::cli) services: Option<Vec<AgentService>>,
-    pub(in crate::cli) checks: Option<Vec<HealthCheck>>,
+    pub(crate) address: String,
+    pub(crate) services: Option<Vec<AgentService>>,
+    pub(crate) checks: Option<Vec<HealthCheck>>,
     /// The IDs of the services that DNS excludes. Consul and older servers omit the field.
     #[serde(rename = "NotInDNS")]
-    pub(in crate::cli) not_in_dns: Option<Vec<String>>,
+    pub(crate) not_in_dns: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AgentService {
+pub(crate) struct AgentService {
     #[serde(rename = "ID", default)]
-    pub(in crate::cli) id: String,
-    pub(in crate::cli) service: String,
-    pub(in crate::cli) tags: Option<Vec<String>>,
+    pub(crate) id: String,
+    pub(crate) service: String,
+    pub(crate) tags: Option<Vec<String>>,
     /// The service's address. Empty if the service uses its node's address.
     #[serde(default)]
-    pub(in crate::cli) address: String,
+    pub(crate) address: String,
     #[serde(default)]
-    pub(in crate::cli) port: u16,
-    pub(in crate::cli) meta: Option<BTreeMap<String, String>>,
+    pub(crate) port: u16,
+    pub(crate) meta: Option<BTreeMap<String, String>>,
 }
 
 /// A health check. `S` is the type of the `status` field; use `Option<String>` to decode checks
 /// whose status may be unknown or missing.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
-    pub(in crate::cli) node: String,
+pub(crate) struct HealthCheck<S = HealthSeverity> {
+    pub(crate) node: String,
     #[serde(rename = "CheckID", default)]
-    pub(in crate::cli) id: String,
+    pub(crate) id: String,
     #[serde(default)]
     name: String,
-    pub(in crate::cli) status: S,
+    pub(crate) status: S,
     /// The check's notes. For a maintenance check, they contain the reason for the maintenance.
     #[serde(default)]
-    pub(in crate::cli) notes: String,
+    pub(crate) notes: String,
     #[serde(default)]
-    pub(in crate::cli) output: String,
+    pub(crate) output: String,
     /// The ID of the checked service. Empty for a node-level check.
     #[serde(rename = "ServiceID", default)]
-    pub(in crate::cli) service_id: String,
+    pub(crate) service_id: String,
 }
 
 impl HealthCheck {
     /// Returns a one-line description of the check: the first non-blank line of its output, or of
     /// its notes during maintenance. Falls back to the check's name.
-    pub(in crate::cli) fn one_line_summary(&self) -> &str {
+    pub(crate) fn one_line_summary(&self) -> &str {
         let text =
             if self.status == HealthSeverity::Maintenance { &self.notes } else { &self.output };
         let line = text.lines().map(str::trim).find(|line| !line.is_empty());

@@ -5,28 +5,28 @@ use serde::Deserialize;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct CoordinateEntry {
-    pub(in crate::cli) node: String,
+pub(crate) struct CoordinateEntry {
+    pub(crate) node: String,
     #[serde(default)]
-    pub(in crate::cli) segment: String,
-    pub(in crate::cli) coord: NetworkCoordinate,
+    pub(crate) segment: String,
+    pub(crate) coord: NetworkCoordinate,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct NetworkCoordinate {
-    pub(in crate::cli) vec: [f64; COORDINATE_DIMENSIONS],
-    pub(in crate::cli) error: f64,
-    pub(in crate::cli) adjustment: f64,
-    pub(in crate::cli) height: f64,
+pub(crate) struct NetworkCoordinate {
+    pub(crate) vec: [f64; COORDINATE_DIMENSIONS],
+    pub(crate) error: f64,
+    pub(crate) adjustment: f64,
+    pub(crate) height: f64,
 }
 
 /// The coordinates of a datacenter's servers in one gossip pool.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct CoordinateDatacenterMap {
-    pub(in crate::cli) datacenter: String,
+pub(crate) struct CoordinateDatacenterMap {
+    pub(crate) datacenter: String,
     #[serde(rename = "AreaID")]
-    pub(in crate::cli) area_id: String,
-    pub(in crate::cli) coordinates: Option<Vec<CoordinateEntry>>,
+    pub(crate) area_id: String,
+    pub(crate) coordinates: Option<Vec<CoordinateEntry>>,
 }

@@ -8,51 +8,51 @@ use serde_json::Value;
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct RaftConfiguration {
-    pub(in crate::cli) servers: Vec<RaftServer>,
+pub(crate) struct RaftConfiguration {
+    pub(crate) servers: Vec<RaftServer>,
     index: u64,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct RaftServer {
+pub(crate) struct RaftServer {
     #[serde(rename = "ID")]
-    pub(in crate::cli) id: String,
-    pub(in crate::cli) node: String,
-    pub(in crate::cli) address: String,
-    pub(in crate::cli) leader: bool,
+    pub(crate) id: String,
+    pub(crate) node: String,
+    pub(crate) address: String,
+    pub(crate) leader: bool,
     #[serde(default)]
-    pub(in crate::cli) protocol_version: String,
-    pub(in crate::cli) voter: bool,
+    pub(crate) protocol_version: String,
+    pub(crate) voter: bool,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AutopilotState {
-    pub(in crate::cli) healthy: bool,
-    pub(in crate::cli) failure_tolerance: u64,
+pub(crate) struct AutopilotState {
+    pub(crate) healthy: bool,
+    pub(crate) failure_tolerance: u64,
     /// The number of servers that could fail without losing quorum, if all servers were healthy
     /// now.
-    pub(in crate::cli) optimistic_failure_tolerance: u64,
-    pub(in crate::cli) leader: String,
-    pub(in crate::cli) voters: Vec<String>,
+    pub(crate) optimistic_failure_tolerance: u64,
+    pub(crate) leader: String,
+    pub(crate) voters: Vec<String>,
     /// Keyed by server ID.
-    pub(in crate::cli) servers: BTreeMap<String, AutopilotServer>,
+    pub(crate) servers: BTreeMap<String, AutopilotServer>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct AutopilotServer {
-    pub(in crate::cli) name: String,
-    pub(in crate::cli) address: String,
-    pub(in crate::cli) version: String,
-    pub(in crate::cli) status: String,
-    pub(in crate::cli) node_type: String,
-    pub(in crate::cli) node_status: String,
-    pub(in crate::cli) healthy: bool,
-    pub(in crate::cli) last_contact: String,
-    pub(in crate::cli) last_term: u64,
-    pub(in crate::cli) last_index: u64,
+pub(crate) struct AutopilotServer {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(crate) version: String,
+    pub(crate) status: String,
+    pub(crate) node_type: String,
+    pub(crate) node_status: String,
+    pub(crate) healthy: bool,
+    pub(crate) last_contact: String,
+    pub(crate) last_term: u64,
+    pub(crate) last_index: u64,
     #[serde(flatten)]
     rest: BTreeMap<String, Value>,
 }
@@ -60,54 +60,54 @@ pub(in crate::cli) struct AutopilotServer {
 /// The response of `/v1/operator/autopilot/health`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct OperatorHealth {
-    pub(in crate::cli) servers: Vec<OperatorServerHealth>,
+pub(crate) struct OperatorHealth {
+    pub(crate) servers: Vec<OperatorServerHealth>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct OperatorServerHealth {
-    pub(in crate::cli) name: String,
+pub(crate) struct OperatorServerHealth {
+    pub(crate) name: String,
     #[serde(default)]
-    pub(in crate::cli) leader: bool,
+    pub(crate) leader: bool,
     #[serde(default)]
-    pub(in crate::cli) voter: bool,
+    pub(crate) voter: bool,
     #[serde(default)]
-    pub(in crate::cli) healthy: bool,
+    pub(crate) healthy: bool,
     /// Whether the server rejects writes because its disk is full.
     #[serde(default)]
-    pub(in crate::cli) disk_full: bool,
+    pub(crate) disk_full: bool,
 }
 
 /// The encryption keys of one gossip pool, each with the number of agents that have it.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct KeyringResponse {
+pub(crate) struct KeyringResponse {
     #[serde(rename = "WAN")]
-    pub(in crate::cli) wan: bool,
-    pub(in crate::cli) datacenter: String,
-    pub(in crate::cli) keys: BTreeMap<String, usize>,
-    pub(in crate::cli) primary_keys: BTreeMap<String, usize>,
-    pub(in crate::cli) num_nodes: usize,
+    pub(crate) wan: bool,
+    pub(crate) datacenter: String,
+    pub(crate) keys: BTreeMap<String, usize>,
+    pub(crate) primary_keys: BTreeMap<String, usize>,
+    pub(crate) num_nodes: usize,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct OperatorUsage {
+pub(crate) struct OperatorUsage {
     /// Keyed by datacenter.
-    pub(in crate::cli) usage: BTreeMap<String, ServiceUsage>,
+    pub(crate) usage: BTreeMap<String, ServiceUsage>,
     #[serde(flatten)]
     rest: BTreeMap<String, Value>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct ServiceUsage {
-    pub(in crate::cli) nodes: u64,
-    pub(in crate::cli) services: u64,
-    pub(in crate::cli) service_instances: u64,
+pub(crate) struct ServiceUsage {
+    pub(crate) nodes: u64,
+    pub(crate) services: u64,
+    pub(crate) service_instances: u64,
     /// The number of service instances, excluding those that the servers register for themselves.
-    pub(in crate::cli) billable_service_instances: u64,
+    pub(crate) billable_service_instances: u64,
     #[serde(flatten)]
     rest: BTreeMap<String, Value>,
 }

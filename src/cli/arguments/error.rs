@@ -2,7 +2,7 @@
 //! hints.
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::cli) enum ArgumentError {
+pub enum ArgumentError {
     /// The top-level command is missing or unknown.
     #[error("{}", unknown_command_message(word.as_deref()))]
     UnknownCommand {
@@ -41,7 +41,7 @@ pub(in crate::cli) enum ArgumentError {
 
 impl ArgumentError {
     /// Returns the exit code. Scripts written for Consul expect 127 for an unknown command.
-    pub(in crate::cli) fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::UnknownCommand { .. } => 127,
             Self::UnknownSubcommand { .. }
@@ -53,7 +53,7 @@ impl ArgumentError {
     }
 
     /// Returns a "did you mean" suggestion, if there is one.
-    pub(in crate::cli) fn hint(&self) -> Option<String> {
+    pub(crate) fn hint(&self) -> Option<String> {
         match self {
             Self::UnknownCommand { nearest, .. } | Self::UnknownSubcommand { nearest, .. } => {
                 nearest.as_ref().map(|name| format!("did you mean `{name}`?"))
@@ -68,7 +68,7 @@ impl ArgumentError {
     }
 
     /// Returns the usage text to print after the error, if any.
-    pub(in crate::cli) fn usage(&self) -> Option<&str> {
+    pub(crate) fn usage(&self) -> Option<&str> {
         match self {
             Self::UnknownCommand { usage, .. }
             | Self::UnknownSubcommand { usage, .. }

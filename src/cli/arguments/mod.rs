@@ -8,13 +8,13 @@
 
 use std::ffi::{OsStr, OsString};
 
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::{help, manual};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::{help, manual};
 
 mod error;
 
-pub(super) use crate::cli::arguments::error::ArgumentError;
+pub use crate::arguments::error::ArgumentError;
 
 /// The action that a command line requests.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use expect_test::{Expect, expect};
 
-use crate::cli::arguments::{CommandLine, rewrite_for_clap};
-use crate::cli::command_tree;
+use crate::arguments::{CommandLine, rewrite_for_clap};
+use crate::command_tree;
 
 #[test]
 fn single_dash_becomes_double_dash() {

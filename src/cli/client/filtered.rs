@@ -3,11 +3,11 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest};
+use crate::output::Output;
 
 impl AgentClient {
-    pub(in crate::cli) fn warn_if_acl_filtered(&self, output: &mut Output) {
+    pub(crate) fn warn_if_acl_filtered(&self, output: &mut Output) {
         if self.is_filtered.get() {
             output.print_diagnostic(
                 "note: results are incomplete: the token cannot read some nodes or services; `lictor acl whoami` shows the token",

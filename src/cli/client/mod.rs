@@ -10,8 +10,8 @@ use lictor_base::model::limits;
 use lictor_base::model::redact::redact;
 use reqwest::Method;
 
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::error::CliError;
+use crate::output::Output;
 
 pub(super) mod endpoint;
 

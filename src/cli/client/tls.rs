@@ -8,8 +8,8 @@ use lictor_base::tls::{
 };
 use reqwest::ClientBuilder;
 
-use crate::cli::client::endpoint::{AgentEndpoint, ClientTlsOptions};
-use crate::cli::error::{CliError, format_error_chain};
+use crate::client::endpoint::{AgentEndpoint, ClientTlsOptions};
+use crate::error::{CliError, format_error_chain};
 
 /// Builds the HTTP client, applying the endpoint's socket and TLS settings.
 pub(super) fn build_http_client(

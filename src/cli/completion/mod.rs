@@ -1,16 +1,16 @@
 //! Implements shell completion.
 //!
 //! Each shell's script is a few lines that call `lictor complete`. The candidates therefore match
-//! what [`arguments`](crate::cli::arguments) accepts: flags with one or two dashes, and no flags
+//! what [`arguments`](crate::arguments) accepts: flags with one or two dashes, and no flags
 //! after a positional argument. Scripts generated from the clap definitions alone would get this
 //! wrong.
 
 use clap::Args;
 
-use crate::cli::arguments::{find_command, flag_takes_value, runs_without_subcommand, split_flag};
-use crate::cli::error::CliError;
-use crate::cli::manual;
-use crate::cli::output::Output;
+use crate::arguments::{find_command, flag_takes_value, runs_without_subcommand, split_flag};
+use crate::error::CliError;
+use crate::manual;
+use crate::output::Output;
 
 /// Flags of `lictor completion`.
 #[derive(Args)]

@@ -2,9 +2,9 @@
 
 use expect_test::{Expect, expect};
 
-use crate::cli::arguments::rewrite_for_clap;
-use crate::cli::command_tree;
-use crate::cli::completion::find_completion_candidates;
+use crate::arguments::rewrite_for_clap;
+use crate::command_tree;
+use crate::completion::find_completion_candidates;
 
 #[test]
 fn completes_commands_and_subcommands() {

@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 pub(super) struct DebugBundle {
     /// Temporary directory that collects the bundle's files until `finish` moves or archives them.

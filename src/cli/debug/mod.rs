@@ -13,13 +13,13 @@ use clap::{ArgAction, Args};
 use lictor_base::model::time::{GoDuration, parse_duration};
 use tokio::time::{sleep, timeout};
 
-use crate::cli::arguments::reject_extra_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::debug::bundle::DebugBundle;
-use crate::cli::error::{self, CliError};
-use crate::cli::output::Output;
-use crate::cli::signals::SignalListener;
-use crate::cli::tls::unix_time;
+use crate::arguments::reject_extra_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::debug::bundle::DebugBundle;
+use crate::error::{self, CliError};
+use crate::output::Output;
+use crate::signals::SignalListener;
+use crate::tls::unix_time;
 
 /// Flags of `lictor debug`.
 #[derive(Args)]

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use lictor_base::platform::process::executable_path;
 
-use crate::cli::dev::cluster_dir::ClusterDir;
-use crate::cli::dev::control::{self, ControlRequest};
-use crate::cli::dev::{Flags, foreground, format, servers};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::dev::cluster_dir::ClusterDir;
+use crate::dev::control::{self, ControlRequest};
+use crate::dev::{Flags, foreground, format, servers};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Starts the background process, and returns when the cluster is ready.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use nix::unistd::Uid;
 
-use crate::cli::dev::addresses::{self, ClusterSize, ListenAddresses};
-use crate::cli::error::CliError;
+use crate::dev::addresses::{self, ClusterSize, ListenAddresses};
+use crate::error::CliError;
 
 #[derive(Clone, Debug)]
 pub(super) struct ClusterDir {

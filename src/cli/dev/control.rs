@@ -7,9 +7,9 @@ use std::os::unix::net::UnixStream;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
-use crate::cli::dev::cluster_dir::ClusterDir;
-use crate::cli::dev::servers::ServerReport;
-use crate::cli::error::CliError;
+use crate::dev::cluster_dir::ClusterDir;
+use crate::dev::servers::ServerReport;
+use crate::error::CliError;
 
 /// A request from `lictor dev status`, `start` or `stop` to the `lictor dev` process that runs the
 /// cluster.

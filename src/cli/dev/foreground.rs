@@ -13,15 +13,15 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::cli::dev::cluster_dir::{ClusterDir, RequestedSize};
-use crate::cli::dev::control::{self, ControlRequest};
-use crate::cli::dev::process::ProcessAction;
-use crate::cli::dev::secure::ClusterSecurity;
-use crate::cli::dev::servers::{AgentRole, DevCluster, ServerReport};
-use crate::cli::dev::{Flags, addresses, format, servers};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::signals::SignalListener;
+use crate::dev::cluster_dir::{ClusterDir, RequestedSize};
+use crate::dev::control::{self, ControlRequest};
+use crate::dev::process::ProcessAction;
+use crate::dev::secure::ClusterSecurity;
+use crate::dev::servers::{AgentRole, DevCluster, ServerReport};
+use crate::dev::{Flags, addresses, format, servers};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::signals::SignalListener;
 
 /// Runs the cluster until a signal or a stop request arrives.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::dev::cluster_dir::ClusterDir;
-use crate::cli::dev::secure::ClusterSecurity;
-use crate::cli::dev::servers::{AgentRole, ServerReport};
-use crate::cli::error::CliError;
-use crate::cli::table::{render_with_header, row};
+use crate::dev::cluster_dir::ClusterDir;
+use crate::dev::secure::ClusterSecurity;
+use crate::dev::servers::{AgentRole, ServerReport};
+use crate::error::CliError;
+use crate::table::{render_with_header, row};
 
 /// Formats a table of the agents with their state and addresses.
 pub(super) fn format_agent_table(report: &[ServerReport]) -> String {

@@ -19,11 +19,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::dev::cluster_dir::ClusterDir;
-use crate::cli::dev::control::ControlRequest;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::dev::cluster_dir::ClusterDir;
+use crate::dev::control::ControlRequest;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 mod addresses;
 
@@ -140,7 +140,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         None if flags.detach => return background::run(flags, output),
         None => return foreground::run(flags, output),
         Some(DevCommand::Status(flags)) => {
-            crate::cli::arguments::reject_extra_args(&flags.operands)?;
+            crate::arguments::reject_extra_args(&flags.operands)?;
             (&flags.place, ControlRequest::Status, flags.format)
         }
         Some(DevCommand::Start(flags)) => {

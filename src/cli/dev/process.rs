@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 use tokio::process::Command;
 use tokio::sync::{mpsc, watch};
 
-use crate::cli::child::{self, ChildProcess};
-use crate::cli::error::CliError;
+use crate::child::{self, ChildProcess};
+use crate::error::CliError;
 
 #[derive(Clone, Debug)]
 pub(super) struct LaunchSpec {

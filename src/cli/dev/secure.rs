@@ -11,11 +11,11 @@ use fs_err as fs;
 use lictor_base::tls::create::{self, CertificateAuthority, CertificateSubject};
 use uuid::Uuid;
 
-use crate::cli::dev::addresses::{DEFAULT_HTTP_PORT, ListenAddresses};
-use crate::cli::dev::cluster_dir::ClusterDir;
-use crate::cli::error::CliError;
-use crate::cli::keygen;
-use crate::cli::tls::{tls_to_cli_error, validity_from_now, write_pem_files};
+use crate::dev::addresses::{DEFAULT_HTTP_PORT, ListenAddresses};
+use crate::dev::cluster_dir::ClusterDir;
+use crate::error::CliError;
+use crate::keygen;
+use crate::tls::{tls_to_cli_error, validity_from_now, write_pem_files};
 
 /// The credentials of a secure dev cluster.
 pub(super) struct ClusterSecurity {

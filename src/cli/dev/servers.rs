@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cli::dev::addresses::ListenAddresses;
-use crate::cli::dev::cluster_dir::ClusterDir;
-use crate::cli::dev::process::{self, LaunchSpec, ProcessAction, ProcessState};
-use crate::cli::dev::secure::ClusterSecurity;
-use crate::cli::error::CliError;
+use crate::dev::addresses::ListenAddresses;
+use crate::dev::cluster_dir::ClusterDir;
+use crate::dev::process::{self, LaunchSpec, ProcessAction, ProcessState};
+use crate::dev::secure::ClusterSecurity;
+use crate::error::CliError;
 
 /// The observed state of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

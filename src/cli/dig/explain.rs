@@ -6,11 +6,11 @@ use lictor_base::model::transport::DnsTransport;
 use lictor_dns::responder::explain::render_explanation;
 use serde_json::Value;
 
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::dig::Flags;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::dig::Flags;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 pub(super) fn run(
     flags: &Flags,

@@ -10,10 +10,10 @@ use lictor_base::model::address::wildcard_bind_address;
 use lictor_dns::responder::query::{self, EdnsOptions, QueryOptions};
 use lictor_dns::responder::text;
 
-use crate::cli::client::ClientFlags;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::client::ClientFlags;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 mod explain;
 

@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
-use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::dig::Flags;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::api::agent::AgentSelf;
+use crate::client::{AgentClient, ApiRequest};
+use crate::dig::Flags;
+use crate::error::CliError;
+use crate::output::Output;
 
 pub(super) fn find_dns_server(flags: &Flags, output: &mut Output) -> Result<SocketAddr, CliError> {
     match (configured_dns_address(flags.dns_addr.as_deref()), flags.p) {
@@ -17,16 +17,14 @@ pub(super) fn find_dns_server(flags: &Flags, output: &mut Output) -> Result<Sock
 }
 
 /// Returns the address from `-dns-addr`, or else from LICTOR_DNS_ADDR.
-pub(in crate::cli) fn configured_dns_address(flag: Option<&str>) -> Option<String> {
+pub(crate) fn configured_dns_address(flag: Option<&str>) -> Option<String> {
     let text = flag.map(str::to_owned).or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
     text.filter(|text| !text.is_empty())
 }
 
 /// Returns the agent's DNS address. Falls back to the default port if the agent's HTTP API is
 /// unavailable or requires a token.
-pub(in crate::cli) fn discover_agent_dns_address(
-    client: &AgentClient,
-) -> Result<SocketAddr, CliError> {
+pub(crate) fn discover_agent_dns_address(client: &AgentClient) -> Result<SocketAddr, CliError> {
     let host = client.host().unwrap_or("127.0.0.1");
     let found = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
     let Some(addresses) = found.ok().and_then(|agent| agent.debug_config.dns_addrs) else {
@@ -49,7 +47,7 @@ pub(in crate::cli) fn discover_agent_dns_address(
 }
 
 /// Resolves `host` or `host:port` to a socket address. `port` is the default port.
-pub(in crate::cli) fn resolve_address(text: &str, port: u16) -> Result<SocketAddr, CliError> {
+pub(crate) fn resolve_address(text: &str, port: u16) -> Result<SocketAddr, CliError> {
     let found = match text.parse::<IpAddr>() {
         Ok(ip) => Some(SocketAddr::new(ip, port)),
         Err(_) if text.rsplit_once(':').is_some() => first_socket_addr(text),
@@ -66,4 +64,4 @@ fn first_socket_addr(address: impl ToSocketAddrs) -> Option<SocketAddr> {
 }
 
 /// The agent's default DNS port.
-pub(in crate::cli) const DNS_PORT: u16 = 8600;
+pub(crate) const DNS_PORT: u16 = 8600;

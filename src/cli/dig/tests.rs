@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::thread::JoinHandle;
 
-use crate::cli::dig::{is_reply_to_query, is_truncated, query_tcp, query_udp};
+use crate::dig::{is_reply_to_query, is_truncated, query_tcp, query_udp};
 
 #[test]
 fn udp_replies_to_other_queries_are_ignored() {

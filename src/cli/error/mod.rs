@@ -10,14 +10,13 @@ use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
 
-use crate::cli::arguments::ArgumentError;
-use crate::cli::help::with_single_dashes;
-use crate::cli::output::Output;
-use crate::server::ServerError;
+use crate::arguments::ArgumentError;
+use crate::help::with_single_dashes;
+use crate::output::Output;
 
 /// The error of a CLI command.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CliError {
+pub enum CliError {
     /// The command line is invalid.
     #[error(transparent)]
     Arguments(#[from] ArgumentError),
@@ -63,8 +62,8 @@ pub(super) enum CliError {
     #[error(transparent)]
     Config(#[from] ConfigLoadError),
     /// The agent failed to start, or failed while running.
-    #[error("==> {0}")]
-    Agent(#[source] ServerError),
+    #[error("==> {source}")]
+    Agent { source: Box<dyn Error + Send + Sync>, hint: Option<&'static str> },
     /// Exit with this code without printing anything.
     #[error("")]
     Silent(u8),
@@ -149,7 +148,7 @@ impl CliError {
             | Self::InvalidResponse { .. }
             | Self::File(_)
             | Self::Config(_)
-            | Self::Agent(_)
+            | Self::Agent { .. }
             | Self::Output(_)
             | Self::System { .. } => 1,
         }
@@ -182,7 +181,7 @@ impl CliError {
             Self::HttpStatus { code, body, has_token, .. } => {
                 hint_for_http_status(*code, body, *has_token).map(str::to_owned)
             }
-            Self::Agent(error) => error.hint().map(str::to_owned),
+            Self::Agent { hint, .. } => hint.map(str::to_owned),
             Self::InvalidResponse { .. } => {
                 Some("is that the HTTP port of an agent? `-http-addr` sets the address".to_owned())
             }

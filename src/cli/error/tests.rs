@@ -8,8 +8,8 @@ use expect_test::{Expect, expect};
 use lictor_base::model::config_error::SourceLocation;
 use lictor_config::ConfigLoadError;
 
-use crate::cli::error::{CliError, print_error};
-use crate::cli::output::Output;
+use crate::error::{CliError, print_error};
+use crate::output::Output;
 
 #[test]
 fn broken_pipe_is_silent() {

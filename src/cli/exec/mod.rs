@@ -16,16 +16,16 @@ use lictor_base::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobEvent
 use lictor_base::model::session::{SessionBehavior, SessionId};
 use lictor_base::model::time::parse_duration;
 
-use crate::cli::api::IdResponse;
-use crate::cli::api::agent::AgentSelf;
-use crate::cli::child::ShellFlags;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::exec::monitor::JobMonitor;
-use crate::cli::kv::key_url_path;
-use crate::cli::output::Output;
-use crate::cli::session::CliSession;
-use crate::cli::signals::SignalListener;
+use crate::api::IdResponse;
+use crate::api::agent::AgentSelf;
+use crate::child::ShellFlags;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::exec::monitor::JobMonitor;
+use crate::kv::key_url_path;
+use crate::output::Output;
+use crate::session::CliSession;
+use crate::signals::SignalListener;
 
 mod monitor;
 

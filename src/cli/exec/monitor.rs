@@ -8,10 +8,10 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use lictor_base::model::remote_job::{RemoteJobKeys, RemoteJobUpdate};
 use tokio::time::{Instant, timeout_at};
 
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::kv::key_url_path;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::error::CliError;
+use crate::kv::key_url_path;
+use crate::output::Output;
 
 /// Prints the progress and output of a remote job.
 pub(super) struct JobMonitor<'a> {

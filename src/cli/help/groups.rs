@@ -1,7 +1,7 @@
 //! Groups the top-level commands under headings, which clap supports only for flags.
 
 /// Replaces the alphabetical command list in the root command's help with a grouped one.
-pub(in crate::cli) fn with_command_groups(root: clap::Command) -> clap::Command {
+pub(crate) fn with_command_groups(root: clap::Command) -> clap::Command {
     let names = COMMAND_GROUPS.iter().flat_map(|(_, names)| names.iter());
     let width = names.map(|name| name.len()).max().unwrap_or_default();
     let mut lines = vec!["{about}\n\n{usage-heading} {usage}".to_owned()];

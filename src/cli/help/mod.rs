@@ -2,15 +2,15 @@
 
 use clap::Args;
 
-use crate::cli::arguments::unknown_command_error;
-use crate::cli::client::CONNECTION_HEADING;
-use crate::cli::error::CliError;
-use crate::cli::manual;
-use crate::cli::output::Output;
+use crate::arguments::unknown_command_error;
+use crate::client::CONNECTION_HEADING;
+use crate::error::CliError;
+use crate::manual;
+use crate::output::Output;
 
 mod groups;
 
-pub(super) use crate::cli::help::groups::with_command_groups;
+pub(super) use crate::help::groups::with_command_groups;
 
 /// Flags of `lictor help`.
 #[derive(Args)]

@@ -1,9 +1,9 @@
 //! Tests the help's command groups, flag spelling and examples.
 
-use crate::cli::arguments::{CommandLine, rewrite_for_clap};
-use crate::cli::command_tree;
-use crate::cli::help::groups::COMMAND_GROUPS;
-use crate::cli::help::{render_command_help, with_single_dashes};
+use crate::arguments::{CommandLine, rewrite_for_clap};
+use crate::command_tree;
+use crate::help::groups::COMMAND_GROUPS;
+use crate::help::{render_command_help, with_single_dashes};
 
 #[test]
 fn every_command_is_in_exactly_one_group() {

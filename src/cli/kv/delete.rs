@@ -2,14 +2,14 @@
 
 use clap::Args;
 
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
+use crate::output::Output;
 
 /// Flags of `lictor kv delete`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Deletes only if the entry has not changed since `-modify-index`
     #[arg(long)]
     cas: bool,

@@ -4,16 +4,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
-use crate::cli::api::kv::KvPair;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::api::kv::KvPair;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 /// Flags of `lictor kv get`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Prints values in base64
     #[arg(long)]
     base64: bool,

@@ -2,10 +2,10 @@
 
 use clap::Subcommand;
 
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::client::endpoint;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::arguments::too_many_args_error;
+use crate::client::endpoint;
+use crate::error::CliError;
+use crate::output::Output;
 
 mod get;
 

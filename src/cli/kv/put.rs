@@ -8,16 +8,16 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use lictor_base::model::text;
 
-use crate::cli::arguments::FLAGS_FIRST_HINT;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::file;
-use crate::cli::kv::{key_url_path, missing_key_error};
-use crate::cli::output::Output;
+use crate::arguments::FLAGS_FIRST_HINT;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::file;
+use crate::kv::{key_url_path, missing_key_error};
+use crate::output::Output;
 
 /// Flags of `lictor kv put`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Acquires the key's lock for the session
     #[arg(long)]
     acquire: bool,

@@ -10,18 +10,18 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::api::kv::KvPair;
-use crate::cli::api::null_is_default;
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::file;
-use crate::cli::kv::{key_url_path, parse_key_or_prefix};
-use crate::cli::output::Output;
+use crate::api::kv::KvPair;
+use crate::api::null_is_default;
+use crate::arguments::too_many_args_error;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::file;
+use crate::kv::{key_url_path, parse_key_or_prefix};
+use crate::output::Output;
 
 /// Flags of `lictor kv export`.
 #[derive(Args)]
-pub(in crate::cli) struct ExportFlags {
+pub(crate) struct ExportFlags {
     /// Prefix to export; all keys by default
     #[arg(value_name = "PREFIX")]
     operands: Vec<String>,
@@ -32,7 +32,7 @@ pub(in crate::cli) struct ExportFlags {
 
 /// Flags of `lictor kv import`.
 #[derive(Args)]
-pub(in crate::cli) struct ImportFlags {
+pub(crate) struct ImportFlags {
     /// Prefix to prepend to every key
     #[arg(long, default_value = "")]
     prefix: String,

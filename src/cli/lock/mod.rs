@@ -17,13 +17,13 @@ use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::parse_duration;
 use nix::sys::signal::Signal;
 
-use crate::cli::child::{self, ChildProcess, ShellFlags};
-use crate::cli::client::{AgentClient, ClientFlags};
-use crate::cli::error::{self, CliError};
-use crate::cli::lock::prefix_lock::PrefixLock;
-use crate::cli::output::Output;
-use crate::cli::session::CliSession;
-use crate::cli::signals::SignalListener;
+use crate::child::{self, ChildProcess, ShellFlags};
+use crate::client::{AgentClient, ClientFlags};
+use crate::error::{self, CliError};
+use crate::lock::prefix_lock::PrefixLock;
+use crate::output::Output;
+use crate::session::CliSession;
+use crate::signals::SignalListener;
 
 mod prefix_lock;
 

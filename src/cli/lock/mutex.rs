@@ -2,9 +2,9 @@
 
 use reqwest::Method;
 
-use crate::cli::api::kv::KvPair;
-use crate::cli::error::CliError;
-use crate::cli::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
+use crate::api::kv::KvPair;
+use crate::error::CliError;
+use crate::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
 
 /// Waits until the lock is free, and acquires it.
 pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use reqwest::Method;
 
-use crate::cli::api::kv::KvPair;
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::kv::key_url_path;
-use crate::cli::lock::{mutex, semaphore};
+use crate::api::kv::KvPair;
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::error::CliError;
+use crate::kv::key_url_path;
+use crate::lock::{mutex, semaphore};
 
 /// A mutex or semaphore under a KV prefix, as used by one session.
 #[derive(Clone, Copy)]

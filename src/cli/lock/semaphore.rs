@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::api::kv::KvPair;
-use crate::cli::client::decode_json;
-use crate::cli::error::CliError;
-use crate::cli::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
+use crate::api::kv::KvPair;
+use crate::client::decode_json;
+use crate::error::CliError;
+use crate::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
 
 /// The value of the `.lock` key, in the format of Consul's clients.
 #[derive(Deserialize, Serialize)]

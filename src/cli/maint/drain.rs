@@ -9,9 +9,9 @@ use clap::Args;
 use lictor_base::model::drain::DrainReport;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::client::{AgentClient, ApiRequest};
+use crate::error::CliError;
+use crate::output::Output;
 
 #[derive(Args)]
 pub(super) struct DrainFlags {

@@ -9,11 +9,11 @@ use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use serde_json::Value;
 
-use crate::cli::api::catalog::HealthCheck;
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::api::catalog::HealthCheck;
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::CliError;
+use crate::output::Output;
 
 /// Flags of `lictor maint`. Without any, the command lists what is in maintenance.
 #[derive(Args)]

@@ -4,9 +4,9 @@
 //! On a terminal, a page is formatted ([`layout`]) and shown in the user's pager ([`pager`]). A
 //! pipe gets the Markdown source.
 
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::terminal;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::terminal;
 
 mod layout;
 

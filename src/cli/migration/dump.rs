@@ -7,7 +7,7 @@ use lictor_base::model::imported_node::IMPORTED_META_KEY;
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde_json::{Map, Value, json};
 
-use crate::cli::migration::{array_field, str_field};
+use crate::migration::{array_field, str_field};
 
 /// All nodes of a cluster, keyed by lowercase name.
 #[derive(Default)]

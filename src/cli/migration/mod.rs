@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::migration::dump::select_non_empty_fields;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::migration::dump::select_non_empty_fields;
 
 /// Returns the connection flags for the old cluster. They reuse the new cluster's certificates, and
 /// its token unless `token_file` is set.

@@ -7,16 +7,16 @@ use clap::{Args, Subcommand};
 use lictor_base::model::time::parse_duration;
 use serde_json::{Map, Value};
 
-use crate::cli::api::operator::AutopilotState;
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
+use crate::api::operator::AutopilotState;
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
 
 /// Subcommands of `lictor operator autopilot`.
 #[derive(Subcommand)]
-pub(in crate::cli) enum AutopilotCommand {
+pub(crate) enum AutopilotCommand {
     /// Shows the settings
     #[command(
         after_help = "lictor operator autopilot get-config\nlictor operator autopilot get-config -format json"
@@ -36,7 +36,7 @@ pub(in crate::cli) enum AutopilotCommand {
 
 /// Flags of `lictor operator autopilot get-config`.
 #[derive(Args)]
-pub(in crate::cli) struct GetConfigFlags {
+pub(crate) struct GetConfigFlags {
     /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
@@ -44,7 +44,7 @@ pub(in crate::cli) struct GetConfigFlags {
 
 /// Flags of `lictor operator autopilot state`.
 #[derive(Args)]
-pub(in crate::cli) struct AutopilotStateFlags {
+pub(crate) struct AutopilotStateFlags {
     /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
@@ -52,7 +52,7 @@ pub(in crate::cli) struct AutopilotStateFlags {
 
 /// Flags of `lictor operator autopilot set-config`.
 #[derive(Args)]
-pub(in crate::cli) struct SetConfigFlags {
+pub(crate) struct SetConfigFlags {
     /// Whether to remove a dead server once a new one has replaced it
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cleanup_dead_servers: Option<bool>,
@@ -188,7 +188,7 @@ fn render_state(state: &AutopilotState) -> String {
 }
 
 /// Validates a duration and returns it unchanged, since the API takes it as a string.
-pub(in crate::cli) fn validate_duration(text: &str) -> Result<String, String> {
+pub(crate) fn validate_duration(text: &str) -> Result<String, String> {
     parse_duration(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 

@@ -2,16 +2,16 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::api::enrolment::ClusterCa;
-use crate::cli::client::ApiRequest;
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
-use crate::cli::table::{render_rows, row};
+use crate::api::enrolment::ClusterCa;
+use crate::client::ApiRequest;
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
+use crate::table::{render_rows, row};
 
 /// Subcommands of `lictor operator ca`.
 #[derive(Subcommand)]
-pub(in crate::cli) enum CaCommand {
+pub(crate) enum CaCommand {
     /// Shows the cluster CA
     #[command(after_help = "lictor operator ca show\nlictor operator ca show -pem > ca.pem")]
     Show(ShowFlags),
@@ -22,7 +22,7 @@ pub(in crate::cli) enum CaCommand {
 
 /// Flags of `lictor operator ca show`.
 #[derive(Args)]
-pub(in crate::cli) struct ShowFlags {
+pub(crate) struct ShowFlags {
     /// Prints only the certificates of all trusted CAs, in PEM format
     #[arg(long)]
     pem: bool,
@@ -33,7 +33,7 @@ pub(in crate::cli) struct ShowFlags {
 
 /// Flags of `lictor operator ca rotate`.
 #[derive(Args)]
-pub(in crate::cli) struct RotateFlags {
+pub(crate) struct RotateFlags {
     /// Stops trusting all earlier CAs at once, which also invalidates existing join tokens
     #[arg(long)]
     now: bool,

@@ -2,16 +2,16 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::api::enrolment::{MachineEntry, role_label, services_label};
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::{CliError, print_error};
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
-use crate::cli::table::{render_with_header, row};
+use crate::api::enrolment::{MachineEntry, role_label, services_label};
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::{CliError, print_error};
+use crate::listing::ListingFlags;
+use crate::output::Output;
+use crate::table::{render_with_header, row};
 
 /// Subcommands of `lictor operator machine`.
 #[derive(Subcommand)]
-pub(in crate::cli) enum MachineCommand {
+pub(crate) enum MachineCommand {
     /// Lists the enrolled machines
     #[command(
         after_help = "lictor operator machine list\nlictor operator machine list -format json"
@@ -26,7 +26,7 @@ pub(in crate::cli) enum MachineCommand {
 
 /// Flags of `lictor operator machine remove`.
 #[derive(Args)]
-pub(in crate::cli) struct RemoveFlags {
+pub(crate) struct RemoveFlags {
     /// The machines' node names
     #[arg(value_name = "NODE")]
     names: Vec<String>,

@@ -18,9 +18,11 @@ mod start_over;
 use clap::Subcommand;
 
 pub(super) use self::autopilot::validate_duration;
-use crate::cli::error::CliError;
-use crate::cli::leave;
-use crate::cli::output::Output;
+pub use self::recover::RecoverFlags;
+use crate::ServerCommands;
+use crate::error::CliError;
+use crate::leave;
+use crate::output::Output;
 
 /// Subcommands of `lictor operator`.
 #[derive(Subcommand)]
@@ -44,7 +46,7 @@ pub(super) enum OperatorCommand {
     #[command(
         after_help = "lictor operator recover /mnt/s1 /mnt/s2\nlictor operator recover -snapshot backup.snap /var/lib/lictor"
     )]
-    Recover(recover::Flags),
+    Recover(RecoverFlags),
     /// Lets empty servers replace a cluster whose servers will not return
     #[command(
         after_help = "lictor operator start-over\nlictor operator start-over -http-addr 10.0.0.4:8500"
@@ -52,14 +54,18 @@ pub(super) enum OperatorCommand {
     StartOver(leave::Flags),
 }
 
-pub(super) fn run(command: &OperatorCommand, output: &mut Output) -> Result<(), CliError> {
+pub(super) fn run(
+    command: &OperatorCommand,
+    server: &dyn ServerCommands,
+    output: &mut Output,
+) -> Result<(), CliError> {
     match command {
         OperatorCommand::Raft(command) => raft::run(command, output),
         OperatorCommand::Autopilot(command) => autopilot::run(command, output),
         OperatorCommand::Machine(command) => machine::run(command, output),
         OperatorCommand::Ca(command) => ca::run(command, output),
         OperatorCommand::Usage(command) => usage::run(command, output),
-        OperatorCommand::Recover(flags) => recover::run(flags, output),
+        OperatorCommand::Recover(flags) => server.recover(flags, output),
         OperatorCommand::StartOver(flags) => start_over::run(flags, output),
     }
 }

@@ -2,17 +2,17 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::api::operator::RaftConfiguration;
-use crate::cli::arguments::warn_ignored_args;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
-use crate::cli::table::{render_with_header, row};
+use crate::api::operator::RaftConfiguration;
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
+use crate::table::{render_with_header, row};
 
 /// Subcommands of `lictor operator raft`.
 #[derive(Subcommand)]
-pub(in crate::cli) enum RaftCommand {
+pub(crate) enum RaftCommand {
     /// Lists the servers
     #[command(
         after_help = "lictor operator raft list-peers\nlictor operator raft list-peers -format json"
@@ -32,7 +32,7 @@ pub(in crate::cli) enum RaftCommand {
 
 /// Flags of `lictor operator raft list-peers`.
 #[derive(Args)]
-pub(in crate::cli) struct ListPeersFlags {
+pub(crate) struct ListPeersFlags {
     /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
@@ -40,7 +40,7 @@ pub(in crate::cli) struct ListPeersFlags {
 
 /// Flags of `lictor operator raft remove-peer`.
 #[derive(Args)]
-pub(in crate::cli) struct RemovePeerFlags {
+pub(crate) struct RemovePeerFlags {
     /// Address of the server to remove, as `ip:port`
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
@@ -57,7 +57,7 @@ pub(in crate::cli) struct RemovePeerFlags {
 
 /// Flags of `lictor operator raft transfer-leader`.
 #[derive(Args)]
-pub(in crate::cli) struct TransferLeaderFlags {
+pub(crate) struct TransferLeaderFlags {
     /// ID of the new leader; any other server by default
     #[arg(long, value_name = "ID")]
     id: Option<String>,

@@ -1,10 +1,10 @@
 //! Implements `lictor operator start-over`, which makes an empty server stop waiting for the
 //! servers of its previous cluster, so that a new cluster can replace that one.
 
-use crate::cli::client::ApiRequest;
-use crate::cli::error::CliError;
-use crate::cli::leave::Flags;
-use crate::cli::output::Output;
+use crate::client::ApiRequest;
+use crate::error::CliError;
+use crate::leave::Flags;
+use crate::output::Output;
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.open_client(output)?;

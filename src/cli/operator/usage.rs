@@ -2,16 +2,16 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::api::operator::OperatorUsage;
-use crate::cli::client::ApiRequest;
-use crate::cli::error::CliError;
-use crate::cli::listing::ListingFlags;
-use crate::cli::output::Output;
-use crate::cli::table::render_with_header;
+use crate::api::operator::OperatorUsage;
+use crate::client::ApiRequest;
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
+use crate::table::render_with_header;
 
 /// Subcommands of `lictor operator usage`.
 #[derive(Subcommand)]
-pub(in crate::cli) enum UsageCommand {
+pub(crate) enum UsageCommand {
     /// Counts nodes, services and instances
     #[command(
         after_help = "lictor operator usage instances\nlictor operator usage instances -format json"
@@ -21,7 +21,7 @@ pub(in crate::cli) enum UsageCommand {
 
 /// Flags of `lictor operator usage instances`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Also counts the other datacenters
     #[arg(long)]
     all_datacenters: bool,

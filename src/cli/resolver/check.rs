@@ -7,14 +7,14 @@ use std::net::{SocketAddr, UdpSocket};
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::forward_config::DNS_PORT;
 
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVED_STUB};
-use crate::cli::resolver::nsswitch::NssHostSources;
-use crate::cli::resolver::resolv_conf::ResolvConf;
-use crate::cli::resolver::setup::ResolverKind;
-use crate::cli::resolver::{AgentDns, read_libc_config_file};
-use crate::cli::table;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVED_STUB};
+use crate::resolver::nsswitch::NssHostSources;
+use crate::resolver::resolv_conf::ResolvConf;
+use crate::resolver::setup::ResolverKind;
+use crate::resolver::{AgentDns, read_libc_config_file};
+use crate::table;
 
 pub(super) fn run(
     agent: &AgentDns,

@@ -10,8 +10,8 @@ use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::forward_config::DNS_PORT;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
 
-use crate::cli::dig;
-use crate::cli::resolver::setup::ResolverKind;
+use crate::dig;
+use crate::resolver::setup::ResolverKind;
 
 #[derive(PartialEq, Eq)]
 pub(super) enum AddressLookupResult {

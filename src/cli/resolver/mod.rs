@@ -23,12 +23,12 @@ use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::dig::server;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::resolver::setup::ResolverKind;
+use crate::api::agent::AgentSelf;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::dig::server;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::resolver::setup::ResolverKind;
 
 #[derive(Subcommand)]
 pub(super) enum ResolverCommand {

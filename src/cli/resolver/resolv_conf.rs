@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use lictor_dns::forward::parse_name_servers;
 use nix::net::if_::if_nametoindex;
 
-use crate::cli::resolver::lookup::LOCALHOST;
+use crate::resolver::lookup::LOCALHOST;
 
 pub(super) struct ResolvConf {
     /// The name servers in query order; never empty.

@@ -4,11 +4,11 @@
 use clap::ValueEnum;
 use lictor_base::model::forward_config::DNS_PORT;
 
-use crate::cli::resolver::AgentDns;
+use crate::resolver::AgentDns;
 
 /// The resolver between the C library and the agent.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(in crate::cli) enum ResolverKind {
+pub(crate) enum ResolverKind {
     #[value(alias = "resolved")]
     SystemdResolved,
     Dnsmasq,

@@ -6,7 +6,7 @@ use clap::Args;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use serde_json::{Map, Value, json};
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// Flags that define one health check.
 #[derive(Args, Default, PartialEq, Eq)]

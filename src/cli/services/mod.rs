@@ -9,10 +9,10 @@ use lictor_base::model::definition::ServiceDefinition;
 use lictor_config::ConfigSources;
 use serde_json::{Map, Value, json};
 
-use crate::cli::catalog::validate_key_value_arg;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::catalog::validate_key_value_arg;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::error::CliError;
+use crate::output::Output;
 
 mod check;
 

@@ -12,16 +12,16 @@ use fs_err as fs;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::archive::{self, ArchiveMeta};
 
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::snapshot::{
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::snapshot::{
     SAVE_ERROR_CONTEXT, UNVERIFIED_SUFFIX, io_error_with_context, save_and_report,
 };
 
 /// Flags of `lictor snapshot backup`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// Number of this cluster's backups to keep
     #[arg(long, value_name = "NUMBER", default_value = "14")]
     keep: NonZeroUsize,

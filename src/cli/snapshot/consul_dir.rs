@@ -12,7 +12,7 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::archive::{self, ArchiveMeta};
 use serde::Deserialize;
 
-use crate::cli::output::Output;
+use crate::output::Output;
 
 /// The `meta.json` file in a Consul snapshot directory.
 #[derive(Deserialize)]

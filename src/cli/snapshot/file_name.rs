@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::error::CliError;
+use crate::client::{AgentClient, ApiRequest};
+use crate::error::CliError;
 
 /// Inserts the comma-separated `properties` of the agent before the extension of `file`. As in
 /// Consul, their order is fixed, and a client agent has no `status`.

@@ -20,11 +20,11 @@ use lictor_state::catalog::archive::{
 };
 use serde_json::{Value, json};
 
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table::{OutputFormat, render_rows, render_with_header, row};
+use crate::arguments::too_many_args_error;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table::{OutputFormat, render_rows, render_with_header, row};
 
 /// Subcommands of `lictor snapshot`.
 #[derive(Subcommand)]
@@ -358,7 +358,10 @@ fn open_snapshot(path: &Path, output: &mut Output) -> Result<File, CliError> {
 }
 
 /// Reads and verifies a snapshot file, or the newest snapshot in a Consul server's directory.
-pub(super) fn read_snapshot(path: &Path, output: &mut Output) -> Result<Archive, CliError> {
+///
+/// # Errors
+/// Returns an error if the snapshot is missing or damaged.
+pub fn read_snapshot(path: &Path, output: &mut Output) -> Result<Archive, CliError> {
     read_and_verify_snapshot(open_snapshot(path, output)?, VERIFY_ERROR_CONTEXT)
 }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use lictor_base::model::history::{HistoryKind, HistoryLine};
 use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
 
-use crate::cli::api::agent::AgentHistory;
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::status::{ERROR_CONTEXT, Flags};
-use crate::cli::table::{self, OutputFormat};
+use crate::api::agent::AgentHistory;
+use crate::client::{AgentClient, ApiRequest};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::status::{ERROR_CONTEXT, Flags};
+use crate::table::{self, OutputFormat};
 
 pub(super) fn run(
     client: &AgentClient,

@@ -14,18 +14,18 @@ use lictor_base::model::severity::DUPLICATE_CLUSTER_NOTICE;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::cli::api::agent::{AgentHistory, AgentMember, AgentSelf};
-use crate::cli::api::operator::{OperatorHealth, OperatorServerHealth};
-use crate::cli::arguments::too_many_args_error;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cli::color::Palette;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::status::problems::CheckResult;
-use crate::cli::status::report::{StatusData, StatusReport};
-use crate::cli::status::service::{find_service, render_headline, render_instances};
-use crate::cli::table::OutputFormat;
-use crate::cli::terminal;
+use crate::api::agent::{AgentHistory, AgentMember, AgentSelf};
+use crate::api::operator::{OperatorHealth, OperatorServerHealth};
+use crate::arguments::too_many_args_error;
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::color::Palette;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::status::problems::CheckResult;
+use crate::status::report::{StatusData, StatusReport};
+use crate::status::service::{find_service, render_headline, render_instances};
+use crate::table::OutputFormat;
+use crate::terminal;
 
 mod report;
 

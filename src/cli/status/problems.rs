@@ -2,9 +2,9 @@
 
 use lictor_base::model::severity::{Problem, ProblemKind, ServiceState};
 
-use crate::cli::color::Palette;
-use crate::cli::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};
-use crate::cli::table::render_with_state_column;
+use crate::color::Palette;
+use crate::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};
+use crate::table::render_with_state_column;
 
 /// Renders problems as a table without a header, until it has `rows_max` rows. Up to half of the
 /// rows are reserved for failed nodes, which often explain the outages above them.

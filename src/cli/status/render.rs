@@ -6,13 +6,13 @@ use std::fmt::Write;
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 
-use crate::cli::api::catalog::HealthCheck;
-use crate::cli::color::Palette;
-use crate::cli::status::problems::render_problems;
-use crate::cli::status::report::{
+use crate::api::catalog::HealthCheck;
+use crate::color::Palette;
+use crate::status::problems::render_problems;
+use crate::status::report::{
     InstanceStatusReport, NodeStatusReport, ServiceStatusReport, StatusReport,
 };
-use crate::cli::table::{render_rows, row};
+use crate::table::{render_rows, row};
 
 /// Renders the problems, the summary, and as many passing services as fit on the screen. `width` is
 /// the terminal width, if known. `all` disables the limits and adds every failing instance.

@@ -11,8 +11,8 @@ use lictor_base::model::severity::{
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
-use crate::cli::api::operator::OperatorServerHealth;
+use crate::api::catalog::{AgentService, HealthCheck, NodeInfo};
+use crate::api::operator::OperatorServerHealth;
 
 /// The agent's responses from which the report is built.
 #[derive(Default)]

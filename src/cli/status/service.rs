@@ -2,13 +2,13 @@
 
 use lictor_base::model::health::HealthSeverity;
 
-use crate::cli::api::catalog::HealthCheck;
-use crate::cli::arguments::suggest_similar_name;
-use crate::cli::color::Palette;
-use crate::cli::error::CliError;
-use crate::cli::status::render::fit_last_column;
-use crate::cli::status::report::{InstanceStatusReport, ServiceStatusReport, StatusReport};
-use crate::cli::table::{render_with_state_column, row};
+use crate::api::catalog::HealthCheck;
+use crate::arguments::suggest_similar_name;
+use crate::color::Palette;
+use crate::error::CliError;
+use crate::status::render::fit_last_column;
+use crate::status::report::{InstanceStatusReport, ServiceStatusReport, StatusReport};
+use crate::table::{render_with_state_column, row};
 
 /// Finds a service by name, ignoring case.
 ///

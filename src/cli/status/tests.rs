@@ -3,13 +3,13 @@
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
 
-use crate::cli::api::agent::AgentSelf;
-use crate::cli::color::Palette;
-use crate::cli::status::history::parse_period;
-use crate::cli::status::problems::CheckResult;
-use crate::cli::status::render::render_report;
-use crate::cli::status::report::{StatusData, StatusReport};
-use crate::cli::status::select_overdue_renewals;
+use crate::api::agent::AgentSelf;
+use crate::color::Palette;
+use crate::status::history::parse_period;
+use crate::status::problems::CheckResult;
+use crate::status::render::render_report;
+use crate::status::report::{StatusData, StatusReport};
+use crate::status::select_overdue_renewals;
 
 #[test]
 fn failures_are_listed_first_with_reasons() {

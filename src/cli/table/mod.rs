@@ -1,6 +1,6 @@
 //! Formats tables as aligned columns separated by two spaces, as Consul does.
 
-use crate::cli::color::Palette;
+use crate::color::Palette;
 
 /// Renders rows as aligned columns, without trailing whitespace. A header is passed as the first
 /// row.
@@ -26,15 +26,14 @@ pub(super) fn render_with_state_column(
     lines.join("\n")
 }
 
-pub(super) fn render_with_header(
-    header: &[&str],
-    rows: impl Iterator<Item = Vec<String>>,
-) -> String {
+#[must_use]
+pub fn render_with_header(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     render_rows(&std::iter::once(row(header)).chain(rows).collect::<Vec<_>>())
 }
 
 /// Builds a table row from string slices.
-pub(super) fn row(cells: &[&str]) -> Vec<String> {
+#[must_use]
+pub fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|&cell| cell.to_owned()).collect()
 }
 

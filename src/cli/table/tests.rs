@@ -2,7 +2,7 @@
 
 use expect_test::{Expect, expect};
 
-use crate::cli::table::{render_rows, row};
+use crate::table::{render_rows, row};
 
 #[test]
 fn columns_fit_widest_cell_without_trailing_spaces() {

@@ -9,12 +9,12 @@ use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::diagnose::{self, TlsFinding};
 use lictor_config::ConfigSources;
 
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::cli::table;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::table;
 
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// The other agent: its RPC port, or any port with TLS [default port: 8300]
     #[arg(value_name = "HOST[:PORT]")]
     hosts: Vec<String>,
@@ -38,7 +38,7 @@ pub(in crate::cli) struct Flags {
     tls_server_name: Option<String>,
 }
 
-pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let (files, name) = load_tls_settings(flags)?;
     let mut rows = Vec::new();
     let mut is_ok = true;

@@ -15,9 +15,9 @@ use lictor_base::tls::create::{
 use lictor_base::tls::{AgentTls, ServerCertNames, TlsError};
 use lictor_config::Config;
 
-use crate::cli::error::CliError;
-use crate::cli::file;
-use crate::cli::output::Output;
+use crate::error::CliError;
+use crate::file;
+use crate::output::Output;
 
 /// Subcommands of `lictor tls`.
 #[derive(Subcommand)]
@@ -250,9 +250,7 @@ pub(super) fn unix_time() -> Duration {
 ///
 /// # Errors
 /// Returns a [`TlsError`] if the files are invalid and would keep an agent from starting.
-pub(in crate::cli) fn certificate_expiry_warnings(
-    config: &Config,
-) -> Result<Vec<String>, TlsError> {
+pub(crate) fn certificate_expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
     let names =
         ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
     Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(unix_time())))

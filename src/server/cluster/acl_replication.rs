@@ -14,7 +14,7 @@ use lictor_state::publish::ViewReader;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::catalog_access::CatalogAccess;
+use crate::catalog_access::CatalogAccess;
 
 #[derive(Clone)]
 pub(super) struct AclReplicator {

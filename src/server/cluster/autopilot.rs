@@ -14,9 +14,9 @@ use lictor_state::publish::ViewReader;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::clock;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::settings::AgentIdentity;
+use crate::clock;
+use crate::cluster::pool::PoolHandle;
+use crate::settings::AgentIdentity;
 
 pub(super) struct AutopilotRunner {
     node: NodeName,

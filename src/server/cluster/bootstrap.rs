@@ -23,8 +23,8 @@ use lictor_state::cluster::RaftPeer;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::recovery::read_recovered_cluster_id;
+use crate::cluster::pool::PoolHandle;
+use crate::recovery::read_recovered_cluster_id;
 
 /// Decides when this server bootstraps a new cluster.
 pub(crate) struct BootstrapCoordinator {
@@ -72,13 +72,13 @@ impl BootstrapCoordinator {
         }
     }
 
-    pub(in crate::server) fn cluster_id(&self) -> Option<u64> {
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
         self.raft.cluster_id()
     }
 
     /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
     /// for the servers of an earlier cluster to come back.
-    pub(in crate::server) fn operator_warning(&self) -> Option<String> {
+    pub(crate) fn operator_warning(&self) -> Option<String> {
         self.raft
             .storage_error()
             .map(|error| error.to_string())
@@ -104,7 +104,7 @@ impl BootstrapCoordinator {
     ///
     /// # Errors
     /// Returns a message for the operator if this server is not waiting.
-    pub(in crate::server) async fn abandon_earlier_cluster(&self) -> Result<(), String> {
+    pub(crate) async fn abandon_earlier_cluster(&self) -> Result<(), String> {
         let cluster_id = self.raft.cluster_id();
         let waiting = lock(&self.state).waiting.take();
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;

@@ -10,8 +10,8 @@ use lictor_state::cluster::Proposer as _;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::catalog_access::CatalogBackend;
-use crate::server::cluster::pool::PoolHandle;
+use crate::catalog_access::CatalogBackend;
+use crate::cluster::pool::PoolHandle;
 
 /// Receives the address of each agent whose connection broke.
 pub(super) type DisconnectReceiver = Mutex<mpsc::Receiver<SocketAddr>>;

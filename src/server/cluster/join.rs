@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::MainLoopRequest;
-use crate::server::cluster::discovery::SeedDiscovery;
-use crate::server::cluster::pool::PoolHandle;
+use crate::api_backend::MainLoopRequest;
+use crate::cluster::discovery::SeedDiscovery;
+use crate::cluster::pool::PoolHandle;
 
 /// Joins a gossip pool at startup, and keeps retrying in the background.
 #[derive(Clone)]

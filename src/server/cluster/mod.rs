@@ -9,21 +9,21 @@
 //! A single-server cluster also works without a gossip pool: if another process has the port, the
 //! server logs that and continues.
 
-pub(in crate::server) mod pool;
+pub(crate) mod pool;
 
-pub(in crate::server) mod datacenters;
+pub(crate) mod datacenters;
 
-pub(in crate::server) mod sockets;
+pub(crate) mod sockets;
 
-pub(in crate::server) mod bootstrap;
+pub(crate) mod bootstrap;
 
-pub(in crate::server) mod unavailability;
+pub(crate) mod unavailability;
 
 mod join;
 
 mod seeds;
 
-pub(in crate::server) mod discovery;
+pub(crate) mod discovery;
 
 mod autopilot;
 
@@ -51,45 +51,41 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::ServerError;
-use crate::server::api_backend::MainLoopRequest;
-use crate::server::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
-use crate::server::cluster::acl_replication::AclReplicator;
-use crate::server::cluster::autopilot::AutopilotRunner;
-use crate::server::cluster::bootstrap::BootstrapCoordinator;
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
-use crate::server::cluster::join::PoolJoiner;
-use crate::server::cluster::pool::{PoolHandle, PoolKind};
-use crate::server::cluster::rpc_handler::ServerRpcHandler;
-use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::dns::DnsServer;
-use crate::server::enrolment::CertificateIssuer;
-use crate::server::open_files::OpenFileBudget;
-use crate::server::relay::RelayHandler;
-use crate::server::settings::{self, AgentIdentity};
-use crate::server::start::spawn_with_restart_on_panic;
+use crate::ServerError;
+use crate::api_backend::MainLoopRequest;
+use crate::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
+use crate::cluster::acl_replication::AclReplicator;
+use crate::cluster::autopilot::AutopilotRunner;
+use crate::cluster::bootstrap::BootstrapCoordinator;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
+use crate::cluster::join::PoolJoiner;
+use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::cluster::rpc_handler::ServerRpcHandler;
+use crate::cluster::sockets::ClusterSockets;
+use crate::dns::DnsServer;
+use crate::enrolment::CertificateIssuer;
+use crate::open_files::OpenFileBudget;
+use crate::relay::RelayHandler;
+use crate::settings::{self, AgentIdentity};
+use crate::start::spawn_with_restart_on_panic;
 
 /// This agent's RPC client, its own RPC address and its dialer. They are needed to
 /// create the Raft node, so they exist before the rest of the cluster service.
-pub(in crate::server) struct RpcEndpoint {
+pub(crate) struct RpcEndpoint {
     /// The address at which other servers reach this one. The port is 0 if there is no RPC
     /// listener.
-    pub(in crate::server) local_addr: SocketAddr,
-    pub(in crate::server) transport: Arc<dyn RpcTransport>,
+    pub(crate) local_addr: SocketAddr,
+    pub(crate) transport: Arc<dyn RpcTransport>,
     relay_handler: Arc<RelayHandler>,
-    pub(in crate::server) dialer: TcpDialer,
+    pub(crate) dialer: TcpDialer,
     on_disconnect: DisconnectCallback,
     disconnects: DisconnectReceiver,
 }
 
 impl RpcEndpoint {
     /// Creates an endpoint that advertises `address` with the ports of `sockets`.
-    pub(in crate::server) fn new(
-        dialer: TcpDialer,
-        address: IpAddr,
-        sockets: &ClusterSockets,
-    ) -> Self {
+    pub(crate) fn new(dialer: TcpDialer, address: IpAddr, sockets: &ClusterSockets) -> Self {
         let (port, pool_port) = (sockets.rpc_port(), sockets.lan_port());
         let (on_disconnect, disconnects) = disconnects::disconnect_channel();
         // This agent sends this address to its RPC peers, so that they know which agent to probe if
@@ -133,22 +129,22 @@ impl RpcEndpoint {
 
 /// The agent's configuration, identity and components, as needed to start the cluster tasks.
 #[derive(Clone, Copy)]
-pub(in crate::server) struct ClusterContext<'a> {
-    pub(in crate::server) config: &'a Config,
-    pub(in crate::server) identity: &'a AgentIdentity,
-    pub(in crate::server) catalog: &'a CatalogAccess,
-    pub(in crate::server) dns: &'a DnsServer,
+pub(crate) struct ClusterContext<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) identity: &'a AgentIdentity,
+    pub(crate) catalog: &'a CatalogAccess,
+    pub(crate) dns: &'a DnsServer,
 }
 
 /// The gossip pools, RPC server and background tasks that make this agent a cluster member.
-pub(in crate::server) struct ClusterService {
-    pub(in crate::server) lan_pool: PoolHandle,
+pub(crate) struct ClusterService {
+    pub(crate) lan_pool: PoolHandle,
     /// The gossip pool of the servers in all datacenters. `None` on a client agent.
-    pub(in crate::server) wan_pool: Option<PoolHandle>,
+    pub(crate) wan_pool: Option<PoolHandle>,
     /// Serves the HTTP requests that client agents forward to this server. It accepts none until
     /// the HTTP API has started.
-    pub(in crate::server) relay_handler: Arc<RelayHandler>,
-    pub(in crate::server) role: ClusterRole,
+    pub(crate) relay_handler: Arc<RelayHandler>,
+    pub(crate) role: ClusterRole,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
     stop: CancellationToken,
@@ -177,7 +173,7 @@ impl ClusterRole {
     }
 
     /// Returns the connection to the servers, if this is a client agent.
-    pub(in crate::server) fn remote_catalog(&self) -> Option<&RemoteCatalog> {
+    pub(crate) fn remote_catalog(&self) -> Option<&RemoteCatalog> {
         match self {
             Self::Server(_) => None,
             Self::Client(remote) => Some(remote),
@@ -198,7 +194,7 @@ impl ClusterRole {
 
 impl ClusterService {
     /// Starts the RPC server and the gossip pools, and joins the configured agents.
-    pub(in crate::server) async fn start(
+    pub(crate) async fn start(
         context: ClusterContext<'_>,
         sockets: ClusterSockets,
         endpoint: RpcEndpoint,
@@ -275,7 +271,7 @@ impl ClusterService {
     /// Transfers leadership before shutdown, so that the other servers need not wait for an
     /// election timeout. If `is_leave` is set, also leaves the Raft configuration and the gossip
     /// pools.
-    pub(in crate::server) async fn step_down(&self, is_leave: bool) {
+    pub(crate) async fn step_down(&self, is_leave: bool) {
         if let Some(raft) = self.backend.raft() {
             step_down_from_raft(raft, is_leave).await;
         }
@@ -290,12 +286,12 @@ impl ClusterService {
     }
 
     /// Stops the RPC server and the background tasks, and waits for them to exit.
-    pub(in crate::server) async fn stop_rpc(&mut self) {
+    pub(crate) async fn stop_rpc(&mut self) {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
     }
 
-    pub(in crate::server) async fn stop_gossip_pools(self) {
+    pub(crate) async fn stop_gossip_pools(self) {
         self.stop_gossip.cancel();
         self.lan_pool.wait_until_stopped().await;
         if let Some(servers) = &self.wan_pool {

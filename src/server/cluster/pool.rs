@@ -25,12 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::seeds::{ResolvedSeed, resolve_seeds};
-use crate::server::start::spawn_with_restart_on_panic;
-use crate::server::{ServerError, clock};
+use crate::cluster::seeds::{ResolvedSeed, resolve_seeds};
+use crate::start::spawn_with_restart_on_panic;
+use crate::{ServerError, clock};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server) enum PoolKind {
+pub(crate) enum PoolKind {
     /// All agents of this datacenter.
     Lan,
     /// The servers of all datacenters.
@@ -39,7 +39,7 @@ pub(in crate::server) enum PoolKind {
 
 /// A handle to the LAN or WAN gossip pool. Clones refer to the same pool.
 #[derive(Clone)]
-pub(in crate::server) struct PoolHandle {
+pub(crate) struct PoolHandle {
     kind: PoolKind,
     pool: Option<GossipPool>,
     members: watch::Receiver<Arc<Vec<Member>>>,
@@ -57,7 +57,7 @@ pub(in crate::server) struct PoolHandle {
 
 impl PoolHandle {
     /// Starts a gossip pool on `sockets`. Without sockets, the local agent remains the only member.
-    pub(in crate::server) fn start(
+    pub(crate) fn start(
         kind: PoolKind,
         config: &Config,
         own: Member,
@@ -124,27 +124,27 @@ impl PoolHandle {
     }
 
     /// Returns all members regardless of status, with the local agent first.
-    pub(in crate::server) fn members(&self) -> Arc<Vec<Member>> {
+    pub(crate) fn members(&self) -> Arc<Vec<Member>> {
         Arc::clone(&self.members.borrow())
     }
 
     /// Returns the members that are unreachable over UDP, if any.
-    pub(in crate::server) fn members_unreachable_over_udp(&self) -> Option<BlockedUdp> {
+    pub(crate) fn members_unreachable_over_udp(&self) -> Option<BlockedUdp> {
         self.pool.as_ref()?.watch_blocked_udp().borrow().clone()
     }
 
     /// Returns a watch on the latest agent with another gossip key, unless gossip is disabled.
-    pub(in crate::server) fn watch_foreign_agent(&self) -> Option<watch::Receiver<Option<IpAddr>>> {
+    pub(crate) fn watch_foreign_agent(&self) -> Option<watch::Receiver<Option<IpAddr>>> {
         self.pool.as_ref().map(GossipPool::watch_foreign_agent)
     }
 
     /// Returns this agent's network coordinate, or the origin if gossip is disabled.
-    pub(in crate::server) fn coordinate(&self) -> Coordinate {
+    pub(crate) fn coordinate(&self) -> Coordinate {
         self.pool.as_ref().map_or_else(Coordinate::origin, GossipPool::coordinate)
     }
 
     /// Returns the known network coordinates of the WAN pool's members.
-    pub(in crate::server) fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
+    pub(crate) fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
         self.pool.as_ref().map(GossipPool::peer_coordinates).unwrap_or_default()
     }
 
@@ -159,7 +159,7 @@ impl PoolHandle {
 
     /// Returns whether another server is alive. In the WAN pool, only servers in other datacenters
     /// count.
-    pub(in crate::server) fn has_other_servers(&self) -> bool {
+    pub(crate) fn has_other_servers(&self) -> bool {
         contains_other_server(&self.members.borrow(), self.kind)
     }
 
@@ -173,12 +173,12 @@ impl PoolHandle {
     }
 
     /// Returns the time since the pool was started.
-    pub(in crate::server) fn uptime(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         clock::monotonic() - self.started
     }
 
     /// Waits until the member list changes.
-    pub(in crate::server) async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         if self.members.changed().await.is_err() {
             // The pool has stopped or gossip is disabled, so the members will never change.
             std::future::pending::<()>().await;
@@ -189,7 +189,7 @@ impl PoolHandle {
     ///
     /// # Errors
     /// Returns the combined error messages if none responded.
-    pub(in crate::server) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
+    pub(crate) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
         let Some(pool) = &self.pool else {
             let key = self.kind.port_setting_name();
             return Err(format!("this agent has no port for other agents (`{key}`)"));
@@ -217,7 +217,7 @@ impl PoolHandle {
     }
 
     /// Records whether the servers refuse this machine's key. Returns the previous value.
-    pub(in crate::server) fn set_removed(&self, is_removed: bool) -> bool {
+    pub(crate) fn set_removed(&self, is_removed: bool) -> bool {
         self.is_removed.swap(is_removed, Ordering::Relaxed)
     }
 
@@ -270,10 +270,7 @@ impl PoolHandle {
     }
 
     /// Sets this agent's gossip tags. A value of `None` removes the tag.
-    pub(in crate::server) async fn set_tags<const N: usize>(
-        &self,
-        changes: [(&str, Option<String>); N],
-    ) {
+    pub(crate) async fn set_tags<const N: usize>(&self, changes: [(&str, Option<String>); N]) {
         let Some(pool) = &self.pool else { return };
         let mut own_tags = self.own_tags.lock().await;
         let mut tags = own_tags.clone();
@@ -294,11 +291,7 @@ impl PoolHandle {
     ///
     /// # Errors
     /// Returns the gossip pool's error message if it rejects the request.
-    pub(in crate::server) async fn force_leave(
-        &self,
-        name: &NodeName,
-        is_pruned: bool,
-    ) -> Result<(), String> {
+    pub(crate) async fn force_leave(&self, name: &NodeName, is_pruned: bool) -> Result<(), String> {
         let Some(pool) = &self.pool else { return Ok(()) };
         if self.members().first().is_some_and(|own| own.name == *name) {
             return Ok(());
@@ -321,7 +314,7 @@ impl PoolHandle {
     }
 
     /// Probes a member immediately to check whether it is alive.
-    pub(in crate::server) fn probe(&self, name: &NodeName) {
+    pub(crate) fn probe(&self, name: &NodeName) {
         if let Some(pool) = &self.pool {
             pool.probe(name);
         }
@@ -331,7 +324,7 @@ impl PoolHandle {
     ///
     /// # Errors
     /// Returns the gossip pool's error message if it rejects the event.
-    pub(in crate::server) async fn fire_event(&self, event: &mut UserEvent) -> Result<(), String> {
+    pub(crate) async fn fire_event(&self, event: &mut UserEvent) -> Result<(), String> {
         if let Some(pool) = &self.pool {
             event.lamport_time = pool.fire_event(event).await.map_err(|error| error.to_string())?;
         }
@@ -340,7 +333,7 @@ impl PoolHandle {
 
     /// Lists or changes the gossip encryption keys on all members, and returns each member's
     /// result.
-    pub(in crate::server) async fn broadcast_keyring_op(
+    pub(crate) async fn broadcast_keyring_op(
         &self,
         operation: &KeyringOperation,
     ) -> Vec<MemberKeyringReport> {
@@ -351,7 +344,7 @@ impl PoolHandle {
     }
 
     /// Lists or changes the gossip encryption keys on this agent only.
-    pub(in crate::server) fn apply_keyring_op_locally(
+    pub(crate) fn apply_keyring_op_locally(
         &self,
         operation: &KeyringOperation,
     ) -> Option<MemberKeyringReport> {
@@ -359,7 +352,7 @@ impl PoolHandle {
     }
 
     /// Spawns the task that delivers user events from the gossip pool to the local agent.
-    pub(in crate::server) fn spawn_event_delivery(
+    pub(crate) fn spawn_event_delivery(
         &self,
         agent: &Agent,
         stop: &CancellationToken,
@@ -372,13 +365,13 @@ impl PoolHandle {
         });
     }
 
-    pub(in crate::server) async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         if let Some(pool) = &self.pool {
             pool.leave().await;
         }
     }
 
-    pub(in crate::server) async fn wait_until_stopped(&self) {
+    pub(crate) async fn wait_until_stopped(&self) {
         if let Some(pool) = &self.pool {
             pool.wait_until_stopped().await;
         }
@@ -421,7 +414,7 @@ async fn deliver_user_events(pool: GossipPool, agent: Agent, stop: CancellationT
 impl PoolKind {
     /// Returns the ports for a seed address without one: this agent's own port, as in Consul, and
     /// then the default port. A port that the kernel chose says nothing about other agents.
-    pub(in crate::server) fn seed_ports(self, config: &Config) -> Arc<[u16]> {
+    pub(crate) fn seed_ports(self, config: &Config) -> Arc<[u16]> {
         let (own, default) = match self {
             Self::Lan => (config.ports.serf_lan, 8301),
             Self::Wan => (config.ports.serf_wan, 8302),

@@ -13,11 +13,11 @@ use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::catalog_access::CatalogAccess;
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::diagnostics::ClusterDiagnostics;
-use crate::server::dns::DnsServer;
-use crate::server::dns::responder::DnsResponder;
+use crate::catalog_access::CatalogAccess;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::diagnostics::ClusterDiagnostics;
+use crate::dns::DnsServer;
+use crate::dns::responder::DnsResponder;
 
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,

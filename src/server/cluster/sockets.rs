@@ -9,21 +9,21 @@ use lictor_cluster::gossip::PoolSockets;
 use lictor_config::Config;
 use tokio::net::{TcpListener, UdpSocket};
 
-use crate::server::ServerError;
-use crate::server::sockets::{
+use crate::ServerError;
+use crate::sockets::{
     BindResult, DualStackBinder, bind_exclusive_udp, bind_tcp, bind_tcp_and_return_port,
 };
 
 /// The sockets that other agents connect to. Each is `None` if its port is disabled.
 #[derive(Default)]
-pub(in crate::server) struct ClusterSockets {
-    pub(in crate::server) rpc: Option<RpcListener>,
-    pub(in crate::server) lan: Option<PoolSockets>,
-    pub(in crate::server) wan: Option<PoolSockets>,
+pub(crate) struct ClusterSockets {
+    pub(crate) rpc: Option<RpcListener>,
+    pub(crate) lan: Option<PoolSockets>,
+    pub(crate) wan: Option<PoolSockets>,
     /// The error if the WAN sockets are configured but could not be bound.
-    pub(in crate::server) wan_error: Option<ServerError>,
+    pub(crate) wan_error: Option<ServerError>,
     /// The bound addresses of the RPC listener and both gossip pools.
-    pub(in crate::server) addresses: Vec<SocketAddr>,
+    pub(crate) addresses: Vec<SocketAddr>,
 }
 
 impl ClusterSockets {
@@ -31,10 +31,7 @@ impl ClusterSockets {
     ///
     /// # Errors
     /// Returns [`ServerError::Bind`] if the RPC or LAN port cannot be bound.
-    pub(in crate::server) fn bind(
-        config: &Config,
-        binder: &mut DualStackBinder,
-    ) -> Result<Self, ServerError> {
+    pub(crate) fn bind(config: &Config, binder: &mut DualStackBinder) -> Result<Self, ServerError> {
         let rpc_port = config.ports.server.filter(|_| config.server);
         let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| {
             bind_tcp_and_return_port(at, "servers")
@@ -61,7 +58,7 @@ impl ClusterSockets {
         Ok(Self { rpc: rpc.map(RpcListener::Tcp), lan, wan, wan_error, addresses })
     }
 
-    pub(in crate::server) fn rpc_port(&self) -> Option<u16> {
+    pub(crate) fn rpc_port(&self) -> Option<u16> {
         match self.rpc.as_ref()? {
             RpcListener::Tcp(listeners) => listeners.port(),
             #[cfg(test)]
@@ -69,20 +66,20 @@ impl ClusterSockets {
         }
     }
 
-    pub(in crate::server) fn lan_port(&self) -> Option<u16> {
+    pub(crate) fn lan_port(&self) -> Option<u16> {
         self.lan.as_ref()?.port()
     }
 
-    pub(in crate::server) fn wan_port(&self) -> Option<u16> {
+    pub(crate) fn wan_port(&self) -> Option<u16> {
         self.wan.as_ref()?.port()
     }
 }
 
-pub(in crate::server) enum RpcListener {
+pub(crate) enum RpcListener {
     Tcp(TcpListeners),
     /// A listener on the simulated network, and its port.
     #[cfg(test)]
-    Simulated(crate::server::fixture::SimListener, u16),
+    Simulated(crate::fixture::SimListener, u16),
 }
 
 impl Accept for RpcListener {

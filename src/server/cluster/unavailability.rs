@@ -6,12 +6,12 @@ use lictor_base::model::enrolment::EnrolmentError;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_cluster::leader::ClusterTag;
 
-use crate::server::catalog_access::RemoteCatalog;
-use crate::server::cluster::pool::PoolHandle;
+use crate::catalog_access::RemoteCatalog;
+use crate::cluster::pool::PoolHandle;
 
 /// A known reason why this agent cannot use the catalog. `Display` includes the underlying error.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::server) enum Unavailability {
+pub(crate) enum Unavailability {
     /// An operator has removed or replaced this machine.
     Removed,
     /// Fewer servers than `bootstrap_expect` have joined.
@@ -26,10 +26,7 @@ pub(in crate::server) enum Unavailability {
 
 impl Unavailability {
     /// Returns the current reason, if there is one. `remote` is `None` on a server.
-    pub(in crate::server) fn diagnose(
-        pool: &PoolHandle,
-        remote: Option<&RemoteCatalog>,
-    ) -> Option<Self> {
+    pub(crate) fn diagnose(pool: &PoolHandle, remote: Option<&RemoteCatalog>) -> Option<Self> {
         if pool.is_removed() {
             return Some(Self::Removed);
         }
@@ -47,7 +44,7 @@ impl Unavailability {
     }
 
     /// Describes the reason without names or addresses, so that any caller may read it.
-    pub(in crate::server) fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let summary = match self {
             Self::AwaitingServers { known, expected } => {
                 return format!(

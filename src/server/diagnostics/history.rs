@@ -10,9 +10,9 @@ use lictor_base::model::name::NodeName;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::clock;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
+use crate::clock;
+use crate::cluster::pool::PoolHandle;
+use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentHistory {
@@ -23,7 +23,7 @@ pub(super) struct AgentHistory {
 
 impl ClusterDiagnostics {
     /// Records this agent's start, and then every change of a member's status or of the leader.
-    pub(in crate::server) async fn record_member_changes(
+    pub(crate) async fn record_member_changes(
         self: Arc<Self>,
         local_node: NodeName,
         mut members: PoolHandle,
@@ -80,7 +80,7 @@ impl ClusterDiagnostics {
 
     /// Merges the servers' change histories with this agent's own, including `checks`, the history
     /// of its local health checks. Also returns the servers that failed to respond.
-    pub(in crate::server) async fn collect_cluster_history(
+    pub(crate) async fn collect_cluster_history(
         &self,
         local_node: &NodeName,
         checks: &ChangeHistory,

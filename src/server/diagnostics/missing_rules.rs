@@ -11,7 +11,7 @@ use lictor_state::acl::{ClusterResource, MissingRule, MissingRules, RuleSubject,
 use lictor_state::cluster::RpcError;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
+use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 impl ClusterDiagnostics {
     /// Periodically logs and counts the ACL rules that tokens used on this agent would need if the
@@ -20,7 +20,7 @@ impl ClusterDiagnostics {
     /// A client agent also sends these rules to a server, which does not see the DNS queries and
     /// agent endpoints that the client agent authorizes itself. It sends the full list every time,
     /// in case the server has restarted.
-    pub(in crate::server) async fn report_missing_rules_periodically(
+    pub(crate) async fn report_missing_rules_periodically(
         self: Arc<Self>,
         stop: CancellationToken,
     ) {
@@ -83,7 +83,7 @@ impl ClusterDiagnostics {
 
     /// Returns the missing rules from all servers, and the names of the servers that failed to
     /// respond.
-    pub(in crate::server) async fn collect_cluster_missing_rules(
+    pub(crate) async fn collect_cluster_missing_rules(
         &self,
         local_node: &NodeName,
         client: Principal,

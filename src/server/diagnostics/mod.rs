@@ -25,10 +25,10 @@ use lictor_state::publish::ViewReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::server::clock;
-use crate::server::cluster::RpcEndpoint;
+use crate::clock;
+use crate::cluster::RpcEndpoint;
 
-pub(in crate::server) struct ClusterDiagnostics {
+pub(crate) struct ClusterDiagnostics {
     started: Now,
     /// Member and leader changes. They are separate from the catalog's history, so that a flapping
     /// check cannot evict them.
@@ -56,7 +56,7 @@ enum DiagnosticsRequest {
 }
 
 impl ClusterDiagnostics {
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         reader: &ViewReader,
         proposer: Arc<dyn Proposer>,
         local_missing: MissingRules,
@@ -74,7 +74,7 @@ impl ClusterDiagnostics {
     }
 
     /// Handles a diagnostics call from another agent.
-    pub(in crate::server) async fn handle_request(
+    pub(crate) async fn handle_request(
         &self,
         tokens: &dyn TokenResolver,
         body: &[u8],

@@ -13,7 +13,7 @@ use lictor_state::catalog::prepared::ResolvedQuery;
 use lictor_state::catalog::selection::DnsProfile;
 
 /// The properties of a query's origin that affect its answer.
-pub(in crate::server) struct DnsCaller {
+pub(crate) struct DnsCaller {
     pub(super) client: IpAddr,
     /// Whether the client gets WAN addresses for names in other datacenters.
     pub(super) wants_wan: bool,

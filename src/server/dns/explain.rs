@@ -10,8 +10,8 @@ use lictor_dns::responder::{self, IncomingQuery, QueryContext};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::DnsProfile;
 
-use crate::server::dns::caller::DnsCaller;
-use crate::server::dns::responder::{DnsResponder, UNKNOWN_PORT};
+use crate::dns::caller::DnsCaller;
+use crate::dns::responder::{DnsResponder, UNKNOWN_PORT};
 
 impl DnsResponder {
     /// Explains how a query would be answered now, showing only data that `viewer` may read.
@@ -21,7 +21,7 @@ impl DnsResponder {
     /// user if the query is invalid.
     ///
     /// `profile` is set when this server explains a query on behalf of a client agent.
-    pub(in crate::server) async fn explain(
+    pub(crate) async fn explain(
         &self,
         request: &ExplainRequest,
         viewer: &Authorizer,
@@ -53,7 +53,7 @@ impl DnsResponder {
 
 /// Logs the reason for a negative answer. To find it, the query is answered again with each stage
 /// traced.
-pub(in crate::server::dns) fn log_empty_answer_reason(
+pub(in crate::dns) fn log_empty_answer_reason(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) {

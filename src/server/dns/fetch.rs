@@ -26,24 +26,24 @@ use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
 
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::dns::caller::DnsCaller;
-use crate::server::dns::datacenters;
-use crate::server::dns::query_metrics::QueryMetrics;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::dns::servers::ServerResolver;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::dns::caller::DnsCaller;
+use crate::dns::datacenters;
+use crate::dns::query_metrics::QueryMetrics;
+use crate::dns::responder::DnsResponder;
+use crate::dns::servers::ServerResolver;
 
 /// A query that is waiting for upstream lookups.
-pub(in crate::server) struct PendingQuery {
-    pub(in crate::server) lookups: Vec<PendingLookup>,
-    pub(in crate::server) bytes: Vec<u8>,
-    pub(in crate::server) transport: DnsTransport,
-    pub(in crate::server) source: SocketAddr,
-    pub(in crate::server) caller: DnsCaller,
+pub(crate) struct PendingQuery {
+    pub(crate) lookups: Vec<PendingLookup>,
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) transport: DnsTransport,
+    pub(crate) source: SocketAddr,
+    pub(crate) caller: DnsCaller,
 }
 
 /// Performs the upstream lookups of pending queries and produces their answers.
-pub(in crate::server) struct UpstreamFetcher {
+pub(crate) struct UpstreamFetcher {
     forwarder: Arc<Forwarder>,
     /// Fetches catalog data and DNS answers from the lictor servers. Set on client agents only.
     servers: Option<ServerResolver>,
@@ -58,7 +58,7 @@ pub(in crate::server) struct UpstreamFetcher {
 
 /// The results of the lookups performed for one query.
 #[derive(Default)]
-pub(in crate::server) struct FetchResults {
+pub(crate) struct FetchResults {
     from_recursors: Vec<(UpstreamQuery, UpstreamResult)>,
     missing: Vec<(ExcerptKey, ExcerptMiss)>,
     from_servers: Vec<(UpstreamQuery, UpstreamResult)>,
@@ -73,7 +73,7 @@ enum FetchOutcome {
 }
 
 impl UpstreamFetcher {
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         forwarder: Arc<Forwarder>,
         servers: Option<ServerResolver>,
         datacenters: Option<DatacenterRouter>,
@@ -85,18 +85,18 @@ impl UpstreamFetcher {
         Self { forwarder, servers, datacenters, permits: slots, state: Mutex::new(state) }
     }
 
-    pub(in crate::server) fn forwarder(&self) -> &Forwarder {
+    pub(crate) fn forwarder(&self) -> &Forwarder {
         &self.forwarder
     }
 
     /// Returns the resolver that queries the servers, or `None` if this agent is a server.
-    pub(in crate::server) fn servers(&self) -> Option<&ServerResolver> {
+    pub(crate) fn servers(&self) -> Option<&ServerResolver> {
         self.servers.as_ref()
     }
 
     /// Performs a query's pending lookups, including follow-up lookups, and returns the reply.
     /// Returns `None` if no reply is to be sent.
-    pub(in crate::server) async fn resolve_pending_query(
+    pub(crate) async fn resolve_pending_query(
         &self,
         responder: &DnsResponder,
         pending: PendingQuery,
@@ -136,7 +136,7 @@ impl UpstreamFetcher {
 
     /// Performs the lookups that a client agent needs from the lictor servers to answer a query,
     /// including follow-up lookups. Recursors are not queried.
-    pub(in crate::server) async fn fetch_from_servers(
+    pub(crate) async fn fetch_from_servers(
         &self,
         responder: &DnsResponder,
         incoming: &IncomingQuery<'_>,
@@ -206,7 +206,7 @@ impl UpstreamFetcher {
 
     /// Wraps the lookup `results` as an `UpstreamSource`, from which the `dns` crate reads them. A
     /// `caller` of `None` means a client that queried this agent directly.
-    pub(in crate::server) fn results_as_upstream_source<'a>(
+    pub(crate) fn results_as_upstream_source<'a>(
         &'a self,
         results: &'a FetchResults,
         caller: Option<&'a DnsCaller>,
@@ -217,7 +217,7 @@ impl UpstreamFetcher {
     /// Tries to answer a query from local data and the results fetched so far.
     /// # Errors
     /// Returns the lookups that are still needed.
-    pub(in crate::server) fn try_answer_from_available_data(
+    pub(crate) fn try_answer_from_available_data(
         &self,
         responder: &DnsResponder,
         upstream: &FetchedUpstream<'_>,
@@ -314,11 +314,11 @@ impl UpstreamFetcher {
 }
 
 impl FetchResults {
-    pub(in crate::server) const NONE: &'static Self =
+    pub(crate) const NONE: &'static Self =
         &Self { from_recursors: Vec::new(), missing: Vec::new(), from_servers: Vec::new() };
 
     /// Returns whether any of the lookups forwarded a DNS question to a lictor server.
-    pub(in crate::server) fn has_server_answer(&self) -> bool {
+    pub(crate) fn has_server_answer(&self) -> bool {
         !self.from_servers.is_empty()
     }
 
@@ -340,7 +340,7 @@ impl FetchResults {
 
 /// An `UpstreamSource` that serves the results fetched for one query, and falls back to the
 /// forwarder's cache.
-pub(in crate::server) struct FetchedUpstream<'a> {
+pub(crate) struct FetchedUpstream<'a> {
     /// Provides the forwarder's cache and the routes to servers and datacenters.
     fetcher: &'a UpstreamFetcher,
     results: &'a FetchResults,

@@ -1,6 +1,6 @@
 //! Runs the DNS server: the listeners, the responder that they share, and the upstream lookups.
 
-pub(in crate::server) mod responder;
+pub(crate) mod responder;
 
 mod token;
 
@@ -18,7 +18,7 @@ mod prefetch;
 
 mod query_metrics;
 
-pub(in crate::server) mod udp;
+pub(crate) mod udp;
 
 mod stream;
 
@@ -51,27 +51,25 @@ use lictor_state::publish::ViewReader;
 use tokio::net::TcpListener;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::dns::stream::StreamServer;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::dns::responder::DnsResponder;
+use crate::dns::stream::StreamServer;
 #[doc(hidden)]
-pub use crate::server::dns::stream::serve_single_connection;
-pub(in crate::server) use crate::server::dns::stream::{
-    DnsStreamService, EncryptedListener, QuicListener,
-};
-use crate::server::dns::udp::{UdpSockets, UdpThreads};
-use crate::server::dns::zone_files::ZoneFiles;
-use crate::server::open_files::OpenFileBudget;
-use crate::server::sockets::SocketHandover;
-use crate::server::{ServerError, clock};
+pub use crate::dns::stream::serve_single_connection;
+pub(crate) use crate::dns::stream::{DnsStreamService, EncryptedListener, QuicListener};
+use crate::dns::udp::{UdpSockets, UdpThreads};
+use crate::dns::zone_files::ZoneFiles;
+use crate::open_files::OpenFileBudget;
+use crate::sockets::SocketHandover;
+use crate::{ServerError, clock};
 
 /// A running DNS server.
 #[must_use = "listeners answer until `stop`"]
-pub(in crate::server) struct DnsServer {
-    pub(in crate::server) responder: Arc<DnsResponder>,
+pub(crate) struct DnsServer {
+    pub(crate) responder: Arc<DnsResponder>,
     forwarder: Arc<Forwarder>,
     /// The zones loaded from zone files, each with the path of its file.
-    pub(in crate::server) zone_files: ZoneFiles,
+    pub(crate) zone_files: ZoneFiles,
     /// Schedules the checks of `wait_until_renewal_is_due`.
     signature_checks: Interval,
     udp: Vec<UdpThreads>,
@@ -81,7 +79,7 @@ pub(in crate::server) struct DnsServer {
 
 /// The catalog that DNS queries are answered from.
 #[derive(Clone)]
-pub(in crate::server) enum DnsCatalog {
+pub(crate) enum DnsCatalog {
     /// A server's full catalog, with an optional router to other datacenters and an optional
     /// proposer for dynamic updates.
     Local(ViewReader, Option<DatacenterRouter>, Option<Arc<dyn Proposer>>),
@@ -103,10 +101,10 @@ impl From<&CatalogCache> for DnsCatalog {
 
 /// DNS sockets that are bound but not yet being served.
 #[derive(Default)]
-pub(in crate::server) struct DnsSockets {
-    pub(in crate::server) udp: Vec<UdpSockets>,
-    pub(in crate::server) tcp: Vec<TcpListener>,
-    pub(in crate::server) encrypted: Vec<EncryptedListener>,
+pub(crate) struct DnsSockets {
+    pub(crate) udp: Vec<UdpSockets>,
+    pub(crate) tcp: Vec<TcpListener>,
+    pub(crate) encrypted: Vec<EncryptedListener>,
 }
 
 impl DnsServer {
@@ -114,7 +112,7 @@ impl DnsServer {
     /// # Errors
     /// Returns an error if a recursor's address is one of these sockets, or if a thread cannot be
     /// spawned.
-    pub(in crate::server) async fn start(
+    pub(crate) async fn start(
         sockets: DnsSockets,
         config: &Config,
         node: &NodeName,
@@ -162,14 +160,14 @@ impl DnsServer {
     }
 
     /// Returns the service that answers DNS-over-HTTPS queries on the HTTPS port.
-    pub(in crate::server) fn dns_over_https_service(&self) -> Arc<DnsStreamService> {
+    pub(crate) fn dns_over_https_service(&self) -> Arc<DnsStreamService> {
         Arc::clone(&self.stream.service)
     }
 
     /// Applies a new configuration to the forwarder.
     /// # Errors
     /// Returns an error, and changes nothing, if a recursor is this agent itself.
-    pub(in crate::server) async fn reload_forwarder(
+    pub(crate) async fn reload_forwarder(
         &self,
         config: &Config,
     ) -> Result<(), forward::ForwardError> {
@@ -177,7 +175,7 @@ impl DnsServer {
     }
 
     /// Applies a new DNS configuration and reloads the zone files.
-    pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
+    pub(crate) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = self.zone_files.reload(config, clock::now()).await;
         self.responder.replace_settings_and_zones(config.to_dns_config(node), zone_files.zones());
         self.replace_zone_files(zone_files).await;
@@ -186,7 +184,7 @@ impl DnsServer {
     /// Waits until signatures need renewal, and updates their gauge meanwhile. It polls the wall
     /// clock, because a timer misses clock steps and the time in suspend. This method is cancel
     /// safe.
-    pub(in crate::server) async fn wait_until_renewal_is_due(&mut self) {
+    pub(crate) async fn wait_until_renewal_is_due(&mut self) {
         loop {
             self.signature_checks.tick().await;
             let now = clock::now();
@@ -200,7 +198,7 @@ impl DnsServer {
     }
 
     /// Renews the signatures that are due and serves the result, which notifies the secondaries.
-    pub(in crate::server) async fn renew_signatures(&mut self) {
+    pub(crate) async fn renew_signatures(&mut self) {
         let now = clock::now();
         let zone_files = self.zone_files.renew_signatures(now).await;
         if zone_files.needs_renewal(now) {
@@ -219,7 +217,7 @@ impl DnsServer {
     }
 
     /// Stops accepting queries and waits for in-flight answers.
-    pub(in crate::server) async fn stop(self) {
+    pub(crate) async fn stop(self) {
         if let Some(handover) = self.handover {
             handover.store_in_systemd();
         }

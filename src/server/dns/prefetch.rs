@@ -11,18 +11,18 @@ use lictor_state::catalog::reply::Topic;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::dns::responder::DnsResponder;
+use crate::cluster::pool::PoolHandle;
+use crate::dns::responder::DnsResponder;
 
 impl DnsResponder {
     /// Returns whether this agent has prefetched all services, or `None` on a server.
-    pub(in crate::server) fn prefetch_state(&self) -> Option<PrefetchState> {
+    pub(crate) fn prefetch_state(&self) -> Option<PrefetchState> {
         self.fetcher.servers().map(|servers| servers.cache.prefetch_state())
     }
 
     /// Keeps the selection of services to prefetch up to date until `stop` is cancelled. Returns
     /// immediately on a server.
-    pub(in crate::server) async fn run_service_prefetch(
+    pub(crate) async fn run_service_prefetch(
         self: Arc<Self>,
         members: PoolHandle,
         stop: CancellationToken,

@@ -25,9 +25,9 @@ use lictor_state::catalog::reply::Reply;
 use lictor_state::cluster::{ProposeError, Proposer};
 use tokio::sync::{Notify, Semaphore};
 
-use crate::server::clock;
-use crate::server::dns::responder::{DnsResponder, write_servfail};
-use crate::server::dns::transfer_limiter::{TransferLimiter, TransferPermit};
+use crate::clock;
+use crate::dns::responder::{DnsResponder, write_servfail};
+use crate::dns::transfer_limiter::{TransferLimiter, TransferPermit};
 
 pub(super) struct PrimaryState {
     /// Commits dynamic updates through Raft. `None` on a client agent.
@@ -52,7 +52,7 @@ pub(super) struct PrimaryState {
 
 /// The replies to one request: none, a single message, or the messages of a zone transfer.
 #[derive(Default)]
-pub(in crate::server) struct DnsReplies {
+pub(crate) struct DnsReplies {
     first: Option<Vec<u8>>,
     /// The messages of a zone transfer, and the permit that is held while they are buffered.
     rest: Option<(std::vec::IntoIter<Vec<u8>>, TransferPermit)>,
@@ -164,7 +164,7 @@ impl PrimaryState {
 impl DnsResponder {
     /// Starts answering a TSIG-signed query, a dynamic update or a zone transfer request. Returns
     /// `None` if too many are in progress.
-    pub(in crate::server) fn start_signed_or_transfer_request(
+    pub(crate) fn start_signed_or_transfer_request(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {

@@ -11,9 +11,9 @@ use lictor_base::model::name::NodeName;
 use lictor_dns::responder::{AnswerStats, DnsTransport};
 use metrics::{Counter, Histogram};
 
-use crate::server::clock;
+use crate::clock;
 
-pub(in crate::server) struct QueryMetrics {
+pub(crate) struct QueryMetrics {
     queries: Counter,
     /// Queries that were dropped without a reply.
     ignored: Counter,
@@ -43,12 +43,12 @@ pub(in crate::server) struct QueryMetrics {
 
 impl QueryMetrics {
     /// Creates the metrics for queries that a listener answers immediately.
-    pub(in crate::server) fn new(transport: DnsTransport, node: &NodeName) -> Self {
+    pub(crate) fn new(transport: DnsTransport, node: &NodeName) -> Self {
         Self::with_transport_label(transport.as_str(), node)
     }
 
     /// Creates the metrics for queries that are answered after upstream lookups.
-    pub(in crate::server) fn for_upstream_lookups(node: &NodeName) -> Self {
+    pub(crate) fn for_upstream_lookups(node: &NodeName) -> Self {
         Self::with_transport_label("forwarded", node)
     }
 
@@ -72,13 +72,13 @@ impl QueryMetrics {
     }
 
     /// Starts timing a batch of queries.
-    pub(in crate::server) fn start_batch_timer(&mut self) -> Instant {
+    pub(crate) fn start_batch_timer(&mut self) -> Instant {
         (self.answered, self.answered_ptr) = (0, 0);
         clock::monotonic()
     }
 
     /// Records the latency of a batch, dividing the elapsed time equally among its answers.
-    pub(in crate::server) fn record_batch_latency(&mut self, started: Instant) {
+    pub(crate) fn record_batch_latency(&mut self, started: Instant) {
         let Ok(count) = u32::try_from(self.answered) else { return };
         if count == 0 {
             return;
@@ -92,7 +92,7 @@ impl QueryMetrics {
         }
     }
 
-    pub(in crate::server) fn record_answer(&mut self, stats: &AnswerStats) {
+    pub(crate) fn record_answer(&mut self, stats: &AnswerStats) {
         self.answered += 1;
         self.answered_ptr += usize::from(stats.qtype == Some(RecordType::PTR));
         self.queries.increment(1);
@@ -121,7 +121,7 @@ impl QueryMetrics {
     }
 
     /// Counts a query that was dropped without a reply.
-    pub(in crate::server) fn record_dropped_query(&mut self) {
+    pub(crate) fn record_dropped_query(&mut self) {
         self.queries.increment(1);
         self.ignored.increment(1);
     }

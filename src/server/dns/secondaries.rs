@@ -27,8 +27,8 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::notify_schedule::{NotifySchedule, NotifyTarget};
-use crate::server::dns::responder::DnsResponder;
+use crate::dns::notify_schedule::{NotifySchedule, NotifyTarget};
+use crate::dns::responder::DnsResponder;
 
 /// A NOTIFY message that is ready to be sent.
 struct PendingNotify {
@@ -42,7 +42,7 @@ impl DnsResponder {
     /// Sends NOTIFY messages to the secondary DNS servers until `stop` is cancelled. Their source
     /// address is one of `sources`, because a secondary only accepts a NOTIFY from the address of
     /// its configured primary.
-    pub(in crate::server) async fn run_notify_loop(
+    pub(crate) async fn run_notify_loop(
         self: Arc<Self>,
         sources: Vec<IpAddr>,
         stop: CancellationToken,

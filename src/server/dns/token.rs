@@ -8,26 +8,26 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 
-use crate::server::clock;
+use crate::clock;
 
 /// The ACL token used for DNS queries. A client agent must first have a server resolve it.
-pub(in crate::server) struct DnsToken {
+pub(crate) struct DnsToken {
     tokens: Arc<dyn TokenResolver>,
     /// Time of the last token lookup, in milliseconds since the Unix epoch.
     last_lookup_ms: AtomicU64,
 }
 
 impl DnsToken {
-    pub(in crate::server) fn new(tokens: Arc<dyn TokenResolver>) -> Self {
+    pub(crate) fn new(tokens: Arc<dyn TokenResolver>) -> Self {
         Self { tokens, last_lookup_ms: AtomicU64::new(0) }
     }
 
-    pub(in crate::server) fn tokens(&self) -> &dyn TokenResolver {
+    pub(crate) fn tokens(&self) -> &dyn TokenResolver {
         &*self.tokens
     }
 
     /// Returns the DNS token's permissions, or `None` if no server has resolved the token.
-    pub(in crate::server) fn authorizer(&self) -> Option<Authorizer> {
+    pub(crate) fn authorizer(&self) -> Option<Authorizer> {
         match self.tokens.authorizer(&Principal::Dns) {
             Ok(acl) => Some(acl),
             // An unknown token may not see anything.
@@ -37,12 +37,12 @@ impl DnsToken {
     }
 
     /// Returns whether an unresolved token should be looked up again.
-    pub(in crate::server) fn is_lookup_due(&self, now: Now) -> bool {
+    pub(crate) fn is_lookup_due(&self, now: Now) -> bool {
         LOOKUP_RETRY_INTERVAL <= now.since(Now(self.last_lookup_ms.load(Ordering::Relaxed)))
     }
 
     /// Asks a server to resolve the DNS token, unless the token is already cached.
-    pub(in crate::server) async fn fetch_unless_cached(&self) {
+    pub(crate) async fn fetch_unless_cached(&self) {
         if let Some(lookup) = self.tokens.fetch_token(&Principal::Dns) {
             // Ignore the result: `authorizer` reports it.
             let _ = lookup.await;

@@ -13,7 +13,7 @@ use lictor_dns::zone::{StaticZone, ZoneSet};
 
 /// The zones in use.
 #[derive(Clone, Default)]
-pub(in crate::server) struct ZoneFiles {
+pub(crate) struct ZoneFiles {
     /// The zones as their files define them, each with the path of its file. Sorted by file name.
     zones: Vec<(PathBuf, Arc<StaticZone>)>,
     /// The signed versions, which are served instead.
@@ -29,13 +29,13 @@ pub(in crate::server) struct ZoneFiles {
 impl ZoneFiles {
     /// Loads the directory at startup. Large zones are left for `renew_signatures` to sign, so that
     /// other names resolve in the meantime.
-    pub(in crate::server) async fn load(config: &Config, now: Now) -> Self {
+    pub(crate) async fn load(config: &Config, now: Now) -> Self {
         Self::default().read_files(config, now, SIGNED_AT_STARTUP_RRSETS_MAX).await
     }
 
     /// Reloads the directory and signs the zones that changed. A broken file is logged and keeps
     /// its last good zone, if any, without affecting the other files.
-    pub(in crate::server) async fn reload(&self, config: &Config, now: Now) -> Self {
+    pub(crate) async fn reload(&self, config: &Config, now: Now) -> Self {
         self.read_files(config, now, usize::MAX).await
     }
 
@@ -117,19 +117,19 @@ impl ZoneFiles {
     }
 
     /// Returns the zones to serve.
-    pub(in crate::server) fn zones(&self) -> ZoneSet {
+    pub(crate) fn zones(&self) -> ZoneSet {
         let signed = self.signed.values().map(SignedZone::zone);
         // The first zone with each apex wins.
         ZoneSet::new(signed.chain(self.zones.iter().map(|(_, zone)| zone)).cloned())
     }
 
     /// Adds the zones as their files define them, and their keys.
-    pub(in crate::server) fn add_to_outline(&self, outline: &mut ConfigOutline) {
+    pub(crate) fn add_to_outline(&self, outline: &mut ConfigOutline) {
         outline.add_zones(self.zones.iter().map(|(_, zone)| &**zone), &self.signed);
     }
 
     /// Returns an entry for each zone that the last load rejected.
-    pub(in crate::server) fn rejections(&self) -> Vec<ConfigChange> {
+    pub(crate) fn rejections(&self) -> Vec<ConfigChange> {
         self.errors.iter().map(String::as_str).map(ConfigChange::rejected_zone).collect()
     }
 

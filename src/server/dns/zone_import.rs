@@ -8,8 +8,8 @@ use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt};
 use lictor_base::supervise::spawn_blocking;
 use lictor_dns::responder::primary::{PrimaryError, ZoneImport};
 
-use crate::server::clock;
-use crate::server::dns::responder::DnsResponder;
+use crate::clock;
+use crate::dns::responder::DnsResponder;
 
 impl DnsResponder {
     /// Returns whether a dynamic zone must be imported from its zone file again, because a snapshot

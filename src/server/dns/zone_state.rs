@@ -12,7 +12,7 @@ use lictor_dns::zone::{StaticZone, ZoneSet};
 use lictor_state::catalog::reply::Topic;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::responder::DnsResponder;
+use crate::dns::responder::DnsResponder;
 
 #[derive(Default)]
 pub(super) struct ZoneState {
@@ -78,10 +78,7 @@ impl DnsResponder {
 
     /// Rebuilds the served zones whenever the catalog changes, for example after another server
     /// accepted a dynamic update. Runs until `stop` is cancelled.
-    pub(in crate::server) async fn keep_served_zones_updated(
-        self: Arc<Self>,
-        stop: CancellationToken,
-    ) {
+    pub(crate) async fn keep_served_zones_updated(self: Arc<Self>, stop: CancellationToken) {
         let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
         self.rebuild_zones_on_blocking_thread().await;
         while stop.run_until_cancelled(waiter.changed()).await.is_some() {

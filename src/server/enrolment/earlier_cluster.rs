@@ -25,12 +25,12 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::discovery::SeedDiscovery;
-use crate::server::cluster::pool::{PoolHandle, PoolKind};
-use crate::server::cluster::sockets::RpcListener;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::host::Host;
-use crate::server::{ServerError, clock};
+use crate::cluster::discovery::SeedDiscovery;
+use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::cluster::sockets::RpcListener;
+use crate::dns::responder::DnsResponder;
+use crate::host::Host;
+use crate::{ServerError, clock};
 
 /// Fails if an earlier cluster is found within [`SEARCH_TIME`], or was found by a previous start.
 pub(super) async fn check_for_earlier_cluster(
@@ -64,7 +64,7 @@ pub(super) fn forget_earlier_cluster(data_dir: &Path) -> io::Result<()> {
 
 /// Marks a new cluster as a duplicate if members of an earlier one appear after the first start.
 /// A duplicate gives no negative DNS answers and saves no snapshots.
-pub(in crate::server) struct DuplicateGuard {
+pub(crate) struct DuplicateGuard {
     node: NodeName,
     data_dir: PathBuf,
     reader: ViewReader,
@@ -83,7 +83,7 @@ enum GuardState {
 
 impl DuplicateGuard {
     /// Restores the state that the previous process has stored.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         config: &Config,
         node: &NodeName,
         reader: &ViewReader,
@@ -103,12 +103,12 @@ impl DuplicateGuard {
     }
 
     /// Returns a message for the operator while this cluster is a duplicate.
-    pub(in crate::server) fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         self.describe(&lock(&self.state))
     }
 
     /// Keeps this cluster for good. Returns whether it was a duplicate.
-    pub(in crate::server) fn keep_cluster(&self) -> io::Result<bool> {
+    pub(crate) fn keep_cluster(&self) -> io::Result<bool> {
         let mut state = lock(&self.state);
         if !matches!(*state, GuardState::Duplicate(_)) {
             return Ok(false);
@@ -118,7 +118,7 @@ impl DuplicateGuard {
         Ok(true)
     }
 
-    pub(in crate::server) async fn run(self: Arc<Self>, pool: PoolHandle, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, pool: PoolHandle, stop: CancellationToken) {
         let Some(mut foreign) = pool.watch_foreign_agent() else { return };
         let mut machines = self.reader.register_waiter(vec![Topic::Pki]);
         loop {

@@ -17,21 +17,19 @@ use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, JoinTokenSource, SeedAddress};
 
-use crate::server::cluster::discovery::SeedDiscovery;
-use crate::server::enrolment::earlier_cluster::{
-    check_for_earlier_cluster, forget_earlier_cluster,
-};
-use crate::server::enrolment::token_check::check_token_matches_identity;
-use crate::server::enrolment::{
+use crate::cluster::discovery::SeedDiscovery;
+use crate::enrolment::earlier_cluster::{check_for_earlier_cluster, forget_earlier_cluster};
+use crate::enrolment::token_check::check_token_matches_identity;
+use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, accept_certificate,
     generate_secret, request_certificate, save_credentials, write_keyrings, write_management_token,
 };
-use crate::server::host::Host;
-use crate::server::{ServerError, clock, identity, settings};
+use crate::host::Host;
+use crate::{ServerError, clock, identity, settings};
 
 /// Enrols this agent if the configuration requests it and the data directory has no identity.
 /// Returns whether it did, in which case the caller must load the configuration again.
-pub(in crate::server) async fn enrol_at_first_start(
+pub(crate) async fn enrol_at_first_start(
     config: &Config,
     host: &dyn Host,
 ) -> Result<bool, ServerError> {

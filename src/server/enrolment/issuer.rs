@@ -21,17 +21,17 @@ use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{Proposer, ReadConsistency};
 use lictor_state::publish::ViewReader;
 
-use crate::server::cluster::ClusterContext;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::enrolment::{
+use crate::cluster::ClusterContext;
+use crate::cluster::pool::PoolHandle;
+use crate::dns::responder::DnsResponder;
+use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, UNKNOWN_MACHINE,
     build_agent_token, generate_secret, live_servers,
 };
-use crate::server::{clock, settings};
+use crate::{clock, settings};
 
 /// A server's access to the cluster CA.
-pub(in crate::server) struct CertificateIssuer {
+pub(crate) struct CertificateIssuer {
     pub(super) allows_auto_encrypt: bool,
     pub(super) names: ServerCertNames,
     /// The same names under `alt_domain`, which `dns_san` must not claim either.
@@ -47,7 +47,7 @@ pub(in crate::server) struct CertificateIssuer {
 
 impl CertificateIssuer {
     /// Returns `None` unless this agent is a server that has a cluster CA.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         members: &PoolHandle,
     ) -> Option<Arc<Self>> {

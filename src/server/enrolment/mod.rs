@@ -47,12 +47,12 @@ use lictor_state::acl::stored::{AclIdentities, AclToken, NodeIdentity};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub(in crate::server) use self::earlier_cluster::DuplicateGuard;
-pub(in crate::server) use self::first_start::enrol_at_first_start;
-pub(in crate::server) use self::issuer::CertificateIssuer;
-pub(in crate::server) use self::recovered::RecoveredIdentity;
-pub(in crate::server) use self::renewal::{CertificateRenewer, load_certificate};
-use crate::server::clock;
+pub(crate) use self::earlier_cluster::DuplicateGuard;
+pub(crate) use self::first_start::enrol_at_first_start;
+pub(crate) use self::issuer::CertificateIssuer;
+pub(crate) use self::recovered::RecoveredIdentity;
+pub(crate) use self::renewal::{CertificateRenewer, load_certificate};
+use crate::clock;
 
 /// The JSON request on the enrolment lane.
 #[derive(Serialize, Deserialize)]
@@ -142,7 +142,7 @@ fn save_credentials(data_dir: &Path, credentials: &AgentCredentials) -> io::Resu
 }
 
 /// Writes the keyring of the LAN pool and, for a server, that of the WAN pool.
-pub(in crate::server) fn write_keyrings(
+pub(crate) fn write_keyrings(
     data_dir: &Path,
     keys: &[GossipKey],
     is_server: bool,

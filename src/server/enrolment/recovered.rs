@@ -15,12 +15,12 @@ use lictor_base::tls::authority;
 use lictor_state::catalog::Catalog;
 use lictor_state::catalog::archive::RecoverySettings;
 
-use crate::server::enrolment::{save_credentials, write_management_token};
-use crate::server::recovery::RecoveredMachine;
-use crate::server::{ServerError, clock, identity};
+use crate::enrolment::{save_credentials, write_management_token};
+use crate::recovery::RecoveredMachine;
+use crate::{ServerError, clock, identity};
 
-pub(in crate::server) struct RecoveredIdentity {
-    pub(in crate::server) machine: RecoveredMachine,
+pub(crate) struct RecoveredIdentity {
+    pub(crate) machine: RecoveredMachine,
     node_id: String,
     credentials: AgentCredentials,
     management_token: Option<TokenSecret>,
@@ -28,7 +28,7 @@ pub(in crate::server) struct RecoveredIdentity {
 
 impl RecoveredIdentity {
     /// Replaces the key of one server in `catalog`. Returns `None` if the catalog has no machines.
-    pub(in crate::server) fn create(
+    pub(crate) fn create(
         catalog: &mut Catalog,
         settings: Option<&RecoverySettings>,
         node: Option<&NodeName>,
@@ -78,7 +78,7 @@ impl RecoveredIdentity {
         }))
     }
 
-    pub(in crate::server) fn save(&self, data_dir: &Path) -> io::Result<()> {
+    pub(crate) fn save(&self, data_dir: &Path) -> io::Result<()> {
         durable::write_atomically(&data_dir.join("node-id"), self.node_id.as_bytes())?;
         if let Some(token) = &self.management_token {
             write_management_token(data_dir, token)?;

@@ -27,19 +27,19 @@ use lictor_state::catalog::reply::Topic;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::catalog_access::CatalogAccess;
-use crate::server::cluster::ClusterContext;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::enrolment::first_start::load_or_create_key;
-use crate::server::enrolment::{
+use crate::catalog_access::CatalogAccess;
+use crate::cluster::ClusterContext;
+use crate::cluster::pool::PoolHandle;
+use crate::enrolment::first_start::load_or_create_key;
+use crate::enrolment::{
     CertificateIssuer, CertificateRequest, RequestProof, accept_certificate, build_agent_token,
     live_servers, request_certificate, save_credentials,
 };
-use crate::server::{ServerError, clock};
+use crate::{ServerError, clock};
 
 /// Installs the stored certificate, so that the agent starts without a server. Returns `None` if
 /// the agent's certificate does not come from the cluster CA.
-pub(in crate::server) fn load_certificate(
+pub(crate) fn load_certificate(
     config: &Config,
     tls: &AgentTls,
 ) -> Result<Option<AgentCredentials>, ServerError> {
@@ -54,7 +54,7 @@ pub(in crate::server) fn load_certificate(
 }
 
 /// The task that renews the certificate and, on a server, follows the CA in the catalog.
-pub(in crate::server) struct CertificateRenewer {
+pub(crate) struct CertificateRenewer {
     /// `None` on a server with `auto_encrypt`, which has the operator's certificate.
     credentials: Option<AgentCredentials>,
     /// When the certificate in `credentials` expires.
@@ -73,7 +73,7 @@ pub(in crate::server) struct CertificateRenewer {
 
 impl CertificateRenewer {
     /// Returns `None` if this agent does not use the cluster CA.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         context: ClusterContext<'_>,
         members: &PoolHandle,
         tls: &AgentTls,
@@ -97,7 +97,7 @@ impl CertificateRenewer {
         })
     }
 
-    pub(in crate::server) async fn run_until_stopped(mut self, stop: CancellationToken) {
+    pub(crate) async fn run_until_stopped(mut self, stop: CancellationToken) {
         let mut supervisor = TaskSupervisor::new("certificate renewal", &stop);
         let supervised = async { while supervisor.run_and_back_off_on_panic(self.run()).await {} };
         stop.run_until_cancelled(supervised).await;

@@ -24,15 +24,15 @@ use lictor_state::catalog::fixture::enrolment::{agent_token, enrolment, join_tok
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::pool::{PoolHandle, PoolKind};
-use crate::server::dns::DnsCatalog;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::enrolment::{
+use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::dns::DnsCatalog;
+use crate::dns::responder::DnsResponder;
+use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
     enrol_at_first_start, load_certificate,
 };
-use crate::server::host::SystemHost;
-use crate::server::{clock, settings};
+use crate::host::SystemHost;
+use crate::{clock, settings};
 
 #[tokio::test]
 async fn init_refuses_a_data_dir_with_raft_state() {

@@ -16,10 +16,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tokio::time::{Instant, timeout_at};
 
-use crate::server::ServerError;
-use crate::server::enrolment::{
-    CertificateError, CertificateRequest, RequestProof, request_certificate,
-};
+use crate::ServerError;
+use crate::enrolment::{CertificateError, CertificateRequest, RequestProof, request_certificate};
 
 /// Fails if the token's servers prove its CA, and do not know this machine. The request is a
 /// renewal, so it neither contains nor uses up the token's secret.

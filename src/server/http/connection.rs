@@ -27,9 +27,9 @@ use lictor_base::accept::{ConnectionPermit, PeerAddress, shutdown_and_discard_in
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::http::blocking::may_block;
-use crate::server::http::timeouts::{IdleTimer, RequestPhase, StreamingGuard, TimeoutStream};
-use crate::server::http::{HttpServerContext, HttpStream, IncomingConnection};
+use crate::http::blocking::may_block;
+use crate::http::timeouts::{IdleTimer, RequestPhase, StreamingGuard, TimeoutStream};
+use crate::http::{HttpServerContext, HttpStream, IncomingConnection};
 
 /// Serves one connection until it closes, then releases its permit.
 pub(super) async fn serve_connection(

@@ -18,8 +18,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
-use crate::server::dns::DnsStreamService;
-use crate::server::http::{HttpServerContext, IncomingConnection};
+use crate::dns::DnsStreamService;
+use crate::http::{HttpServerContext, IncomingConnection};
 
 pub(super) async fn serve(
     listener: TcpListener,

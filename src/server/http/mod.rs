@@ -36,14 +36,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::DnsStreamService;
-pub(in crate::server) use crate::server::http::blocking::strip_blocking_params;
-use crate::server::http::connection::serve_connection;
-use crate::server::sockets::UnixSocketListener;
+use crate::dns::DnsStreamService;
+pub(crate) use crate::http::blocking::strip_blocking_params;
+use crate::http::connection::serve_connection;
+use crate::sockets::UnixSocketListener;
 
 /// The state shared by all HTTP listeners.
 #[derive(Clone)]
-pub(in crate::server) struct HttpServerContext {
+pub(crate) struct HttpServerContext {
     api: Arc<dyn HttpService>,
     limiter: Arc<ConnectionLimiter>,
     /// Maximum size of a request head.
@@ -53,7 +53,7 @@ pub(in crate::server) struct HttpServerContext {
 
 impl HttpServerContext {
     /// Creates a context that serves `api` until `stop` is cancelled.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         api: Arc<dyn HttpService>,
         limiter: &Arc<ConnectionLimiter>,
         head_bytes_max: usize,
@@ -64,23 +64,23 @@ impl HttpServerContext {
     }
 
     /// Serves plaintext HTTP.
-    pub(in crate::server) async fn serve_tcp(self, listener: TcpListener) {
+    pub(crate) async fn serve_tcp(self, listener: TcpListener) {
         serve(listener, self).await;
     }
 }
 
-pub(in crate::server) enum HttpListener {
+pub(crate) enum HttpListener {
     Tcp(TcpListener),
     /// An HTTPS listener with its handshake timeout.
     Https(TcpListener, AgentTls, Duration),
     Unix(UnixSocketListener),
     #[cfg(test)]
-    Simulated(crate::server::fixture::LoopbackListener),
+    Simulated(crate::fixture::LoopbackListener),
 }
 
 impl HttpListener {
     /// Returns the address for display, such as `127.0.0.1:8500` or `unix:///path`.
-    pub(in crate::server) fn display_address(&self) -> String {
+    pub(crate) fn display_address(&self) -> String {
         let address = |listener: &TcpListener| {
             listener.local_addr().map(|address| address.to_string()).unwrap_or_default()
         };
@@ -94,11 +94,7 @@ impl HttpListener {
     }
 
     /// Serves until shutdown, then waits for in-flight requests.
-    pub(in crate::server) async fn serve(
-        self,
-        server: HttpServerContext,
-        dns: Arc<DnsStreamService>,
-    ) {
+    pub(crate) async fn serve(self, server: HttpServerContext, dns: Arc<DnsStreamService>) {
         match self {
             Self::Tcp(listener) => server.serve_tcp(listener).await,
             Self::Https(listener, tls, handshake_timeout) => {
@@ -235,7 +231,7 @@ async fn reject_connection_with_429(
 }
 
 /// The metric names for HTTP connections.
-pub(in crate::server) const CONNECTION_METRICS: ConnectionMetrics =
+pub(crate) const CONNECTION_METRICS: ConnectionMetrics =
     ConnectionMetrics { connections: "lictor.http.connections", refused: "lictor.http.refused" };
 
 /// Timeout for the handshake and the 429 response of a rejected connection.

@@ -15,7 +15,7 @@ use lictor_base::model::limits::{HTTP_HEAD_READ_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::server::http::request_line::RequestLineEncoder;
+use crate::http::request_line::RequestLineEncoder;
 
 /// Tracks whether an HTTP connection is idle, receiving request headers or serving a request, which
 /// determines the timeout that applies. `ApiService` reports when each request starts and finishes.

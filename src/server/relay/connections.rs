@@ -17,7 +17,7 @@ use lictor_cluster::rpc::{Dialer, LogThrottle, connect_http};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::server::relay::ConnectionTasks;
+use crate::relay::ConnectionTasks;
 
 /// The open HTTP/2 connections to the current server.
 pub(super) struct RelayConnectionPool<D> {

@@ -17,12 +17,12 @@ use lictor_cluster::rpc::Dialer;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::http::strip_blocking_params;
-use crate::server::relay::NO_LEADER_HEADER;
-use crate::server::relay::connections::{AcquirePermitError, RelayConnectionPool, RequestPermit};
+use crate::http::strip_blocking_params;
+use crate::relay::NO_LEADER_HEADER;
+use crate::relay::connections::{AcquirePermitError, RelayConnectionPool, RequestPermit};
 
 /// Forwards the HTTP requests that this agent cannot handle locally to a server.
-pub(in crate::server) struct ServerRelay<D>(Arc<ServerRelayInner<D>>);
+pub(crate) struct ServerRelay<D>(Arc<ServerRelayInner<D>>);
 
 struct ServerRelayInner<D> {
     connections: RelayConnectionPool<D>,
@@ -35,7 +35,7 @@ impl<D: Dialer> ServerRelay<D> {
     /// Creates a relay that forwards HTTP requests to the servers that `route` selects. A request
     /// waits up to `hold_timeout` for a server to become available. When `stop` is cancelled,
     /// blocking queries return the current data.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         dialer: D,
         route: ServerRoute,
         hold_timeout: Duration,

@@ -25,12 +25,12 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::relay::shared_stream::SharedStream;
-use crate::server::relay::{ConnectionTasks, NO_LEADER_HEADER};
+use crate::relay::shared_stream::SharedStream;
+use crate::relay::{ConnectionTasks, NO_LEADER_HEADER};
 
 /// Serves forwarded HTTP requests while this server's API is running.
 #[derive(Default)]
-pub(in crate::server) struct RelayHandler {
+pub(crate) struct RelayHandler {
     open: OnceLock<RelayedApi>,
     /// True while this server's disk is stalled or has failed. It then refuses forwarded requests,
     /// so that agents use another server.
@@ -46,7 +46,7 @@ struct RelayedApi {
 impl RelayHandler {
     /// Starts serving requests with `api` until `stop` is cancelled. `head_bytes_max` limits the
     /// size of the request headers.
-    pub(in crate::server) fn open(
+    pub(crate) fn open(
         &self,
         api: Arc<dyn HttpService>,
         head_bytes_max: usize,
@@ -58,7 +58,7 @@ impl RelayHandler {
 
     /// Sets the channel that is true while this server's disk is stalled or has failed. During that
     /// time, this handler refuses new connections and closes open ones.
-    pub(in crate::server) fn set_disk_unavailable_signal(&self, shedding: watch::Receiver<bool>) {
+    pub(crate) fn set_disk_unavailable_signal(&self, shedding: watch::Receiver<bool>) {
         self.shedding.get_or_init(|| shedding);
     }
 

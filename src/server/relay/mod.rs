@@ -31,8 +31,8 @@ use lictor_base::model::lock::lock;
 use lictor_base::supervise::in_current_sim_process;
 use tokio::task::JoinSet;
 
-pub(in crate::server) use self::forward::ServerRelay;
-pub(in crate::server) use self::handler::RelayHandler;
+pub(crate) use self::forward::ServerRelay;
+pub(crate) use self::handler::RelayHandler;
 
 /// Owns the tasks of one HTTP/2 connection, and aborts them when dropped.
 #[derive(Default)]

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::server::http::{CONNECTION_METRICS, HttpServerContext};
+use crate::http::{CONNECTION_METRICS, HttpServerContext};
 
 /// A client agent and the servers that it forwards requests to.
 struct RelayHarness {

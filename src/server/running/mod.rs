@@ -19,66 +19,66 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::MainLoopRequest;
-use crate::server::catalog_access::CatalogBackend;
-use crate::server::cluster::ClusterService;
-use crate::server::config_watcher::ConfigWatcher;
-use crate::server::dns::DnsServer;
-use crate::server::notify;
-use crate::server::pid_file::PidFile;
-use crate::server::settings::AgentIdentity;
-use crate::server::telemetry::log::LogHandle;
-use crate::server::watches::WatchSet;
+use crate::api_backend::MainLoopRequest;
+use crate::catalog_access::CatalogBackend;
+use crate::cluster::ClusterService;
+use crate::config_watcher::ConfigWatcher;
+use crate::dns::DnsServer;
+use crate::notify;
+use crate::pid_file::PidFile;
+use crate::settings::AgentIdentity;
+use crate::telemetry::log::LogHandle;
+use crate::watches::WatchSet;
 
 /// The state of a started agent: all components that must be reloaded or shut down.
-pub(in crate::server) struct RunningAgent {
-    pub(in crate::server) sources: ConfigSources,
+pub(crate) struct RunningAgent {
+    pub(crate) sources: ConfigSources,
     /// A summary of the configuration that is in effect, without secrets.
-    pub(in crate::server) outline: ConfigOutline,
-    pub(in crate::server) config: Config,
+    pub(crate) outline: ConfigOutline,
+    pub(crate) config: Config,
     /// The current configuration as JSON, shared with the API.
-    pub(in crate::server) debug_config: Arc<ArcSwap<Value>>,
-    pub(in crate::server) identity: AgentIdentity,
-    pub(in crate::server) requests: mpsc::Receiver<MainLoopRequest>,
-    pub(in crate::server) log_level: LogHandle,
+    pub(crate) debug_config: Arc<ArcSwap<Value>>,
+    pub(crate) identity: AgentIdentity,
+    pub(crate) requests: mpsc::Receiver<MainLoopRequest>,
+    pub(crate) log_level: LogHandle,
     /// Operator-configured rules for the HTTP API, such as blocked endpoints.
-    pub(in crate::server) rules: Arc<ArcSwap<HttpRules>>,
-    pub(in crate::server) http_limiter: Arc<ConnectionLimiter>,
-    pub(in crate::server) dns: DnsServer,
-    pub(in crate::server) tls: AgentTls,
-    pub(in crate::server) agent: Agent,
-    pub(in crate::server) watches: WatchSet,
-    pub(in crate::server) backend: CatalogBackend,
+    pub(crate) rules: Arc<ArcSwap<HttpRules>>,
+    pub(crate) http_limiter: Arc<ConnectionLimiter>,
+    pub(crate) dns: DnsServer,
+    pub(crate) tls: AgentTls,
+    pub(crate) agent: Agent,
+    pub(crate) watches: WatchSet,
+    pub(crate) backend: CatalogBackend,
     /// The gossip pools and the RPC service.
-    pub(in crate::server) cluster: ClusterService,
+    pub(crate) cluster: ClusterService,
     /// Background tasks, including the HTTP listeners and the leader loop.
-    pub(in crate::server) tasks: JoinSet<()>,
-    pub(in crate::server) shutdown: ShutdownTokens,
+    pub(crate) tasks: JoinSet<()>,
+    pub(crate) shutdown: ShutdownTokens,
     /// Removes the PID file when dropped.
-    pub(in crate::server) pid_file: Option<PidFile>,
+    pub(crate) pid_file: Option<PidFile>,
 }
 
 /// Separate cancellation tokens, so that the components can be stopped in order.
 #[derive(Default)]
-pub(in crate::server) struct ShutdownTokens {
+pub(crate) struct ShutdownTokens {
     /// Stops the leader loop. Cancelled first, because the loop would re-register a node that is
     /// leaving.
-    pub(in crate::server) leader: CancellationToken,
+    pub(crate) leader: CancellationToken,
     /// Stops the HTTP server. Cancelled before `agent`, which in-flight requests may still need.
-    pub(in crate::server) http: CancellationToken,
-    pub(in crate::server) agent: CancellationToken,
+    pub(crate) http: CancellationToken,
+    pub(crate) agent: CancellationToken,
 }
 
 /// The Unix signals that the agent handles.
-pub(in crate::server) struct AgentSignals {
-    pub(in crate::server) interrupt: BoxStream<'static, ()>,
-    pub(in crate::server) terminate: BoxStream<'static, ()>,
-    pub(in crate::server) hangup: BoxStream<'static, ()>,
+pub(crate) struct AgentSignals {
+    pub(crate) interrupt: BoxStream<'static, ()>,
+    pub(crate) terminate: BoxStream<'static, ()>,
+    pub(crate) hangup: BoxStream<'static, ()>,
 }
 
 impl AgentSignals {
     /// Waits for SIGINT or SIGTERM.
-    pub(in crate::server) async fn wait_for_stop_signal(&mut self) {
+    pub(crate) async fn wait_for_stop_signal(&mut self) {
         tokio::select! {
             biased;
             _ = self.interrupt.next() => {}
@@ -87,7 +87,7 @@ impl AgentSignals {
     }
 
     /// Installs the signal handlers.
-    pub(in crate::server) fn install() -> std::io::Result<Self> {
+    pub(crate) fn install() -> std::io::Result<Self> {
         // By default, SIGXFSZ kills the process when a file exceeds `RLIMIT_FSIZE`. With a handler,
         // which Tokio never uninstalls, the write fails with `EFBIG` instead (write(2)). That is
         // treated like any other disk failure, so reads keep working.
@@ -125,7 +125,7 @@ enum MainLoopEvent {
 
 impl RunningAgent {
     /// Runs the main loop until a signal, an API request or a fatal error stops the agent.
-    pub(in crate::server) async fn run_until_stopped(
+    pub(crate) async fn run_until_stopped(
         mut self,
         mut signals: AgentSignals,
         mut config_watcher: Option<ConfigWatcher>,

@@ -13,8 +13,8 @@ use lictor_config::{
     Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,
 };
 
-use crate::server::running::RunningAgent;
-use crate::server::{certificates, debug_config, settings};
+use crate::running::RunningAgent;
+use crate::{certificates, debug_config, settings};
 
 impl RunningAgent {
     /// Reloads the configuration. A panic becomes an error, so that a file that triggers a bug

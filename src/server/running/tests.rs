@@ -3,8 +3,8 @@ use std::process::Command;
 use lictor_config::FlagSetting;
 
 use super::*;
-use crate::server::host::SystemHost;
-use crate::server::{install_panic_hook, start};
+use crate::host::SystemHost;
+use crate::{install_panic_hook, start};
 
 /// Runs `test` in a subprocess and returns its exit code and log.
 fn run_in_subprocess(test: &str) -> (Option<i32>, String) {

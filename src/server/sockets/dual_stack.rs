@@ -9,11 +9,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use nix::errno::Errno;
 
-use crate::server::ServerError;
+use crate::ServerError;
 
 /// Binds the addresses of each listener. For a wildcard address it can also bind the wildcard of
 /// the other address family, and collects a warning if that fails.
-pub(in crate::server) struct DualStackBinder {
+pub(crate) struct DualStackBinder {
     /// The `dual_stack` setting: whether binding `0.0.0.0` also binds `::`, and vice versa.
     is_dual_stack: bool,
     /// Warnings about additional wildcard addresses that could not be bound. They are logged later,
@@ -22,10 +22,10 @@ pub(in crate::server) struct DualStackBinder {
 }
 
 /// A socket or group of sockets, and the port that it is bound to.
-pub(in crate::server) type BindResult<T> = Result<(T, u16), ServerError>;
+pub(crate) type BindResult<T> = Result<(T, u16), ServerError>;
 
 impl DualStackBinder {
-    pub(in crate::server) fn new(is_dual_stack: bool) -> Self {
+    pub(crate) fn new(is_dual_stack: bool) -> Self {
         Self { is_dual_stack, warnings: Vec::new() }
     }
 
@@ -47,7 +47,7 @@ impl DualStackBinder {
     }
 
     /// Binds all configured addresses of a listener. Binds nothing if `port` is `None` (disabled).
-    pub(in crate::server) fn bind_all<T>(
+    pub(crate) fn bind_all<T>(
         &mut self,
         configured: &[IpAddr],
         port: Option<u16>,

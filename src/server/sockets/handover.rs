@@ -13,13 +13,13 @@ use sd_notify::NotifyState;
 use socket2::Socket;
 use tokio::net::TcpListener;
 
-use crate::server::dns::DnsSockets;
-use crate::server::dns::udp::UdpSockets;
-use crate::server::notify;
+use crate::dns::DnsSockets;
+use crate::dns::udp::UdpSockets;
+use crate::notify;
 
 /// The DNS sockets inherited from the previous process.
 #[derive(Default)]
-pub(in crate::server) struct InheritedSockets {
+pub(crate) struct InheritedSockets {
     udp: Vec<std::net::UdpSocket>,
     tcp: Vec<std::net::TcpListener>,
 }
@@ -27,7 +27,7 @@ pub(in crate::server) struct InheritedSockets {
 impl InheritedSockets {
     /// Takes the sockets out of systemd's store. This modifies the environment, so call it before
     /// starting any other thread.
-    pub(in crate::server) fn from_env() -> Self {
+    pub(crate) fn from_env() -> Self {
         let (mut passed, mut inherited) = (ListenFd::from_env(), Self::default());
         for number in 0..passed.len() {
             inherited.udp.extend(passed.take_udp_socket(number).ok().flatten());
@@ -64,12 +64,12 @@ impl InheritedSockets {
 }
 
 /// Duplicates of the DNS sockets, to be passed to the next process.
-pub(in crate::server) struct SocketHandover(Vec<OwnedFd>);
+pub(crate) struct SocketHandover(Vec<OwnedFd>);
 
 impl SocketHandover {
     /// Duplicates the sockets. Returns `None` unless the systemd unit has a large enough file
     /// descriptor store.
-    pub(in crate::server) fn from_sockets(sockets: &DnsSockets) -> Option<Self> {
+    pub(crate) fn from_sockets(sockets: &DnsSockets) -> Option<Self> {
         let capacity: usize = std::env::var("FDSTORE").ok()?.parse().ok()?;
         let udp = sockets.udp.iter().flat_map(|group| &group.sockets);
         let all = udp.clone().map(AsFd::as_fd).chain(sockets.tcp.iter().map(AsFd::as_fd));
@@ -82,7 +82,7 @@ impl SocketHandover {
         (copies.len() <= capacity && can_stop()).then_some(Self(copies))
     }
 
-    pub(in crate::server) fn store_in_systemd(self) {
+    pub(crate) fn store_in_systemd(self) {
         let store = |socket: &OwnedFd| {
             notify::send_with_descriptors(&[NotifyState::FdStore, FD_NAME], &[socket.as_fd()])
         };
@@ -106,7 +106,7 @@ mod tests {
     use lictor_config::Config;
 
     use super::*;
-    use crate::server::sockets::{DualStackBinder, bind_unencrypted_dns};
+    use crate::sockets::{DualStackBinder, bind_unencrypted_dns};
 
     /// Binds DNS on `0.0.0.0`, and returns the sockets as the next process inherits them.
     fn restart(port: u16, is_dual_stack: bool, inherited: InheritedSockets) -> InheritedSockets {

@@ -19,26 +19,26 @@ use lictor_config::{Config, HttpAddress, JoinSettings};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-use crate::server::ServerError;
-use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::dns::udp::UdpSockets;
-use crate::server::dns::{DnsSockets, EncryptedListener, QuicListener};
-use crate::server::http::HttpListener;
-pub(in crate::server) use crate::server::sockets::dual_stack::{BindResult, DualStackBinder};
-pub(in crate::server) use crate::server::sockets::handover::{InheritedSockets, SocketHandover};
-pub(in crate::server) use crate::server::sockets::unix::UnixSocketListener;
+use crate::ServerError;
+use crate::cluster::sockets::ClusterSockets;
+use crate::dns::udp::UdpSockets;
+use crate::dns::{DnsSockets, EncryptedListener, QuicListener};
+use crate::http::HttpListener;
+pub(crate) use crate::sockets::dual_stack::{BindResult, DualStackBinder};
+pub(crate) use crate::sockets::handover::{InheritedSockets, SocketHandover};
+pub(crate) use crate::sockets::unix::UnixSocketListener;
 
 /// All of the agent's listening sockets.
-pub(in crate::server) struct ServerSockets {
-    pub(in crate::server) http: Vec<HttpListener>,
-    pub(in crate::server) dns: DnsSockets,
-    pub(in crate::server) cluster: ClusterSockets,
+pub(crate) struct ServerSockets {
+    pub(crate) http: Vec<HttpListener>,
+    pub(crate) dns: DnsSockets,
+    pub(crate) cluster: ClusterSockets,
     /// The error if the RPC and gossip ports could not be bound. A standalone server starts despite
     /// it, but other agents cannot reach it.
-    pub(in crate::server) cluster_bind_error: Option<ServerError>,
+    pub(crate) cluster_bind_error: Option<ServerError>,
     /// Warnings for wildcard addresses that `dual_stack` added but that could not be bound, such as
     /// `::` in addition to a configured `0.0.0.0`.
-    pub(in crate::server) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl ServerSockets {
@@ -46,7 +46,7 @@ impl ServerSockets {
     /// # Errors
     /// Returns [`ServerError::Bind`] or [`ServerError::UnixSocket`] for the first address that
     /// cannot be bound.
-    pub(in crate::server) fn bind(
+    pub(crate) fn bind(
         config: &Config,
         tls: &AgentTls,
         inherited: InheritedSockets,
@@ -68,12 +68,12 @@ impl ServerSockets {
     }
 
     /// Returns the HTTP listen addresses, such as `127.0.0.1:8500` or `unix:///path`.
-    pub(in crate::server) fn http_addresses(&self) -> Vec<String> {
+    pub(crate) fn http_addresses(&self) -> Vec<String> {
         self.http.iter().map(HttpListener::display_address).collect()
     }
 
     /// Returns the DNS listen addresses, which are the same for UDP and TCP.
-    pub(in crate::server) fn dns_addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn dns_addresses(&self) -> Vec<SocketAddr> {
         self.dns.tcp.iter().filter_map(|listener| listener.local_addr().ok()).collect()
     }
 }
@@ -178,7 +178,7 @@ fn bind_encrypted_dns(
 
 /// Binds a TCP listener, and returns it with the port that it got, which the kernel chooses if
 /// `address` has port 0. `purpose` names the listener in errors.
-pub(in crate::server) fn bind_tcp_and_return_port(
+pub(crate) fn bind_tcp_and_return_port(
     address: SocketAddr,
     purpose: &'static str,
 ) -> BindResult<TcpListener> {
@@ -190,7 +190,7 @@ pub(in crate::server) fn bind_tcp_and_return_port(
 
 /// Binds a TCP listener with `SO_REUSEADDR`, so that its port can be bound again as soon as the
 /// process exits.
-pub(in crate::server) fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
@@ -203,7 +203,7 @@ pub(in crate::server) fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener
 }
 
 /// Binds a UDP socket without `SO_REUSEPORT`, so that no other process can share its port.
-pub(in crate::server) fn bind_exclusive_udp(address: SocketAddr) -> io::Result<Socket> {
+pub(crate) fn bind_exclusive_udp(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;

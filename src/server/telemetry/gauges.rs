@@ -14,16 +14,16 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
-use crate::server::api_backend::RunningAgentHandle;
-use crate::server::catalog_access::CatalogBackend;
-use crate::server::clock;
-use crate::server::start::spawn_with_restart_on_panic;
-use crate::server::telemetry::metrics::MetricsRecorder;
-use crate::server::telemetry::process;
-use crate::server::telemetry::service_health::service_gauges;
+use crate::api_backend::RunningAgentHandle;
+use crate::catalog_access::CatalogBackend;
+use crate::clock;
+use crate::start::spawn_with_restart_on_panic;
+use crate::telemetry::metrics::MetricsRecorder;
+use crate::telemetry::process;
+use crate::telemetry::service_health::service_gauges;
 
 /// Updates the gauges and returns all metrics, under the names that `recorder` gives them.
-pub(in crate::server) fn collect_metrics(
+pub(crate) fn collect_metrics(
     handle: &RunningAgentHandle,
     recorder: &MetricsRecorder,
     window: MetricsWindow,
@@ -54,7 +54,7 @@ pub(in crate::server) fn collect_metrics(
 
 /// On a server, spawns the task that measures the age of the oldest Raft log entry. That may read
 /// from disk, so a snapshot cannot do it. Followers measure too, to have a value once they lead.
-pub(in crate::server) fn spawn_log_age_sampler(
+pub(crate) fn spawn_log_age_sampler(
     backend: &CatalogBackend,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,

@@ -1,21 +1,21 @@
 //! Provides the agent's logging, metrics, statistics, and process information.
 
-pub(in crate::server) mod log;
+pub(crate) mod log;
 
-pub(in crate::server) mod monitor;
+pub(crate) mod monitor;
 
-pub(in crate::server) mod catalog_log;
+pub(crate) mod catalog_log;
 
-pub(in crate::server) mod panics;
+pub(crate) mod panics;
 
-pub(in crate::server) mod metrics;
+pub(crate) mod metrics;
 
-pub(in crate::server) mod gauges;
+pub(crate) mod gauges;
 
-pub(in crate::server) mod statsd;
+pub(crate) mod statsd;
 
-pub(in crate::server) mod statistics;
+pub(crate) mod statistics;
 
-pub(in crate::server) mod process;
+pub(crate) mod process;
 
-pub(in crate::server) mod service_health;
+pub(crate) mod service_health;

@@ -8,7 +8,7 @@ use lictor_base::supervise::{self, CaughtPanic};
 use serde_json::json;
 use tracing::{Level, dispatcher};
 
-use crate::server::telemetry::log::line::{EventFields, LogFormat};
+use crate::telemetry::log::line::{EventFields, LogFormat};
 
 /// Replaces Rust's default panic hook with one that logs each panic as a single line.
 pub fn install_panic_hook() {

@@ -12,7 +12,7 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 
 /// Sets Consul's runtime gauges. `objects` is the number of objects in the catalog.
-pub(in crate::server) fn set_runtime_gauges(objects: usize) {
+pub(crate) fn set_runtime_gauges(objects: usize) {
     let memory = memory_usage();
     let set = |name: &'static str, number: u64| metrics::gauge!(name).set(to_f64(number));
     set("consul.runtime.alloc_bytes", memory.anonymous);
@@ -28,7 +28,7 @@ pub(in crate::server) fn set_runtime_gauges(objects: usize) {
 }
 
 /// Adds the standard Prometheus `process_*` metrics to `snapshot`.
-pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, started_at: Now) {
+pub(crate) fn add_process_metrics(snapshot: &mut MetricsSnapshot, started_at: Now) {
     let memory = memory_usage();
     let metric = |name: &str, value: f64| Metric { name: name.to_owned(), labels: vec![], value };
     let mut gauges = vec![
@@ -54,7 +54,7 @@ pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, sta
 
 /// Returns the number of live Tokio tasks (reported as goroutines) and the number of worker
 /// threads.
-pub(in crate::server) fn task_and_worker_counts() -> (usize, usize) {
+pub(crate) fn task_and_worker_counts() -> (usize, usize) {
     let runtime = tokio::runtime::Handle::try_current().map(|handle| handle.metrics());
     runtime.map_or((0, 1), |it| (it.num_alive_tasks(), it.num_workers()))
 }

@@ -8,7 +8,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::severity::HealthEvaluator;
 
 /// Returns the number of services in each state, and the gauges of the most severe services.
-pub(in crate::server) fn service_gauges(view: &View, settings: &DnsSettings) -> Vec<Metric> {
+pub(crate) fn service_gauges(view: &View, settings: &DnsSettings) -> Vec<Metric> {
     let evaluator = HealthEvaluator::new(&settings.selection, settings.only_passing);
     let mut services: Vec<_> = view
         .services()

@@ -14,28 +14,28 @@ use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterStatus;
 
-use crate::server::api_backend::RunningAgentHandle;
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::cluster::unavailability::Unavailability;
-use crate::server::telemetry::process;
+use crate::api_backend::RunningAgentHandle;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::unavailability::Unavailability;
+use crate::telemetry::process;
 
 /// Statistics by section and key.
-pub(in crate::server) type AgentStats = BTreeMap<String, BTreeMap<String, String>>;
+pub(crate) type AgentStats = BTreeMap<String, BTreeMap<String, String>>;
 
 type StatsSection = Vec<(&'static str, String)>;
 
 /// A snapshot of the agent's state, from which the statistics are computed.
-pub(in crate::server) struct StatsCollector<'a> {
-    pub(in crate::server) handle: &'a RunningAgentHandle,
-    pub(in crate::server) cluster: &'a ClusterStatus,
-    pub(in crate::server) view: &'a View,
+pub(crate) struct StatsCollector<'a> {
+    pub(crate) handle: &'a RunningAgentHandle,
+    pub(crate) cluster: &'a ClusterStatus,
+    pub(crate) view: &'a View,
     /// The services and checks registered with this agent.
-    pub(in crate::server) local: &'a LocalView,
+    pub(crate) local: &'a LocalView,
 }
 
 impl StatsCollector<'_> {
-    pub(in crate::server) fn collect(&self) -> AgentStats {
+    pub(crate) fn collect(&self) -> AgentStats {
         let members = self.handle.members.members();
         let servers = self.handle.wan_members();
         let sections = [

@@ -14,12 +14,12 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::api_backend::RunningAgentHandle;
-use crate::server::start::spawn_with_restart_on_panic;
-use crate::server::telemetry::gauges::collect_metrics;
+use crate::api_backend::RunningAgentHandle;
+use crate::start::spawn_with_restart_on_panic;
+use crate::telemetry::gauges::collect_metrics;
 
 /// Spawns a task for each configured statsd or DogStatsD server.
-pub(in crate::server) fn spawn_statsd_senders(
+pub(crate) fn spawn_statsd_senders(
     settings: &StatsdSettings,
     handle: &Arc<RunningAgentHandle>,
     stop: &CancellationToken,

@@ -36,12 +36,12 @@ use lictor_state::publish::ViewReader;
 use metrics::{Counter, Histogram};
 use tokio::time::Instant;
 
-use crate::server::clock;
-pub(in crate::server) use crate::server::tokens::secondary::SecondaryTokenResolver;
-pub(in crate::server) use crate::server::tokens::store::AgentTokenStore;
+use crate::clock;
+pub(crate) use crate::tokens::secondary::SecondaryTokenResolver;
+pub(crate) use crate::tokens::store::AgentTokenStore;
 
 /// Resolves the tokens in the catalog and this agent's own tokens.
-pub(in crate::server) struct CatalogTokenResolver {
+pub(crate) struct CatalogTokenResolver {
     reader: ViewReader,
     /// The catalog cache from which tokens are fetched, or `None` if the full catalog is local.
     catalog_cache: Option<CatalogCache>,
@@ -73,7 +73,7 @@ struct CachedAuthorizer {
 }
 
 impl CatalogTokenResolver {
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         config: &Config,
         node: &NodeName,
         reader: ViewReader,
@@ -110,7 +110,7 @@ impl CatalogTokenResolver {
     /// Changes a `down_policy` of `allow` to `extend-cache`. During an outage, a token that is not
     /// cached is then denied instead of being granted everything, while cached tokens keep their
     /// permissions.
-    pub(in crate::server) fn with_fail_closed_down_policy(mut self) -> Self {
+    pub(crate) fn with_fail_closed_down_policy(mut self) -> Self {
         if self.config.down_policy == DownPolicy::Allow {
             self.config.down_policy = DownPolicy::ExtendCache;
         }

@@ -8,21 +8,18 @@ use lictor_state::acl::{
     AgentTokenKind, Authorizer, TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
 };
 
-use crate::server::tokens::{CatalogTokenResolver, watch};
+use crate::tokens::{CatalogTokenResolver, watch};
 
 /// Resolves tokens from both this datacenter and the primary one. A local token takes precedence if
 /// both have the same secret.
-pub(in crate::server) struct SecondaryTokenResolver {
+pub(crate) struct SecondaryTokenResolver {
     local: CatalogTokenResolver,
     /// Resolves the primary datacenter's tokens, which are fetched on first use.
     primary: CatalogTokenResolver,
 }
 
 impl SecondaryTokenResolver {
-    pub(in crate::server) const fn new(
-        local: CatalogTokenResolver,
-        primary: CatalogTokenResolver,
-    ) -> Self {
+    pub(crate) const fn new(local: CatalogTokenResolver, primary: CatalogTokenResolver) -> Self {
         Self { local, primary }
     }
 

@@ -10,11 +10,11 @@ use lictor_state::acl::AgentTokenKind;
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use tokio::sync::watch;
 
-use crate::server::tokens::file;
+use crate::tokens::file;
 
 /// This agent's own tokens. Clones share the same state.
 #[derive(Clone)]
-pub(in crate::server) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
+pub(crate) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
 
 struct AgentTokenStoreInner {
     current: ArcSwap<AgentTokens>,
@@ -25,7 +25,7 @@ struct AgentTokenStoreInner {
 }
 
 impl AgentTokenStore {
-    pub(in crate::server) fn open(config: &Config) -> Self {
+    pub(crate) fn open(config: &Config) -> Self {
         let dir = config.data_dir.as_ref().filter(|_| config.acl.persists_tokens);
         let file_path = dir.map(|dir| dir.join(file::FILE_NAME));
         let mut tokens = config.acl.tokens.clone();
@@ -41,12 +41,12 @@ impl AgentTokenStore {
         }))
     }
 
-    pub(in crate::server) fn load(&self) -> Guard<Arc<AgentTokens>> {
+    pub(crate) fn load(&self) -> Guard<Arc<AgentTokens>> {
         self.0.current.load()
     }
 
     /// Returns a future that completes at the next change after this call.
-    pub(in crate::server) fn watch(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn watch(&self) -> impl Future<Output = ()> + use<> {
         let mut changes = self.0.changes.subscribe();
         async move {
             if changes.changed().await.is_err() {
@@ -57,7 +57,7 @@ impl AgentTokenStore {
 
     /// Returns the identity under which this client agent sends a write to a server. As in Consul,
     /// its own writes use the `agent` token, or else the `default` token.
-    pub(in crate::server) fn principal_with_agent_token(&self, principal: &Principal) -> Principal {
+    pub(crate) fn principal_with_agent_token(&self, principal: &Principal) -> Principal {
         if !self.0.is_acl_enabled {
             return Principal::Anonymous;
         }
@@ -71,10 +71,7 @@ impl AgentTokenStore {
     }
 
     /// Returns the configured token for this agent's writes and, if `has_dns_token`, that for DNS.
-    pub(in crate::server) fn hash_agent_and_dns_tokens(
-        &self,
-        has_dns_token: bool,
-    ) -> Vec<SecretHash> {
+    pub(crate) fn hash_agent_and_dns_tokens(&self, has_dns_token: bool) -> Vec<SecretHash> {
         let tokens = self.load();
         let default = tokens.default.as_ref();
         let dns = tokens.dns.as_ref().or(default).filter(|_| has_dns_token);
@@ -86,7 +83,7 @@ impl AgentTokenStore {
     ///
     /// # Errors
     /// Returns a human-readable message if the token cannot be persisted.
-    pub(in crate::server) fn set_token(
+    pub(crate) fn set_token(
         &self,
         kind: AgentTokenKind,
         secret: Option<TokenSecret>,

@@ -12,8 +12,8 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::publish::TopicWaiter;
 
-use crate::server::clock;
-use crate::server::tokens::CatalogTokenResolver;
+use crate::clock;
+use crate::tokens::CatalogTokenResolver;
 
 /// Implements [`TokenResolver::watch_token`] for `tokens`, which consists of the resolvers of the
 /// `local` datacenter and, in a secondary one, of the `primary`.

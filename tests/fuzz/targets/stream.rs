@@ -7,7 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use lictor::server::serve_single_connection;
+use lictor_server::serve_single_connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Serves one connection that receives `bytes`, and checks the replies and the close reason.

@@ -8,13 +8,13 @@ use lictor_base::model::redact::redact;
 use lictor_base::model::text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::cli::arguments::parse_go_bool;
-use crate::cli::client::ClientFlags;
-use crate::cli::error::CliError;
+use crate::arguments::parse_go_bool;
+use crate::client::ClientFlags;
+use crate::error::CliError;
 
 /// The address of an agent, and the credentials for it.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::cli) struct AgentEndpoint {
+pub(crate) struct AgentEndpoint {
     /// Prefix of every request URL, without a trailing slash.
     pub(super) base_url: String,
     /// The address as shown in messages.
@@ -133,7 +133,7 @@ pub(super) fn resolve_endpoint(
 }
 
 /// Percent-encodes a query parameter value or a path segment.
-pub(in crate::cli) fn percent_encode(text: &str) -> String {
+pub(crate) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODE_SET).to_string()
 }
 

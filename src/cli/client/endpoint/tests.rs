@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use expect_test::{Expect, expect};
 
-use crate::cli::client::ClientFlags;
-use crate::cli::client::endpoint::{AgentEndpoint, resolve_endpoint};
+use crate::client::ClientFlags;
+use crate::client::endpoint::{AgentEndpoint, resolve_endpoint};
 
 #[test]
 fn default_is_the_local_agent() {

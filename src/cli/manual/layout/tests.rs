@@ -2,8 +2,8 @@
 
 use expect_test::{Expect, expect};
 
-use crate::cli::manual::layout::render_markdown;
-use crate::cli::manual::{all_pages, topics};
+use crate::manual::layout::render_markdown;
+use crate::manual::{all_pages, topics};
 
 fn check(page: &str, expected: &Expect) {
     expected.assert_eq(&render_markdown(page, 60));

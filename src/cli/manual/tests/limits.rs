@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use lictor_base::model::limits as max;
 use lictor_config::Config;
+use lictor_server::OpenFileBudget;
 
-use crate::cli::manual::find_page;
-use crate::server::OpenFileBudget;
+use crate::manual::find_page;
 
 #[test]
 fn limits_page_matches_constants() {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::cli::client::CONNECTION_HEADING;
-use crate::cli::command_tree;
-use crate::cli::manual::{GROUPS, all_pages, find_page, topics};
+use crate::client::CONNECTION_HEADING;
+use crate::command_tree;
+use crate::manual::{GROUPS, all_pages, find_page, topics};
 
 mod limits;
 
@@ -105,7 +105,7 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
 
 /// Returns the names of the Markdown files in `src/manual`, without the extension.
 fn page_file_names() -> BTreeSet<String> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../manual");
     let entries = fs_err::read_dir(dir).expect("the manual directory exists");
     let names = entries.map(|entry| entry.expect("the entry is readable").file_name());
     let names: BTreeSet<String> = names
@@ -116,7 +116,7 @@ fn page_file_names() -> BTreeSet<String> {
 }
 
 fn read_repo_file(path: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
     fs_err::read_to_string(path).expect("the file exists")
 }
 

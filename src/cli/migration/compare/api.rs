@@ -13,14 +13,12 @@ use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::cli::acl::BUILTIN_POLICIES;
-use crate::cli::client::{ApiRequest, endpoint};
-use crate::cli::error::CliError;
-use crate::cli::migration::compare::{
-    AnswerFact, ClusterAnswers, ComparedCluster, SERVERS_EXEMPTION,
-};
-use crate::cli::migration::dump::{CatalogDump, select_non_empty_fields};
-use crate::cli::migration::{array_field, incomplete_read_access_error, str_field};
+use crate::acl::BUILTIN_POLICIES;
+use crate::client::{ApiRequest, endpoint};
+use crate::error::CliError;
+use crate::migration::compare::{AnswerFact, ClusterAnswers, ComparedCluster, SERVERS_EXEMPTION};
+use crate::migration::dump::{CatalogDump, select_non_empty_fields};
+use crate::migration::{array_field, incomplete_read_access_error, str_field};
 
 /// Collects nodes, service instances and check statuses. With `service_filter`, collects only that
 /// service's instances and checks.

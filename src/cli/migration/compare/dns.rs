@@ -13,13 +13,13 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_dns::responder::query::{QueryOptions, build_query};
 use serde_json::{Number, Value};
 
-use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::{AgentClient, ApiRequest};
-use crate::cli::dig::{self, server};
-use crate::cli::error::CliError;
-use crate::cli::migration::compare::{AnswerFacts, ClusterAnswers, SERVERS_EXEMPTION};
-use crate::cli::migration::dump::CatalogDump;
-use crate::cli::migration::{array_field, str_field};
+use crate::api::agent::AgentSelf;
+use crate::client::{AgentClient, ApiRequest};
+use crate::dig::{self, server};
+use crate::error::CliError;
+use crate::migration::compare::{AnswerFacts, ClusterAnswers, SERVERS_EXEMPTION};
+use crate::migration::dump::CatalogDump;
+use crate::migration::{array_field, str_field};
 
 pub(super) struct ComparisonQuestion {
     name: String,

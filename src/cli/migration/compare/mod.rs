@@ -18,19 +18,19 @@ use clap::Args;
 
 use self::dns::ClusterDns;
 use self::report::ComparisonReport;
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::migration::dump::CatalogDump;
-use crate::cli::migration::{
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::migration::dump::CatalogDump;
+use crate::migration::{
     NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_can_read_all,
     incomplete_read_access_error, is_same_cluster, old_cluster_flags,
 };
-use crate::cli::output::Output;
-use crate::cli::table::OutputFormat;
+use crate::output::Output;
+use crate::table::OutputFormat;
 
 /// Flags of `lictor compare`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// HTTP address of an agent of the old cluster
     #[arg(long, value_name = "URL")]
     old: String,
@@ -90,7 +90,7 @@ struct AnswerFact {
     exemption: Option<&'static str>,
 }
 
-pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     // Use stale reads, because the old cluster has no leader during the switchover.
     let old = ClientFlags {
         stale: true,

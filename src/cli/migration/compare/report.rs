@@ -6,9 +6,9 @@ use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cli::migration::compare::dns::ComparisonQuestion;
-use crate::cli::migration::compare::{AnswerFact, AnswerFacts, ClusterAnswers};
-use crate::cli::migration::str_field;
+use crate::migration::compare::dns::ComparisonQuestion;
+use crate::migration::compare::{AnswerFact, AnswerFacts, ClusterAnswers};
+use crate::migration::str_field;
 
 pub(super) struct ComparisonReport {
     questions: usize,

@@ -19,17 +19,17 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
-use crate::cli::client::{AgentClient, ApiRequest, decode_json};
-use crate::cli::error::CliError;
-use crate::cli::migration::dump::CatalogDump;
-use crate::cli::migration::import::plan::{CopyPlan, plan_import_writes};
-use crate::cli::migration::{
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::error::CliError;
+use crate::migration::dump::CatalogDump;
+use crate::migration::import::plan::{CopyPlan, plan_import_writes};
+use crate::migration::{
     AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_can_read_all,
     ensure_token_can_read_resources,
 };
-use crate::cli::output::Output;
-use crate::cli::session::CliSession;
-use crate::cli::signals::SignalListener;
+use crate::output::Output;
+use crate::session::CliSession;
+use crate::signals::SignalListener;
 
 struct CatalogCopier<'a> {
     old: &'a AgentClient,

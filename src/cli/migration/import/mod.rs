@@ -7,17 +7,17 @@ mod plan;
 
 use clap::Args;
 
-use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::cli::error::CliError;
-use crate::cli::migration::{
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::migration::{
     NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, is_same_cluster, old_cluster_flags,
 };
-use crate::cli::output::Output;
-use crate::cli::snapshot::{RestoreOptions, upload_snapshot};
+use crate::output::Output;
+use crate::snapshot::{RestoreOptions, upload_snapshot};
 
 /// Flags of `lictor import`.
 #[derive(Args)]
-pub(in crate::cli) struct Flags {
+pub(crate) struct Flags {
     /// HTTP address of an agent of the old cluster
     #[arg(long, value_name = "URL", required_unless_present = "remove")]
     from: Option<String>,
@@ -36,7 +36,7 @@ pub(in crate::cli) struct Flags {
     client: ClientFlags,
 }
 
-pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let open = if flags.follow { AgentClient::new } else { AgentClient::new_without_timeout };
     let new = open(&flags.client, output)?;
     ensure_target_is_lictor(&new)?;

@@ -12,7 +12,7 @@ use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Weights};
 
-use crate::cli::services::json::service_to_json;
+use crate::services::json::service_to_json;
 
 #[test]
 fn definition_serializes_with_consul_field_names() {

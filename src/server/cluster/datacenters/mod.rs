@@ -19,12 +19,12 @@ use lictor_state::cluster::{RpcError, RpcTransport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::pool::PoolHandle;
-use crate::server::relay::ServerRelay;
+use crate::cluster::pool::PoolHandle;
+use crate::relay::ServerRelay;
 
 /// A server's routing table for all known datacenters. Clones share the same state.
 #[derive(Clone)]
-pub(in crate::server) struct DatacenterRouter(Arc<DatacenterRouterInner>);
+pub(crate) struct DatacenterRouter(Arc<DatacenterRouterInner>);
 
 struct DatacenterRouterInner {
     local: Datacenter,
@@ -53,7 +53,7 @@ struct DatacenterEntry {
 
 impl DatacenterRouter {
     /// Creates a router that knows only the local datacenter until [`Self::watch_wan_pool`] runs.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         config: &Config,
         transport: Arc<dyn RpcTransport>,
         dialer: TcpDialer,
@@ -79,7 +79,7 @@ impl DatacenterRouter {
 
     /// Forwards a subscription request from an agent of this datacenter to the primary datacenter.
     /// Returns `None` if this datacenter is the primary.
-    pub(in crate::server) async fn forward_subscription_to_primary_dc(
+    pub(crate) async fn forward_subscription_to_primary_dc(
         &self,
         body: Bytes,
     ) -> Option<Result<Bytes, RpcError>> {
@@ -89,7 +89,7 @@ impl DatacenterRouter {
 
     /// Returns the route to the primary datacenter's servers, or `None` if this datacenter is the
     /// primary.
-    pub(in crate::server) fn route_to_primary_datacenter(&self) -> Option<ServerRoute> {
+    pub(crate) fn route_to_primary_datacenter(&self) -> Option<ServerRoute> {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }
 
@@ -100,7 +100,7 @@ impl DatacenterRouter {
     /// Returns whether the lowercase name `folded` belongs to a known remote datacenter. If WAN
     /// join addresses are configured but no remote datacenter has been discovered yet, returns
     /// `true` for every name except the local datacenter's.
-    pub(in crate::server) fn is_remote_datacenter(&self, folded: &str) -> bool {
+    pub(crate) fn is_remote_datacenter(&self, folded: &str) -> bool {
         let (local, entries) = (&self.0.local, self.0.entries.load());
         let is_waiting =
             || self.0.joins_wan && entries.iter().all(|entry| entry.area.datacenter == *local);
@@ -109,7 +109,7 @@ impl DatacenterRouter {
     }
 
     /// Returns the remote datacenters, nearest first.
-    pub(in crate::server) fn remote_datacenters(&self) -> Vec<Datacenter> {
+    pub(crate) fn remote_datacenters(&self) -> Vec<Datacenter> {
         let entries = self.0.entries.load();
         let names = entries.iter().map(|entry| entry.area.datacenter.clone());
         names.filter(|name| *name != self.0.local).collect()
@@ -119,7 +119,7 @@ impl DatacenterRouter {
     ///
     /// # Errors
     /// Returns an error if no server responds within `timeout`.
-    pub(in crate::server) async fn forward_dns_query(
+    pub(crate) async fn forward_dns_query(
         &self,
         folded: &str,
         request: &ResolveRequest,
@@ -151,7 +151,7 @@ impl DatacenterRouter {
 
     /// Rebuilds each datacenter's server list from the WAN pool's members, and sorts the
     /// datacenters by the round-trip times that their network coordinates predict.
-    pub(in crate::server) fn rebuild_routes(
+    pub(crate) fn rebuild_routes(
         &self,
         servers: &[Member],
         local: Coordinate,

@@ -7,10 +7,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Client, Url};
 use roxmltree::{Document, Node};
 
-use crate::server::clock;
-use crate::server::cluster::discovery::aws_credentials::{find_credentials, find_region};
-use crate::server::cluster::discovery::aws_http::{build_client, fetch};
-use crate::server::cluster::discovery::sigv4::{Ec2Request, sign};
+use crate::clock;
+use crate::cluster::discovery::aws_credentials::{find_credentials, find_region};
+use crate::cluster::discovery::aws_http::{build_client, fetch};
+use crate::cluster::discovery::sigv4::{Ec2Request, sign};
 
 pub(super) async fn find_instances(provider: &AwsProvider) -> Result<Vec<SeedAddress>, String> {
     let region = find_region(provider).await?;

@@ -8,7 +8,7 @@ use lictor_config::{AwsCredentials, AwsProvider};
 use reqwest::{Client, StatusCode, Url};
 use serde_json::Value;
 
-use crate::server::cluster::discovery::aws_http::{build_client, fetch};
+use crate::cluster::discovery::aws_http::{build_client, fetch};
 
 /// Returns the first credentials found, in the order of the AWS SDKs.
 pub(super) async fn find_credentials(provider: &AwsProvider) -> Result<AwsCredentials, String> {

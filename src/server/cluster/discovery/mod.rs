@@ -20,7 +20,7 @@ use lictor_config::{JoinProvider, JoinSettings, SeedAddress};
 use tokio::time::{Instant, timeout};
 
 /// The providers of one gossip pool, with their latest results.
-pub(in crate::server) struct SeedDiscovery {
+pub(crate) struct SeedDiscovery {
     providers: Vec<CachedProvider>,
     /// The limit of the backoff.
     retry_interval: Duration,
@@ -38,7 +38,7 @@ struct CachedProvider {
 }
 
 impl SeedDiscovery {
-    pub(in crate::server) fn new(settings: &JoinSettings) -> Self {
+    pub(crate) fn new(settings: &JoinSettings) -> Self {
         let providers = settings.providers.iter().map(|provider| CachedProvider {
             provider: provider.clone(),
             queried_at: None,
@@ -51,7 +51,7 @@ impl SeedDiscovery {
 
     /// Returns the addresses of all providers. Queries each at most once per `interval_min`, and
     /// less often while it fails or returns the same addresses.
-    pub(in crate::server) async fn discover(&mut self, interval_min: Duration) -> Vec<SeedAddress> {
+    pub(crate) async fn discover(&mut self, interval_min: Duration) -> Vec<SeedAddress> {
         let mut seeds = Vec::new();
         for cached in &mut self.providers {
             let interval = cached.backoff.interval(interval_min, self.retry_interval);
@@ -64,7 +64,7 @@ impl SeedDiscovery {
     }
 
     /// Returns a message for each provider whose latest query yielded no address.
-    pub(in crate::server) fn errors(&self) -> Vec<String> {
+    pub(crate) fn errors(&self) -> Vec<String> {
         let errors = self.providers.iter().filter_map(|cached| {
             Some(format!("`{}`: {}", cached.provider, cached.error.as_ref()?))
         });

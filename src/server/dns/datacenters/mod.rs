@@ -10,8 +10,8 @@ use lictor_cluster::remote::{CrossDcQuery, RemoteQueryError};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::dns::caller::ForwardedCaller;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::dns::caller::ForwardedCaller;
 
 /// Resolves `question` in the datacenter `folded_name`.
 pub(super) async fn query_datacenter(

@@ -17,8 +17,8 @@ use lictor_state::cluster::{RpcCall, RpcFuture, RpcTransport};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::dns::servers::tests::{LoopbackTransport, TestAgent, TestServer, dns_config};
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::dns::servers::tests::{LoopbackTransport, TestAgent, TestServer, dns_config};
 
 /// The servers of all datacenters, keyed by RPC address.
 #[derive(Clone, Default)]

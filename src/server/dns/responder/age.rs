@@ -12,7 +12,7 @@ use lictor_state::cluster::Proposer;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::responder::DnsResponder;
+use crate::dns::responder::DnsResponder;
 
 /// The time since this server's last contact with the Raft leader, as last measured. It indicates
 /// how stale the catalog may be.
@@ -40,7 +40,7 @@ impl CatalogAge {
 impl DnsResponder {
     /// Periodically copies the time since the last contact with the Raft leader into `CatalogAge`,
     /// until `stop` is cancelled.
-    pub(in crate::server) async fn track_time_since_leader_contact(
+    pub(crate) async fn track_time_since_leader_contact(
         self: Arc<Self>,
         proposer: Arc<dyn Proposer>,
         stop: CancellationToken,
@@ -80,7 +80,7 @@ impl DnsResponder {
 
     /// After a restart, waits until the catalog has been loaded from disk or `load_deadline`
     /// passes. A late answer is better for the DNS client than SERVFAIL.
-    pub(in crate::server::dns) async fn wait_until_catalog_loaded(&self) {
+    pub(in crate::dns) async fn wait_until_catalog_loaded(&self) {
         if self.reader.load().is_ready() {
             return;
         }

@@ -27,39 +27,39 @@ use lictor_state::cluster::RpcError;
 use lictor_state::publish::ViewReader;
 use tracing::Level;
 
-use crate::server::clock;
-use crate::server::dns::DnsCatalog;
-use crate::server::dns::caller::DnsCaller;
-use crate::server::dns::explain::log_empty_answer_reason;
-use crate::server::dns::fetch::{FetchResults, PendingQuery, UpstreamFetcher};
-use crate::server::dns::primary::PrimaryState;
-use crate::server::dns::query_metrics::QueryMetrics;
-use crate::server::dns::responder::age::CatalogAge;
-use crate::server::dns::servers::ServerResolver;
-use crate::server::dns::token::DnsToken;
-use crate::server::dns::zone_state::ZoneState;
+use crate::clock;
+use crate::dns::DnsCatalog;
+use crate::dns::caller::DnsCaller;
+use crate::dns::explain::log_empty_answer_reason;
+use crate::dns::fetch::{FetchResults, PendingQuery, UpstreamFetcher};
+use crate::dns::primary::PrimaryState;
+use crate::dns::query_metrics::QueryMetrics;
+use crate::dns::responder::age::CatalogAge;
+use crate::dns::servers::ServerResolver;
+use crate::dns::token::DnsToken;
+use crate::dns::zone_state::ZoneState;
 
 /// Answers DNS queries from the catalog view, the zones and the settings.
-pub(in crate::server) struct DnsResponder {
-    pub(in crate::server::dns) reader: ViewReader,
+pub(crate) struct DnsResponder {
+    pub(in crate::dns) reader: ViewReader,
     /// The ACL token that determines which data DNS clients may see.
-    pub(in crate::server) token: DnsToken,
+    pub(crate) token: DnsToken,
     /// The DNS settings, which are replaced when the configuration is reloaded.
-    pub(in crate::server) config: ArcSwap<ResponderConfig>,
-    pub(in crate::server::dns) zones: ZoneState,
-    pub(in crate::server::dns) primary: PrimaryState,
+    pub(crate) config: ArcSwap<ResponderConfig>,
+    pub(in crate::dns) zones: ZoneState,
+    pub(in crate::dns) primary: PrimaryState,
     /// Time since the last contact with the Raft leader. Only updated on servers.
     age: CatalogAge,
     cookie_secret: CookieSecret,
     /// Seeds the random number generator of each listener's worker.
     seed: u64,
     /// Handles queries that need upstream lookups.
-    pub(in crate::server::dns) fetcher: UpstreamFetcher,
+    pub(in crate::dns) fetcher: UpstreamFetcher,
     node: NodeName,
 }
 
 /// The state needed to answer a batch of queries, loaded once per batch.
-pub(in crate::server) struct ResponderSnapshot {
+pub(crate) struct ResponderSnapshot {
     view: Guard<Arc<View>>,
     /// The permissions of the agent's DNS token.
     acl: Authorizer,
@@ -73,7 +73,7 @@ pub(in crate::server) struct ResponderSnapshot {
 
 impl DnsResponder {
     /// Creates a responder. `rng` seeds record shuffling and the cookie secret.
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         catalog: DnsCatalog,
         tokens: Arc<dyn TokenResolver>,
         config: DnsConfig,
@@ -110,7 +110,7 @@ impl DnsResponder {
 
     /// Captures the current catalog view, settings, zones and DNS permissions. Hold the result for
     /// one batch of queries only, because it keeps old versions of them in memory.
-    pub(in crate::server) fn snapshot(&self) -> ResponderSnapshot {
+    pub(crate) fn snapshot(&self) -> ResponderSnapshot {
         let acl = self.token.authorizer();
         ResponderSnapshot {
             view: self.reader.load(),
@@ -125,7 +125,7 @@ impl DnsResponder {
 
     /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions instead of
     /// those of this agent's DNS token.
-    pub(in crate::server::dns) fn state_with_forwarded_acl(
+    pub(in crate::dns) fn state_with_forwarded_acl(
         &self,
         caller: Option<&DnsCaller>,
     ) -> ResponderSnapshot {
@@ -142,7 +142,7 @@ impl DnsResponder {
     }
 
     /// Answers one query from local and cached data, writing the reply to `out`.
-    pub(in crate::server) fn respond(
+    pub(crate) fn respond(
         &self,
         snapshot: &ResponderSnapshot,
         incoming: &IncomingQuery<'_>,
@@ -168,7 +168,7 @@ impl DnsResponder {
 
     /// Answers a query for which `respond` returned [`QueryDisposition::Fetch`], waiting for its
     /// upstream lookups.
-    pub(in crate::server) async fn resolve_pending_query(
+    pub(crate) async fn resolve_pending_query(
         self: Arc<Self>,
         lookups: Vec<PendingLookup>,
         bytes: Vec<u8>,
@@ -192,7 +192,7 @@ impl DnsResponder {
     /// Answers a query forwarded by a client agent or by a server in another datacenter.
     /// # Errors
     /// Returns an RPC refusal if the body is not a query that this server can answer.
-    pub(in crate::server) async fn answer_forwarded_query(
+    pub(crate) async fn answer_forwarded_query(
         self: &Arc<Self>,
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
@@ -239,7 +239,7 @@ impl DnsResponder {
     }
 
     /// Answers one query from `snapshot` and the results in `upstream`, writing the reply to `out`.
-    pub(in crate::server) fn respond_with_upstream(
+    pub(crate) fn respond_with_upstream(
         &self,
         snapshot: &ResponderSnapshot,
         upstream: &dyn UpstreamSource,
@@ -266,7 +266,7 @@ impl DnsResponder {
         }
     }
 
-    pub(in crate::server::dns) fn query_context<'a>(
+    pub(in crate::dns) fn query_context<'a>(
         &'a self,
         snapshot: &'a ResponderSnapshot,
         upstream: &'a dyn UpstreamSource,
@@ -287,23 +287,19 @@ impl DnsResponder {
 
     /// Creates the reusable state with which one listener answers queries, such as its answer cache
     /// and random number generator.
-    pub(in crate::server) fn new_worker(&self) -> DnsWorker {
+    pub(crate) fn new_worker(&self) -> DnsWorker {
         // All listeners can use the same seed, because shuffling only has to be uniform, not
         // unpredictable.
         DnsWorker::new(fastrand::Rng::with_seed(self.seed))
     }
 
     /// Creates the metrics for one listener.
-    pub(in crate::server) fn new_metrics(&self, transport: DnsTransport) -> QueryMetrics {
+    pub(crate) fn new_metrics(&self, transport: DnsTransport) -> QueryMetrics {
         QueryMetrics::new(transport, &self.node)
     }
 
     /// Replaces the settings and zones that queries are answered from.
-    pub(in crate::server) fn replace_settings_and_zones(
-        &self,
-        mut config: DnsConfig,
-        zones: ZoneSet,
-    ) {
+    pub(crate) fn replace_settings_and_zones(&self, mut config: DnsConfig, zones: ZoneSet) {
         // The agent's services keep their locality until a restart, so the agent must keep it too.
         let locality = self.config.load().settings.selection.locality.clone();
         Arc::make_mut(&mut config.settings.selection).locality = locality;
@@ -315,7 +311,7 @@ impl DnsResponder {
 
     /// Sets whether negative answers from the catalog become SERVFAIL. Replacing the settings also
     /// clears the answer caches.
-    pub(in crate::server) fn set_duplicate_cluster(&self, is_duplicate: bool) {
+    pub(crate) fn set_duplicate_cluster(&self, is_duplicate: bool) {
         self.config.rcu(|old| old.with_duplicate_cluster(is_duplicate));
     }
 }
@@ -339,7 +335,7 @@ fn build_responder_config(config: DnsConfig, forwarder: &Forwarder) -> Responder
 
 /// Source port assumed for a DNS client whose real port is unknown, as in a forwarded query. Any
 /// nonzero value works.
-pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
+pub(in crate::dns) const UNKNOWN_PORT: u16 = 53;
 
 /// Logs and counts a panic caused by a query, and writes a SERVFAIL reply.
 fn log_panic_and_write_servfail(

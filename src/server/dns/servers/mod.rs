@@ -23,11 +23,11 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::time::Instant;
 
-use crate::server::dns::caller::ForwardedCaller;
+use crate::dns::caller::ForwardedCaller;
 
 /// Performs a client agent's DNS lookups through RPCs to the lictor servers.
-pub(in crate::server::dns) struct ServerResolver {
-    pub(in crate::server::dns) cache: CatalogCache,
+pub(in crate::dns) struct ServerResolver {
+    pub(in crate::dns) cache: CatalogCache,
     /// The last reply from a lictor server to each forwarded DNS question. It is served only while
     /// no server is reachable.
     replies: Cache<UpstreamQuery, CachedReply, ReplyWeighter>,
@@ -46,20 +46,20 @@ struct CachedReply {
 struct ReplyWeighter;
 
 impl ServerResolver {
-    pub(in crate::server::dns) fn new(cache: CatalogCache) -> Self {
+    pub(in crate::dns) fn new(cache: CatalogCache) -> Self {
         let estimated_items = SERVER_ANSWER_CACHE_BYTES_MAX / TYPICAL_REPLY_BYTES;
         let weight = u64::try_from(SERVER_ANSWER_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
         Self { cache, replies: Cache::with_weighter(estimated_items, weight, ReplyWeighter) }
     }
 
     /// Returns the time since a server last confirmed that the cache is current.
-    pub(in crate::server::dns) fn age(&self) -> Duration {
+    pub(in crate::dns) fn age(&self) -> Duration {
         self.cache.time_since_last_confirmation()
     }
 
     /// Subscribes to the catalog data for `key`, such as one service or node. Returns `None` once
     /// the data is cached, or else the reason why it is not.
-    pub(in crate::server::dns) async fn fetch_and_subscribe(
+    pub(in crate::dns) async fn fetch_and_subscribe(
         &self,
         key: &ExcerptKey,
     ) -> Option<ExcerptMiss> {
@@ -76,7 +76,7 @@ impl ServerResolver {
 
     /// Brings the cached data for `key`, such as one service or node, up to date if a server is
     /// reachable.
-    pub(in crate::server::dns) async fn refresh_cache_entry(&self, key: &ExcerptKey) {
+    pub(in crate::dns) async fn refresh_cache_entry(&self, key: &ExcerptKey) {
         if let Err(error) = self.cache.fetch_at_least_revision(key, Revision(0)).await {
             tracing::debug!(?key, error = %error, "cannot refresh the cache; explaining from cached data");
         }
@@ -84,7 +84,7 @@ impl ServerResolver {
 
     /// Forwards a signed update to a server. Retries are safe, because the servers deduplicate
     /// updates by signature.
-    pub(in crate::server::dns) async fn forward_dynamic_update(
+    pub(in crate::dns) async fn forward_dynamic_update(
         &self,
         update: &[u8],
         client: IpAddr,
@@ -104,7 +104,7 @@ impl ServerResolver {
 
     /// Forwards a question to a server. If no server responds, returns the cached reply marked as
     /// stale.
-    pub(in crate::server::dns) async fn resolve_through_server(
+    pub(in crate::dns) async fn resolve_through_server(
         &self,
         upstream_query: &UpstreamQuery,
         caller: &ForwardedCaller,

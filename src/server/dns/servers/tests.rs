@@ -32,28 +32,25 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::datacenters::DatacenterRouter;
-use crate::server::dns::DnsCatalog;
-use crate::server::dns::responder::DnsResponder;
+use crate::cluster::datacenters::DatacenterRouter;
+use crate::dns::DnsCatalog;
+use crate::dns::responder::DnsResponder;
 
 /// An in-process server that a test agent reaches through `LoopbackTransport`.
-pub(in crate::server::dns) struct TestServer {
+pub(in crate::dns) struct TestServer {
     catalog: Mutex<Catalog>,
     publisher: ViewPublisher,
     reader: ViewReader,
     responder: Arc<DnsResponder>,
-    pub(in crate::server::dns) is_up: watch::Sender<bool>,
+    pub(in crate::dns) is_up: watch::Sender<bool>,
     calls: AtomicUsize,
 }
 
-pub(in crate::server::dns) fn dns_config(datacenter: &str, node: &str) -> DnsConfig {
+pub(in crate::dns) fn dns_config(datacenter: &str, node: &str) -> DnsConfig {
     DnsConfig::new(Datacenter::new(datacenter).unwrap(), NodeName::new(node).unwrap())
 }
 
-pub(in crate::server::dns) fn new_responder(
-    catalog: DnsCatalog,
-    config: DnsConfig,
-) -> Arc<DnsResponder> {
+pub(in crate::dns) fn new_responder(catalog: DnsCatalog, config: DnsConfig) -> Arc<DnsResponder> {
     // The future is ready immediately, because there are no recursor host names to resolve.
     let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();
@@ -68,7 +65,7 @@ impl TestServer {
     }
 
     /// Creates a server in `datacenter`, with an optional router to other datacenters.
-    pub(in crate::server::dns) fn with_datacenters(
+    pub(in crate::dns) fn with_datacenters(
         datacenter: &str,
         others: Option<DatacenterRouter>,
     ) -> Arc<Self> {
@@ -84,7 +81,7 @@ impl TestServer {
         Arc::new(server)
     }
 
-    pub(in crate::server::dns) fn apply(&self, command: serde_json::Value) {
+    pub(in crate::dns) fn apply(&self, command: serde_json::Value) {
         let command: Command = serde_json::from_value(command).unwrap();
         let mut catalog = self.catalog.lock().unwrap();
         let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
@@ -101,7 +98,7 @@ impl TestServer {
     }
 }
 
-pub(in crate::server::dns) struct LoopbackTransport(pub(in crate::server::dns) Arc<TestServer>);
+pub(in crate::dns) struct LoopbackTransport(pub(in crate::dns) Arc<TestServer>);
 
 impl Calls for LoopbackTransport {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
@@ -133,21 +130,18 @@ impl Calls for LoopbackTransport {
 }
 
 /// A client agent with a DNS responder.
-pub(in crate::server::dns) struct TestAgent {
+pub(in crate::dns) struct TestAgent {
     responder: Arc<DnsResponder>,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
 
 impl TestAgent {
-    pub(in crate::server::dns) fn start(server: &Arc<TestServer>) -> Self {
+    pub(in crate::dns) fn start(server: &Arc<TestServer>) -> Self {
         Self::start_with_config(server, dns_config("dc1", "own"))
     }
 
-    pub(in crate::server::dns) fn start_with_config(
-        server: &Arc<TestServer>,
-        config: DnsConfig,
-    ) -> Self {
+    pub(in crate::dns) fn start_with_config(server: &Arc<TestServer>, config: DnsConfig) -> Self {
         let route = ServerRoute::new(1);
         route.set_servers(&[SocketAddr::from(([10, 0, 0, 1], 8300))]);
         let always = vec![
@@ -172,7 +166,7 @@ impl TestAgent {
     /// shows whether a server was needed.
     ///
     /// The `.dns` test files check that the rest of each message is the same as on a server.
-    pub(in crate::server::dns) async fn check(&self, questions: &str, expected: Expect) {
+    pub(in crate::dns) async fn check(&self, questions: &str, expected: Expect) {
         let mut output = String::new();
         for question in questions.split(", ") {
             let (name, qtype) = question.split_once(' ').unwrap();
@@ -208,7 +202,7 @@ impl TestAgent {
         }
     }
 
-    pub(in crate::server::dns) async fn stop(mut self) {
+    pub(in crate::dns) async fn stop(mut self) {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
     }

@@ -29,22 +29,22 @@ use lictor_dns::zone::decode_message;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
-use crate::server::dns::responder::UNKNOWN_PORT;
-use crate::server::dns::stream::DnsStreamService;
-use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
-use crate::server::dns::stream::multiplexed::{
+use crate::dns::responder::UNKNOWN_PORT;
+use crate::dns::stream::DnsStreamService;
+use crate::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::dns::stream::multiplexed::{
     self, BufferedBytes, MultiplexedConnection, StreamBufferGuard,
 };
 
 impl DnsStreamService {
-    pub(in crate::server) const HTTPS_PATH: &str = PATH;
+    pub(crate) const HTTPS_PATH: &str = PATH;
 
-    pub(in crate::server) fn is_doh_request<B>(request: &Request<B>) -> bool {
+    pub(crate) fn is_doh_request<B>(request: &Request<B>) -> bool {
         request.uri().path() == PATH
     }
 
     /// Answers an HTTP/1.1 request. The HTTP API's limits apply to its connection.
-    pub(in crate::server) async fn answer_http1(
+    pub(crate) async fn answer_http1(
         self: Arc<Self>,
         request: Request<Body>,
         client: IpAddr,
@@ -66,7 +66,7 @@ impl DnsStreamService {
     /// Serves a DNS-over-HTTP/2 connection until it closes. `is_blocked` returns whether the
     /// operator's HTTP rules forbid the request. It is called for each request, so that a
     /// configuration reload takes effect immediately.
-    pub(in crate::server) async fn serve_http2(
+    pub(crate) async fn serve_http2(
         &self,
         stream: impl ByteStream,
         client: SocketAddr,

@@ -48,14 +48,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::close_reason::CloseReason;
-pub(in crate::server) use self::quic::QuicListener;
-pub(in crate::server) use self::service::DnsStreamService;
+pub(crate) use self::quic::QuicListener;
+pub(crate) use self::service::DnsStreamService;
 use self::slots::{ConnectionSlot, ConnectionSlots};
-use crate::server::dns::responder::DnsResponder;
+use crate::dns::responder::DnsResponder;
 
 /// A listener for DNS over TLS or DNS over QUIC. DNS over HTTPS shares the HTTP API's listener
 /// instead.
-pub(in crate::server) enum EncryptedListener {
+pub(crate) enum EncryptedListener {
     Tls(TcpListener, AgentTls),
     Quic(QuicListener),
 }
@@ -64,7 +64,7 @@ pub(in crate::server) enum EncryptedListener {
 /// one client may use half of them.
 ///
 /// Dropping the returned server closes the listeners and all connections.
-pub(in crate::server) fn start_listeners(
+pub(crate) fn start_listeners(
     plain: Vec<TcpListener>,
     encrypted: Vec<EncryptedListener>,
     responder: &Arc<DnsResponder>,
@@ -106,7 +106,7 @@ where
 }
 
 #[must_use = "listeners answer until `stop`"]
-pub(in crate::server) struct StreamServer {
+pub(crate) struct StreamServer {
     /// One task per listener. Each task owns the tasks of its connections.
     tasks: JoinSet<()>,
     pub(super) service: Arc<DnsStreamService>,
@@ -114,7 +114,7 @@ pub(in crate::server) struct StreamServer {
 
 impl StreamServer {
     /// Stops accepting connections and queries, and waits for in-flight answers.
-    pub(in crate::server) async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         self.service.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
     }

@@ -11,8 +11,8 @@ use lictor_base::model::limits::DNS_TCP_IN_FLIGHT_MAX;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
-use crate::server::dns::stream::slots::ConnectionSlot;
+use crate::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::dns::stream::slots::ConnectionSlot;
 
 /// An HTTP/2 or QUIC connection.
 pub(super) trait MultiplexedConnection {

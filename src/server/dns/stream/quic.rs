@@ -29,15 +29,15 @@ use quinn::{
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::server::dns::primary::DnsReplies;
-use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
-use crate::server::dns::stream::multiplexed::{
+use crate::dns::primary::DnsReplies;
+use crate::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::dns::stream::multiplexed::{
     self, BufferedBytes, MultiplexedConnection, StreamBufferGuard,
 };
-use crate::server::dns::stream::slots::ConnectionSlot;
-use crate::server::dns::stream::{DnsStreamService, drain_connections_and_log};
+use crate::dns::stream::slots::ConnectionSlot;
+use crate::dns::stream::{DnsStreamService, drain_connections_and_log};
 
-pub(in crate::server) struct QuicListener {
+pub(crate) struct QuicListener {
     endpoint: Endpoint,
     tls: AgentTls,
 }
@@ -46,7 +46,7 @@ impl QuicListener {
     /// Creates a QUIC endpoint on `socket`.
     /// # Errors
     /// Returns an error if the OS rejects the socket options that QUIC needs.
-    pub(in crate::server) fn new(socket: UdpSocket, tls: &AgentTls) -> io::Result<Self> {
+    pub(crate) fn new(socket: UdpSocket, tls: &AgentTls) -> io::Result<Self> {
         let (config, runtime) = (Some(build_quic_server_config(tls)?), Arc::new(TokioRuntime));
         let endpoint = Endpoint::new(EndpointConfig::default(), config, socket, runtime)?;
         Ok(Self { endpoint, tls: tls.clone() })

@@ -12,14 +12,14 @@ use lictor_base::model::lock::lock;
 use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery, QueryDisposition};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::primary::DnsReplies;
-use crate::server::dns::query_metrics::QueryMetrics;
-use crate::server::dns::responder::DnsResponder;
-use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
-use crate::server::dns::stream::slots::{ConnectionSlot, ConnectionSlots};
+use crate::dns::primary::DnsReplies;
+use crate::dns::query_metrics::QueryMetrics;
+use crate::dns::responder::DnsResponder;
+use crate::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::dns::stream::slots::{ConnectionSlot, ConnectionSlots};
 
 /// The state shared by all connection-based DNS listeners.
-pub(in crate::server) struct DnsStreamService {
+pub(crate) struct DnsStreamService {
     responder: Arc<DnsResponder>,
     state: Mutex<WorkerState>,
     slots: Arc<ConnectionSlots>,

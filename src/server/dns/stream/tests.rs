@@ -15,8 +15,8 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::server::dns::DnsCatalog;
-use crate::server::dns::servers::tests::{dns_config, new_responder};
+use crate::dns::DnsCatalog;
+use crate::dns::servers::tests::{dns_config, new_responder};
 
 const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The queries of one socket whose answers are still pending.
-pub(in crate::server::dns::udp) struct DeferredReplies {
+pub(in crate::dns::udp) struct DeferredReplies {
     socket: Arc<Socket>,
     runtime: Handle,
     tasks: TaskTracker,
@@ -21,13 +21,13 @@ pub(in crate::server::dns::udp) struct DeferredReplies {
 
 impl DeferredReplies {
     /// Creates an instance that spawns its tasks on the current tokio runtime.
-    pub(in crate::server::dns::udp) fn new(socket: Arc<Socket>) -> Self {
+    pub(in crate::dns::udp) fn new(socket: Arc<Socket>) -> Self {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         Self { socket, runtime: Handle::current(), tasks, stop }
     }
 
     /// Spawns a task that awaits `answer` and sends the reply.
-    pub(in crate::server::dns::udp) fn spawn_reply(
+    pub(in crate::dns::udp) fn spawn_reply(
         &self,
         datagram: &ReceivedQuery<'_>,
         answer: impl Future<Output = Option<Vec<u8>>> + Send + 'static,

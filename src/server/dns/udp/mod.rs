@@ -19,19 +19,19 @@ use lictor_dns::responder::{DnsTransport, IncomingQuery, QueryDisposition};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::responder::DnsResponder;
-use crate::server::dns::udp::deferred::DeferredReplies;
+use crate::dns::responder::DnsResponder;
+use crate::dns::udp::deferred::DeferredReplies;
 
 mod deferred;
 
 /// UDP sockets that are bound to one address but not yet being served.
-pub(in crate::server) struct UdpSockets {
-    pub(in crate::server) sockets: Vec<Socket>,
-    pub(in crate::server) address: SocketAddr,
+pub(crate) struct UdpSockets {
+    pub(crate) sockets: Vec<Socket>,
+    pub(crate) address: SocketAddr,
 }
 
 #[must_use = "threads run until `stop`"]
-pub(in crate::server) struct UdpThreads {
+pub(crate) struct UdpThreads {
     /// Kept so that `stop` can shut the sockets down, which wakes the threads.
     sockets: Vec<Arc<Socket>>,
     threads: Vec<JoinHandle<()>>,
@@ -39,7 +39,7 @@ pub(in crate::server) struct UdpThreads {
 }
 
 impl UdpSockets {
-    pub(in crate::server) fn start(self, responder: &Arc<DnsResponder>) -> io::Result<UdpThreads> {
+    pub(crate) fn start(self, responder: &Arc<DnsResponder>) -> io::Result<UdpThreads> {
         let is_stopping = Arc::new(AtomicBool::new(false));
         let sockets: Vec<_> = self.sockets.into_iter().map(Arc::new).collect();
         let mut threads = Vec::new();
@@ -62,7 +62,7 @@ impl UdpSockets {
 
 impl UdpThreads {
     /// Stops the threads and waits for them to exit.
-    pub(in crate::server) fn stop(self) {
+    pub(crate) fn stop(self) {
         self.is_stopping.store(true, Ordering::Release);
         // Do not shut down a socket that has a read timeout: its thread notices the stop when the
         // timeout expires. A socket has one if systemd passes it to the next process, so that it

@@ -11,7 +11,7 @@ pub(super) fn may_block<B>(request: &Request<B>) -> bool {
 }
 
 /// Returns `uri` without its blocking parameters, or `None` if it has none.
-pub(in crate::server) fn strip_blocking_params(uri: &Uri) -> Option<Uri> {
+pub(crate) fn strip_blocking_params(uri: &Uri) -> Option<Uri> {
     let (blocking, others): (Vec<_>, Vec<_>) =
         uri.query()?.split('&').partition(|p| is_blocking_param(p));
     let address = format!("{}?{}", uri.path(), others.join("&"));

@@ -16,9 +16,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::http::connection::serve_connection;
-use crate::server::http::tests::TestApi;
-use crate::server::http::{CONNECTION_METRICS, HttpServerContext};
+use crate::http::connection::serve_connection;
+use crate::http::tests::TestApi;
+use crate::http::{CONNECTION_METRICS, HttpServerContext};
 
 /// A server with a counter that clients watch at `/watch`, like a key in a blocking query.
 struct WatchFixture {

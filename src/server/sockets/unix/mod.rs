@@ -11,10 +11,10 @@ use nix::unistd::{Gid, Uid, chown};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::server::sockets::BACKLOG;
+use crate::sockets::BACKLOG;
 
 /// A Unix socket listener. Dropping it removes the socket file.
-pub(in crate::server) struct UnixSocketListener {
+pub(crate) struct UnixSocketListener {
     listener: UnixListener,
     path: PathBuf,
     /// The device and inode numbers of the socket file.
@@ -48,7 +48,7 @@ pub(super) fn bind(
 }
 
 impl UnixSocketListener {
-    pub(in crate::server) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }

@@ -11,7 +11,7 @@ use lictor_base::model::service::Service;
 use lictor_state::catalog::View;
 use lictor_state::catalog::state::NodeEntry;
 
-use crate::server::telemetry::catalog_log::LogSubject;
+use crate::telemetry::catalog_log::LogSubject;
 
 #[derive(Debug)]
 pub(super) enum CatalogChange<'a> {

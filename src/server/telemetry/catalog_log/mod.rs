@@ -24,11 +24,11 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use crate::server::clock;
-use crate::server::telemetry::catalog_log::diff::{CatalogChange, diff_views};
+use crate::clock;
+use crate::telemetry::catalog_log::diff::{CatalogChange, diff_views};
 
 /// Polls the catalog and the cluster status, and logs their changes.
-pub(in crate::server) struct CatalogChangeLogger {
+pub(crate) struct CatalogChangeLogger {
     node: NodeName,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
@@ -51,11 +51,7 @@ enum LogSubject {
 
 impl CatalogChangeLogger {
     /// Creates a logger that reports changes relative to the current view.
-    pub(in crate::server) fn new(
-        node: &NodeName,
-        reader: &ViewReader,
-        proposer: &Arc<dyn Proposer>,
-    ) -> Self {
+    pub(crate) fn new(node: &NodeName, reader: &ViewReader, proposer: &Arc<dyn Proposer>) -> Self {
         Self {
             node: node.clone(),
             reader: reader.clone(),
@@ -67,7 +63,7 @@ impl CatalogChangeLogger {
     }
 
     /// Polls for changes and logs them until `stop` is cancelled.
-    pub(in crate::server) async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
         let started = clock::monotonic();
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

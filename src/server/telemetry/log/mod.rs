@@ -3,7 +3,7 @@
 //! A reload can change the level. Each destination has its own writer thread, so logging never
 //! blocks the caller.
 
-pub(in crate::server) mod line;
+pub(crate) mod line;
 
 mod file;
 
@@ -23,28 +23,28 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt as format, reload};
 
-use crate::server::clock;
-use crate::server::telemetry::log::file::RotatingLogFile;
-use crate::server::telemetry::log::line::LogFormat;
-use crate::server::telemetry::log::queue::LogQueue;
-use crate::server::telemetry::log::syslog::{SyslogFormat, SyslogWriter};
-use crate::server::telemetry::monitor::LogMonitors;
+use crate::clock;
+use crate::telemetry::log::file::RotatingLogFile;
+use crate::telemetry::log::line::LogFormat;
+use crate::telemetry::log::queue::LogQueue;
+use crate::telemetry::log::syslog::{SyslogFormat, SyslogWriter};
+use crate::telemetry::monitor::LogMonitors;
 
 /// Handle to the running logger, used to change its level.
-pub(in crate::server) struct LogHandle {
+pub(crate) struct LogHandle {
     /// Reload handle of the level filter.
     handle: reload::Handle<Targets, Registry>,
     /// One queue per log destination. Dropping a queue stops its writer thread.
     queues: Vec<LogQueue>,
     /// Clients that stream the log over HTTP, each at its own level.
-    pub(in crate::server) monitors: LogMonitors,
+    pub(crate) monitors: LogMonitors,
 }
 
 /// Installs the global logger.
 ///
 /// # Errors
 /// Returns an error that includes the path if the log file cannot be opened.
-pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> {
+pub(crate) fn start(settings: &LogSettings) -> io::Result<LogHandle> {
     let (filter, handle) = reload::Layer::new(level_filter(settings.level));
     let log_format = LogFormat::new(settings.json);
     let (writer, queue) = LogQueue::start(io::stdout(), LOG_LINES_QUEUED_MAX);
@@ -74,17 +74,17 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
 impl LogHandle {
     /// Creates a handle without a logger, for an agent that shares its process with others.
     #[cfg(test)]
-    pub(in crate::server) fn detached() -> Self {
+    pub(crate) fn detached() -> Self {
         let (_, handle) = reload::Layer::new(Targets::new());
         Self { handle, queues: Vec::new(), monitors: LogMonitors::default() }
     }
 
     /// Returns the counter of dropped lines for each log destination.
-    pub(in crate::server) fn dropped_line_counters(&self) -> Vec<ErrorCounter> {
+    pub(crate) fn dropped_line_counters(&self) -> Vec<ErrorCounter> {
         self.queues.iter().map(LogQueue::dropped_counter).collect()
     }
 
-    pub(in crate::server) fn set_level(&self, level: LogLevel) {
+    pub(crate) fn set_level(&self, level: LogLevel) {
         if let Err(error) = self.handle.reload(level_filter(level)) {
             tracing::warn!(error = %error, "the log level could not be changed");
         }
@@ -105,7 +105,7 @@ where
 
 /// Builds a filter for lictor's events at `level`. Dependencies log only warnings and errors,
 /// except at `Trace`.
-pub(in crate::server) fn level_filter(level: LogLevel) -> Targets {
+pub(crate) fn level_filter(level: LogLevel) -> Targets {
     // Targets match by prefix, so `lictor` covers all workspace crates.
     let directives = match level {
         LogLevel::Trace => "trace,openraft=info,fjall=info,lsm_tree=info",

@@ -10,7 +10,7 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 
-use crate::server::telemetry::log::line::LogFormat;
+use crate::telemetry::log::line::LogFormat;
 
 /// Prefixes each log line with its syslog priority and tag (RFC 3164 §4.1).
 pub(super) struct SyslogFormat(pub(super) LogFormat, pub(super) SyslogFacility);

@@ -8,11 +8,11 @@ use lictor_base::model::terminal::escape_for_terminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::telemetry::metrics::MetricsRecorder;
+use crate::telemetry::metrics::MetricsRecorder;
 
 impl MetricsRecorder {
     /// Dumps the last interval's metrics on every SIGUSR1 until `stop` is cancelled.
-    pub(in crate::server) async fn dump_on_signal(self, stop: CancellationToken) {
+    pub(crate) async fn dump_on_signal(self, stop: CancellationToken) {
         let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
         while stop.run_until_cancelled(signals.recv()).await.is_some() {
             // Ignore write errors, which mean that stderr has no reader.

@@ -22,8 +22,8 @@ use metrics::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::clock;
-use crate::server::telemetry::metrics::naming::MetricNaming;
+use crate::clock;
+use crate::telemetry::metrics::naming::MetricNaming;
 
 mod dump;
 
@@ -31,15 +31,15 @@ mod naming;
 
 /// Stores all recorded metrics. Clones share the same state.
 #[derive(Clone)]
-pub(in crate::server) struct MetricsRecorder {
+pub(crate) struct MetricsRecorder {
     registry: Arc<MetricRegistry>,
     /// The ten-second intervals that Consul's JSON format reports.
     intervals: Arc<Mutex<IntervalState>>,
     /// Renames and filters metrics for export.
     naming: Arc<MetricNaming>,
-    pub(in crate::server) started_at: Now,
+    pub(crate) started_at: Now,
     /// Signalled at the end of each interval.
-    pub(in crate::server) interval_ended: watch::Sender<()>,
+    pub(crate) interval_ended: watch::Sender<()>,
 }
 
 /// The current metrics interval and the last completed one.
@@ -90,7 +90,7 @@ struct HistogramStats {
 impl MetricsRecorder {
     /// Creates a recorder and installs it globally. If one is already installed, the new recorder
     /// receives no metrics.
-    pub(in crate::server) fn install(config: TelemetryConfig) -> Self {
+    pub(crate) fn install(config: TelemetryConfig) -> Self {
         let metrics = Self::new(config);
         if metrics::set_global_recorder(metrics.clone()).is_err() {
             tracing::debug!("another metrics recorder is already installed");
@@ -98,7 +98,7 @@ impl MetricsRecorder {
         metrics
     }
 
-    pub(in crate::server) fn new(config: TelemetryConfig) -> Self {
+    pub(crate) fn new(config: TelemetryConfig) -> Self {
         Self {
             registry: Arc::default(),
             intervals: Arc::default(),
@@ -109,12 +109,12 @@ impl MetricsRecorder {
     }
 
     /// Returns a handle to the same metrics whose snapshots have no hostname in their names.
-    pub(in crate::server) fn without_hostname(&self) -> Self {
+    pub(crate) fn without_hostname(&self) -> Self {
         Self { naming: Arc::new(self.naming.without_hostname()), ..self.clone() }
     }
 
     /// Returns the metrics accumulated since startup.
-    pub(in crate::server) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
+    pub(crate) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
         let mut snapshot =
             MetricsSnapshot { timestamp: clock::format_go_time(now), ..Default::default() };
         self.registry.counters.for_each(|key, counter| {
@@ -129,7 +129,7 @@ impl MetricsRecorder {
 
     /// Returns the metrics of the last completed interval, or of the current one if none has
     /// completed yet.
-    pub(in crate::server) fn interval_snapshot(&self) -> MetricsSnapshot {
+    pub(crate) fn interval_snapshot(&self) -> MetricsSnapshot {
         let intervals = self.lock_intervals();
         let mut snapshot =
             intervals.last.clone().unwrap_or_else(|| self.current_interval_snapshot(&intervals));
@@ -138,12 +138,12 @@ impl MetricsRecorder {
     }
 
     /// Applies the telemetry configuration to gauges that are not stored in the registry.
-    pub(in crate::server) fn rename_and_filter(&self, gauges: Vec<Metric>) -> Vec<Metric> {
+    pub(crate) fn rename_and_filter(&self, gauges: Vec<Metric>) -> Vec<Metric> {
         sort_snapshot(self.naming.apply(MetricsSnapshot { gauges, ..Default::default() })).gauges
     }
 
     /// Starts a new metrics interval every `INTERVAL` until `stop` is cancelled.
-    pub(in crate::server) async fn rotate_intervals_periodically(self, stop: CancellationToken) {
+    pub(crate) async fn rotate_intervals_periodically(self, stop: CancellationToken) {
         self.lock_intervals().started_at = clock::now();
         let mut clock = tokio::time::interval(INTERVAL);
         clock.tick().await;

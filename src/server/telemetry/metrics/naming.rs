@@ -3,27 +3,27 @@
 use lictor_api::{Metric, MetricsSnapshot};
 use lictor_base::model::telemetry_config::TelemetryConfig;
 
-pub(in crate::server) struct MetricNaming {
+pub(crate) struct MetricNaming {
     config: TelemetryConfig,
     /// The hostname, which Consul includes in gauge names.
     host: String,
 }
 
 impl MetricNaming {
-    pub(in crate::server) fn new(config: TelemetryConfig) -> Self {
+    pub(crate) fn new(config: TelemetryConfig) -> Self {
         let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
         Self { config, host: host.unwrap_or_default() }
     }
 
     /// Returns the same naming with `disable_hostname` set.
-    pub(in crate::server) fn without_hostname(&self) -> Self {
+    pub(crate) fn without_hostname(&self) -> Self {
         let config = TelemetryConfig { disable_hostname: true, ..self.config.clone() };
         Self { config, host: self.host.clone() }
     }
 
     /// Applies the configured prefix and hostname to the metric names, and removes the metrics that
     /// are filtered out.
-    pub(in crate::server) fn apply(&self, mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
+    pub(crate) fn apply(&self, mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
         let with_host: Vec<Metric> = if self.config.disable_hostname || self.host.is_empty() {
             Vec::new()
         } else {

@@ -22,12 +22,12 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Filter};
 
-use crate::server::telemetry::log::level_filter;
-use crate::server::telemetry::log::line::{EventFields, LogFormat};
+use crate::telemetry::log::level_filter;
+use crate::telemetry::log::line::{EventFields, LogFormat};
 
 /// The set of clients that are streaming the log. Clones share the same set.
 #[derive(Clone, Default)]
-pub(in crate::server) struct LogMonitors {
+pub(crate) struct LogMonitors {
     watchers: Arc<ArcSwap<Vec<Arc<LogWatcher>>>>,
     /// Serializes additions to and removals from `watchers`.
     update_lock: Arc<Mutex<()>>,
@@ -54,7 +54,7 @@ impl LogMonitors {
     ///
     /// # Errors
     /// Returns a user-facing message if there are already too many subscribers.
-    pub(in crate::server) fn subscribe(
+    pub(crate) fn subscribe(
         &self,
         level: LogLevel,
         is_json: bool,

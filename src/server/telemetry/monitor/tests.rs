@@ -5,7 +5,7 @@ use tracing::subscriber::with_default;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use crate::server::telemetry::monitor::LogMonitors;
+use crate::telemetry::monitor::LogMonitors;
 
 /// Returns the received lines without their leading timestamps.
 fn drain(monitor: &mut LogSubscription) -> Vec<String> {

@@ -10,8 +10,8 @@ use lictor_base::model::imported_node::{
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde_json::{Value, json};
 
-use crate::cli::migration::dump::{CatalogDump, DumpedNode, is_same_check};
-use crate::cli::migration::str_field;
+use crate::migration::dump::{CatalogDump, DumpedNode, is_same_check};
+use crate::migration::str_field;
 
 /// Request bodies for `/v1/catalog/register` and `/v1/catalog/deregister`, to be sent in this
 /// order.

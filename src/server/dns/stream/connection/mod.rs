@@ -35,8 +35,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
-use crate::server::dns::stream::slots::ConnectionSlot;
+use crate::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::dns::stream::slots::ConnectionSlot;
 
 /// Serves one connection until it closes.
 ///

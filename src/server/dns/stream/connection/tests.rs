@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_util::io::InspectWriter;
 
 use super::*;
-use crate::server::dns::stream::slots::ConnectionSlots;
+use crate::dns::stream::slots::ConnectionSlots;
 
 /// One step of a test script: a client action or an external event.
 enum ClientStep {

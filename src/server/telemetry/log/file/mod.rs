@@ -15,9 +15,9 @@ use fs_err::{self as fs, File, OpenOptions};
 use lictor_base::model::time::Now;
 use lictor_config::{LogPath, LogRotation};
 
-use crate::server::clock;
+use crate::clock;
 
-pub(in crate::server) struct RotatingLogFile {
+pub(crate) struct RotatingLogFile {
     path: LogPath,
     rotation: LogRotation,
     /// The active log file.
@@ -34,11 +34,7 @@ impl RotatingLogFile {
     ///
     /// # Errors
     /// Returns an error that includes the path if the file cannot be opened.
-    pub(in crate::server) fn open(
-        path: &LogPath,
-        rotation: LogRotation,
-        now: Now,
-    ) -> io::Result<Self> {
+    pub(crate) fn open(path: &LogPath, rotation: LogRotation, now: Now) -> io::Result<Self> {
         let timestamp_ns = unix_nanos(now);
         let file = open_for_append(
             &path.active_file.clone().unwrap_or_else(|| timestamped_path(path, timestamp_ns)),

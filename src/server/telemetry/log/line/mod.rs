@@ -24,7 +24,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server) enum LogFormat {
+pub(crate) enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
@@ -32,12 +32,12 @@ pub(in crate::server) enum LogFormat {
 
 impl LogFormat {
     /// Selects the format according to `-log-json`.
-    pub(in crate::server) fn new(is_json: bool) -> Self {
+    pub(crate) fn new(is_json: bool) -> Self {
         if is_json { Self::Json } else { Self::Text }
     }
 
     /// Renders an event as a log line, including the trailing newline.
-    pub(in crate::server) fn render_event(self, event: &Event<'_>) -> String {
+    pub(crate) fn render_event(self, event: &Event<'_>) -> String {
         let metadata = event.metadata();
         let mut fields = EventFields::default();
         event.record(&mut fields);
@@ -45,12 +45,7 @@ impl LogFormat {
     }
 
     /// Renders a log line from its parts, without a tracing event.
-    pub(in crate::server) fn render_line(
-        self,
-        level: Level,
-        module: &str,
-        fields: EventFields,
-    ) -> String {
+    pub(crate) fn render_line(self, level: Level, module: &str, fields: EventFields) -> String {
         let EventFields { message, extra } = fields;
         let message = redact(&message);
         match self {
@@ -115,7 +110,7 @@ fn consul_module_name(target: &str) -> Cow<'_, str> {
     };
     match CONSUL_MODULE_NAMES.iter().find(|(path, _)| is_in(path)) {
         Some((_, module)) => Cow::Borrowed(module),
-        None if is_in("lictor") || target.starts_with("lictor_") => Cow::Borrowed("agent"),
+        None if target.starts_with("lictor_") => Cow::Borrowed("agent"),
         None => Cow::Owned(target.replace("::", ".")),
     }
 }
@@ -130,10 +125,10 @@ fn format_current_time() -> String {
 
 /// The message and fields of a tracing event.
 #[derive(Debug, Default)]
-pub(in crate::server) struct EventFields {
-    pub(in crate::server) message: String,
+pub(crate) struct EventFields {
+    pub(crate) message: String,
     /// All fields other than the message, in recording order.
-    pub(in crate::server) extra: Vec<(&'static str, Value)>,
+    pub(crate) extra: Vec<(&'static str, Value)>,
 }
 
 impl Visit for EventFields {
@@ -216,14 +211,14 @@ impl fmt::Display for EscapedMessage<'_> {
 /// Maps Rust module paths to Consul's log module names. The first match wins.
 const CONSUL_MODULE_NAMES: [(&str, &str); 9] = [
     ("lictor_api", "agent.http"),
-    ("lictor::server::http", "agent.http"),
+    ("lictor_server::http", "agent.http"),
     ("lictor_dns::responder", "agent.dns"),
     ("lictor_dns::forward", "agent.dns"),
-    ("lictor::server::dns", "agent.dns"),
+    ("lictor_server::dns", "agent.dns"),
     ("lictor_cluster::raft", "agent.server.raft"),
     ("lictor_cluster::leader", "agent.server"),
-    ("lictor::server::leading", "agent.server"),
-    ("lictor::server::telemetry::catalog_log", "agent.server"),
+    ("lictor_server::leading", "agent.server"),
+    ("lictor_server::telemetry::catalog_log", "agent.server"),
 ];
 
 /// Length of a timestamp truncated to milliseconds.

@@ -75,8 +75,8 @@ fn targets_map_to_consul_module_names() {
     let names = [
         ("lictor_agent::task::word", "agent"),
         ("lictor_api::catalog", "agent.http"),
-        ("lictor::server::http::connection", "agent.http"),
-        ("lictor::server::httpd", "agent"),
+        ("lictor_server::http::connection", "agent.http"),
+        ("lictor_server::httpd", "agent"),
         ("lictor_cluster::raft::node", "agent.server.raft"),
         ("lictorious", "lictorious"),
         ("openraft::core", "openraft.core"),

@@ -11,7 +11,7 @@ use lictor_base::supervise::catch_panic;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 
 /// Handle to a log queue and its writer thread.
-pub(in crate::server) struct LogQueue {
+pub(crate) struct LogQueue {
     dropped_counter: ErrorCounter,
     /// Flushes the queued lines on drop, unless the destination is blocked.
     _guard: WorkerGuard,
@@ -20,7 +20,7 @@ pub(in crate::server) struct LogQueue {
 impl LogQueue {
     /// Spawns a thread that writes to `writer`. Returns the queue's non-blocking sender and its
     /// handle.
-    pub(in crate::server) fn start(
+    pub(crate) fn start(
         writer: impl Write + Send + 'static,
         lines_max: usize,
     ) -> (NonBlocking, Self) {
@@ -35,7 +35,7 @@ impl LogQueue {
     }
 
     /// Returns the counter of lines dropped because the queue was full.
-    pub(in crate::server) fn dropped_counter(&self) -> ErrorCounter {
+    pub(crate) fn dropped_counter(&self) -> ErrorCounter {
         self.dropped_counter.clone()
     }
 }

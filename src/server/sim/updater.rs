@@ -22,7 +22,7 @@ use lictor_base::supervise::process::SIM_START_TIME;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::fixture::{FixtureAgent, sign_request};
+use crate::fixture::{FixtureAgent, sign_request};
 use crate::sim::hosts::Hosts;
 use crate::sim::site::Site;
 

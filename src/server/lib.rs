@@ -15,6 +15,7 @@
 //! | [`mod@watches`] | runs the configured watches |
 //! | [`mod@cluster`] | gossip pools, RPC and cluster membership |
 //! | [`mod@enrolment`] | obtains, renews and issues certificates of the cluster CA |
+//! | [`mod@recovery`] | creates a data directory from a backup |
 //! | [`mod@tokens`] | resolves ACL tokens to permissions |
 //! | [`mod@leading`] | leader duties: expires sessions and handles failed members |
 //!
@@ -68,7 +69,7 @@ mod debug_config;
 
 mod banner;
 
-pub(crate) mod takeover;
+mod takeover;
 
 mod notify;
 
@@ -84,10 +85,13 @@ mod certificates;
 
 mod enrolment;
 
-pub(crate) mod recovery;
+mod recovery;
 
 #[cfg(test)]
-pub(crate) mod fixture;
+mod fixture;
+
+#[cfg(test)]
+mod sim;
 
 use std::io;
 use std::net::SocketAddr;
@@ -99,18 +103,19 @@ use lictor_agent::AgentError;
 use lictor_base::tls::TlsError;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
-pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
 use lictor_config::{ConfigLoadError, ConfigSources, LoadedConfig};
 use lictor_dns::forward;
 
-use crate::server::config_watcher::ConfigWatcher;
+use crate::config_watcher::ConfigWatcher;
 #[doc(hidden)]
-pub use crate::server::dns::serve_single_connection;
-use crate::server::host::{Host, SystemHost};
-#[cfg(test)]
-pub(crate) use crate::server::open_files::OpenFileBudget;
-use crate::server::running::AgentSignals;
-pub use crate::server::telemetry::panics::install_panic_hook;
+pub use crate::dns::serve_single_connection;
+use crate::host::{Host, SystemHost};
+#[doc(hidden)]
+pub use crate::open_files::OpenFileBudget;
+pub use crate::recovery::{RecoveredMachine, recover_from_snapshot};
+use crate::running::AgentSignals;
+pub use crate::takeover::describe_pending_import;
+pub use crate::telemetry::panics::install_panic_hook;
 
 /// Runs an agent until it is stopped.
 ///

@@ -14,11 +14,15 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use lictor_config::{Config, ConfigSources};
 
-use crate::cli::arguments::CommandLine;
-use crate::cli::error::CliError;
-use crate::cli::output::Output;
-use crate::server;
+pub use crate::arguments::ArgumentError;
+use crate::arguments::CommandLine;
+pub use crate::error::CliError;
+pub use crate::operator::RecoverFlags;
+pub use crate::output::Output;
+pub use crate::snapshot::read_snapshot;
+pub use crate::table::{render_with_header, row};
 
 mod arguments;
 
@@ -124,12 +128,29 @@ mod debug;
 
 mod resolver;
 
-/// Runs a command line and returns its exit code. Called only by `main`.
+/// The parts of commands that need the agent's own code. The root crate provides them.
+pub trait ServerCommands {
+    /// Runs an agent until it shuts down.
+    ///
+    /// # Errors
+    /// Returns an error if the agent cannot start.
+    fn run_agent(&self, sources: &ConfigSources) -> Result<ExitCode, CliError>;
+
+    /// Runs `lictor operator recover`.
+    ///
+    /// # Errors
+    /// Returns an error if the data directories or the snapshot cannot be used.
+    fn recover(&self, flags: &RecoverFlags, output: &mut Output) -> Result<(), CliError>;
+
+    /// Returns the warnings and notes about the data that `import_dir` will skip.
+    fn describe_pending_import(&self, config: &Config) -> Vec<String>;
+}
+
+/// Runs a command line and returns its exit code.
 #[must_use]
-pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    server::install_panic_hook();
+pub fn run(arguments: Vec<OsString>, server: &dyn ServerCommands) -> ExitCode {
     let mut output = Output::from_stdio();
-    match dispatch(arguments, &mut output) {
+    match dispatch(arguments, server, &mut output) {
         Ok(code) => code,
         Err(error) => error::print_error(&error, &mut output),
     }
@@ -309,7 +330,11 @@ enum TopCommand {
 }
 
 /// Parses the arguments and runs the requested command.
-fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, CliError> {
+fn dispatch(
+    arguments: Vec<OsString>,
+    server: &dyn ServerCommands,
+    output: &mut Output,
+) -> Result<ExitCode, CliError> {
     let mut tree = command_tree();
     let rewritten = match arguments::rewrite_for_clap(arguments, &tree)? {
         CommandLine::Run(rewritten) => rewritten,
@@ -329,7 +354,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
     let cli = Cli::from_arg_matches(&matches).map_err(|error| CliError::from_clap(&error))?;
     match cli.command {
         TopCommand::Acl(command) => acl::run(&command, output)?,
-        TopCommand::Agent(flags) => return agent::run(flags),
+        TopCommand::Agent(flags) => return agent::run(flags, server),
         TopCommand::Catalog(command) => catalog::run(&command, output)?,
         TopCommand::Compare(flags) => migration::compare::run(&flags, output)?,
         TopCommand::Complete(flags) => completion::run(&flags, &tree, output)?,
@@ -358,7 +383,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
         TopCommand::Man(flags) => man::run(&flags, &tree, output)?,
         TopCommand::Members(flags) => members::run(&flags, output)?,
         TopCommand::Monitor(flags) => monitor::run(&flags, output)?,
-        TopCommand::Operator(command) => operator::run(&command, output)?,
+        TopCommand::Operator(command) => operator::run(&command, server, output)?,
         TopCommand::Reload(flags) => reload::run(&flags, output)?,
         TopCommand::Resolver(command) => resolver::run(&command, output)?,
         TopCommand::Rtt(flags) => rtt::run(&flags, output)?,
@@ -366,7 +391,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
         TopCommand::Snapshot(command) => snapshot::run(&command, output)?,
         TopCommand::Status(flags) => status::run(&flags, output)?,
         TopCommand::Tls(command) => tls::run(&command, output)?,
-        TopCommand::Validate(flags) => validate::run(&flags, output)?,
+        TopCommand::Validate(flags) => validate::run(&flags, server, output)?,
         TopCommand::Version(flags) => version::run(&flags, output)?,
         TopCommand::Watch(flags) => watch::run(&flags, output)?,
     }

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::ServerError;
-use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
+use crate::ServerError;
+use crate::fixture::{self, FixtureAgent, FixtureOptions};
 use crate::sim::network::SimHost;
 use crate::sim::site::APP_TOKEN;
 

@@ -1,7 +1,7 @@
 //! Runs the fault scripts in `tests/sim` and some randomly generated ones, and tests the script
 //! parser and the consistency checkers.
 
-#[path = "../../../tests/it/each_file.rs"]
+#[path = "../../../../tests/it/each_file.rs"]
 #[macro_use]
 mod each_file;
 
@@ -65,7 +65,7 @@ fn check_script_file(path: &Path) {
 }
 
 mod scripts {
-    each_file! { "tests/sim", "sim", super::check_script_file,
+    each_file! { "../../tests/sim", "sim", super::check_script_file,
         agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
         dead_switch deaf_leader disk_failure_after_a_restart disk_failure_while_timeouts_change
         dns_during_elections dns_without_servers
