@@ -38,7 +38,8 @@ use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::Unavailability;
 use crate::diagnostics::ClusterDiagnostics;
-use crate::dns::responder::DnsResponder;
+use crate::dns::explain::explain_query;
+use crate::dns::handler::DnsHandler;
 use crate::enrolment::DuplicateGuard;
 use crate::settings::ServerIdentity;
 use crate::telemetry::gauges::collect_metrics;
@@ -83,7 +84,7 @@ pub(crate) struct RunningAgentHandle {
     pub(crate) tokens: Arc<dyn TokenResolver>,
     /// Clients that stream the log over HTTP.
     pub(crate) monitors: LogMonitors,
-    pub(crate) responder: Arc<DnsResponder>,
+    pub(crate) dns: DnsHandler,
     /// Counters of dropped log lines, one per log destination.
     pub(crate) log_lines_dropped: Vec<ErrorCounter>,
 }
@@ -296,11 +297,11 @@ impl AgentBackend for RunningAgentHandle {
         viewer: &'a Authorizer,
         profile: Option<DnsProfile>,
     ) -> ExplainFuture<'a> {
-        Box::pin(self.responder.explain(request, viewer, profile))
+        Box::pin(explain_query(&self.dns.responder, request, viewer, profile))
     }
 
     fn dns_settings(&self) -> DnsSettings {
-        self.responder.config.load().settings.clone()
+        self.dns.responder.config.load().settings.clone()
     }
 
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {

@@ -19,7 +19,7 @@ use lictor_cluster::remote::{CatalogCache, ServerRoute};
 use lictor_config::{Config, ConfigSources};
 pub(crate) use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::query::QueryOptions;
-use lictor_dns::responder::{self, DnsTransport, IncomingQuery, QueryDisposition};
+use lictor_dns::responder::{self, DnsTransport, IncomingQuery};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{ViewPublisher, ViewReader};
 use tokio::io::{DuplexStream, duplex};
@@ -204,22 +204,8 @@ impl FixtureAgent {
     /// Sends a raw DNS message to this agent and returns the first response message.
     pub(crate) async fn exchange_dns(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
-        let responder = &self.handle.responder;
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
-        let (disposition, reply) = {
-            let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
-            (responder.respond(&responder.snapshot(), &incoming, &mut worker, &mut reply), reply)
-        };
-        match disposition {
-            QueryDisposition::Reply(_) => Some(reply),
-            QueryDisposition::Fetch(pending) => {
-                Arc::clone(responder).resolve_pending_query(pending, bytes, transport, source).await
-            }
-            QueryDisposition::ForPrimary => {
-                responder.start_signed_or_transfer_request(&incoming)?.await.next()
-            }
-            QueryDisposition::Ignore => None,
-        }
+        Some(self.handle.dns.exchange(&incoming).await?.0)
     }
 }
 

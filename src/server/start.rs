@@ -27,6 +27,8 @@ use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::coordinates::CoordinateReporter;
 use crate::dns::DnsServer;
+use crate::dns::prefetch::PrefetchSelector;
+use crate::dns::secondaries::SecondaryNotifier;
 use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
 use crate::host::{Host, ProcessResources};
 use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
@@ -110,7 +112,8 @@ async fn start_components(
         &mut rng,
     )
     .await?;
-    let guard = DuplicateGuard::new(&config, &identity.node, &catalog.reader, &dns.responder);
+    let guard =
+        DuplicateGuard::new(&config, &identity.node, &catalog.reader, &dns.handler.responder);
     let options =
         settings::build_agent_options(&config, &identity, files.checks, &rpc.dialer, rng.u64(..));
     let agent = start_agent(options, &config, &catalog, &shutdown.agent).await?;
@@ -191,7 +194,7 @@ fn build_agent_handle(
         monitors: log.monitors.clone(),
         tokens: Arc::clone(&catalog.resolver),
         duplicate_guard,
-        responder: Arc::clone(&dns.responder),
+        dns: dns.handler.clone(),
         log_lines_dropped: log.dropped_line_counters(),
     })
 }
@@ -233,7 +236,7 @@ fn spawn_catalog_tasks(
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let (node, responder) = (&identity.node, &dns.responder);
+    let (node, responder) = (&identity.node, &dns.handler.responder);
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     if !config.settings.disable_coordinates {
         let reporter = CoordinateReporter {
@@ -253,28 +256,30 @@ fn spawn_catalog_tasks(
             Arc::clone(&diagnostics).report_missing_rules_periodically(stop)
         });
     }
-    let Some(raft) = backend.raft() else {
-        let (responder, members) = (Arc::clone(responder), members.clone());
-        spawn_with_restart_on_panic("prefetch", stop, tasks, move |stop| {
-            Arc::clone(&responder).run_service_prefetch(members.clone(), stop)
-        });
-        return;
+    let raft = match &backend {
+        CatalogBackend::Raft(raft) => raft,
+        CatalogBackend::Remote(remote) => {
+            let (responder, cache) = (Arc::clone(responder), remote.cache.clone());
+            let selector = PrefetchSelector { responder, cache, members: members.clone() };
+            spawn_with_restart_on_panic("prefetch", stop, tasks, move |stop| {
+                selector.clone().run(stop)
+            });
+            return;
+        }
     };
-    let (zone_responder, notify_responder) = (Arc::clone(responder), Arc::clone(responder));
+    let (zones, age) = (Arc::clone(&responder.zones), Arc::clone(&responder.age));
     spawn_with_restart_on_panic("dynamic zones", stop, tasks, move |stop| {
-        Arc::clone(&zone_responder).keep_served_zones_updated(stop)
+        Arc::clone(&zones).keep_updated(stop)
     });
     let sources: Vec<_> = config
         .dns_addrs()
         .iter()
         .map(|ip| if ip.is_unspecified() { config.bind_addr } else { *ip })
         .collect();
-    spawn_with_restart_on_panic("secondaries", stop, tasks, move |stop| {
-        Arc::clone(&notify_responder).run_notify_loop(sources.clone(), stop)
-    });
-    let (responder, age_proposer) = (Arc::clone(responder), Arc::clone(&proposer));
+    let notifier = SecondaryNotifier::new(&dns.handler, sources);
+    spawn_with_restart_on_panic("secondaries", stop, tasks, move |stop| notifier.clone().run(stop));
     spawn_with_restart_on_panic("age of the catalog", stop, tasks, move |stop| {
-        Arc::clone(&responder).track_time_since_leader_contact(Arc::clone(&age_proposer), stop)
+        Arc::clone(&age).track_time_since_leader_contact(stop)
     });
     let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
     spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {

@@ -17,7 +17,7 @@ use crate::catalog_access::CatalogAccess;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsServer;
-use crate::dns::responder::DnsResponder;
+use crate::dns::handler::DnsHandler;
 
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,
@@ -26,7 +26,7 @@ pub(super) struct ServerRpcHandler {
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
     datacenters: Option<DatacenterRouter>,
-    dns: Arc<DnsResponder>,
+    dns: DnsHandler,
     diagnostics: Arc<ClusterDiagnostics>,
     stop: CancellationToken,
 }
@@ -47,7 +47,7 @@ impl ServerRpcHandler {
             shedding: raft.subscribe_should_redirect_clients(),
             reader: catalog.reader.clone(),
             datacenters: catalog.datacenters.clone(),
-            dns: Arc::clone(&dns.responder),
+            dns: dns.handler.clone(),
             diagnostics: Arc::clone(&catalog.diagnostics),
             stop: stop.clone(),
         }
@@ -79,7 +79,7 @@ impl ServerRpcHandler {
     async fn serve_acl_replication(&self, request: ReplicationRequest) -> Result<Bytes, RpcError> {
         let is_secondary =
             self.datacenters.as_ref().is_some_and(|it| it.route_to_primary_datacenter().is_some());
-        if is_secondary || !self.dns.token.tokens().is_acl_enabled() {
+        if is_secondary || !self.dns.responder.token.tokens().is_acl_enabled() {
             let message = "this server has ACLs disabled, or a different `primary_datacenter`";
             return Err(RpcError::Refused(message.to_owned()));
         }
@@ -140,7 +140,7 @@ impl ServerRpcHandler {
                 Box::pin(async move { self.dns.answer_forwarded_query(&body).await })
             }
             RpcMethod::Diagnostics => Box::pin(async move {
-                self.diagnostics.handle_request(self.dns.token.tokens(), &body).await
+                self.diagnostics.handle_request(self.dns.responder.token.tokens(), &body).await
             }),
             _ => self.raft.handle(method, body),
         }

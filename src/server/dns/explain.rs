@@ -3,52 +3,105 @@
 
 use std::net::SocketAddr;
 
+use futures_util::future::join_all;
 use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, QuestionReport};
+use lictor_base::model::limits::DNS_CNAME_CHAIN_MAX;
 use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
-use lictor_dns::responder::{self, IncomingQuery, QueryContext};
+use lictor_dns::responder::upstream::PendingLookup;
+use lictor_dns::responder::{self, IncomingQuery, QueryContext, QueryDisposition};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::DnsProfile;
+use lictor_state::catalog::view::ExcerptSet;
+use lictor_state::catalog::{Catalog, View};
 
 use crate::dns::caller::DnsCaller;
+use crate::dns::fetch::FetchResults;
 use crate::dns::responder::{DnsResponder, UNKNOWN_PORT};
 
-impl DnsResponder {
-    /// Explains how a query would be answered now, showing only data that `viewer` may read.
-    ///
-    /// A client agent first fetches the services and nodes that the query needs. Returns `None` if
-    /// the client agent would forward the query to a lictor server, and an error message for the
-    /// user if the query is invalid.
-    ///
-    /// `profile` is set when this server explains a query on behalf of a client agent.
-    pub(crate) async fn explain(
-        &self,
-        request: &ExplainRequest,
-        viewer: &Authorizer,
-        profile: Option<DnsProfile>,
-    ) -> Result<Option<DnsExplanation>, String> {
-        let dnssec_ok = request.dnssec_ok;
-        let edns = request.udp_size;
-        let edns =
-            edns.map(|udp_size| EdnsOptions { udp_size, dnssec_ok, ..EdnsOptions::default() });
-        let options = QueryOptions { edns, ..QueryOptions::default() };
-        let bytes = responder::build_query(&request.name, &request.qtype, &options, 0)
-            .map_err(|error| error.to_string())?;
-        let source = SocketAddr::new(request.client, UNKNOWN_PORT);
-        let incoming = IncomingQuery { bytes: &bytes, transport: request.transport, source };
-        let caller =
-            DnsCaller::new(request.client, self.config.load().translate_wan_addrs, profile);
-        let results = self.fetcher.fetch_from_servers(self, &incoming, &caller).await;
-        if results.has_server_answer() {
-            return Ok(None);
-        }
-        let snapshot = self.state_with_forwarded_acl(Some(&caller));
-        let upstream = self.fetcher.results_as_upstream_source(&results, Some(&caller));
-        let context = self.query_context(&snapshot, &upstream);
-        let explained =
-            responder::explain::explain(&context, &incoming, &mut self.new_worker().rng, viewer);
-        explained.map(Some).ok_or_else(|| "the agent does not answer this kind of query".to_owned())
+/// Explains how a query would be answered now, showing only data that `viewer` may read.
+///
+/// A client agent first fetches the services and nodes that the query needs. Returns `None` if
+/// the client agent would forward the query to a lictor server, and an error message for the
+/// user if the query is invalid.
+///
+/// `profile` is set when this server explains a query on behalf of a client agent.
+pub(crate) async fn explain_query(
+    dns: &DnsResponder,
+    request: &ExplainRequest,
+    viewer: &Authorizer,
+    profile: Option<DnsProfile>,
+) -> Result<Option<DnsExplanation>, String> {
+    let dnssec_ok = request.dnssec_ok;
+    let edns = request.udp_size;
+    let edns = edns.map(|udp_size| EdnsOptions { udp_size, dnssec_ok, ..EdnsOptions::default() });
+    let options = QueryOptions { edns, ..QueryOptions::default() };
+    let bytes = responder::build_query(&request.name, &request.qtype, &options, 0)
+        .map_err(|error| error.to_string())?;
+    let source = SocketAddr::new(request.client, UNKNOWN_PORT);
+    let incoming = IncomingQuery { bytes: &bytes, transport: request.transport, source };
+    let caller = DnsCaller::new(request.client, dns.config.load().translate_wan_addrs, profile);
+    let results = fetch_from_servers(dns, &incoming, &caller).await;
+    if results.has_server_answer() {
+        return Ok(None);
     }
+    let snapshot = dns.snapshot_for_caller(&caller);
+    let upstream = dns.fetcher.results_as_upstream_source(&results, Some(&caller));
+    let context = dns.query_context(&snapshot, &upstream);
+    let explained =
+        responder::explain::explain(&context, &incoming, &mut dns.new_worker().rng, viewer);
+    explained.map(Some).ok_or_else(|| "the agent does not answer this kind of query".to_owned())
+}
+
+/// Performs the lookups that a client agent needs from the lictor servers to answer a query,
+/// including follow-up lookups. Recursors are not queried.
+async fn fetch_from_servers(
+    dns: &DnsResponder,
+    incoming: &IncomingQuery<'_>,
+    caller: &DnsCaller,
+) -> FetchResults {
+    let mut results = FetchResults::default();
+    let Some(servers) = dns.fetcher.servers() else { return results };
+    dns.token.fetch_unless_cached().await;
+    // First refresh the cached services and nodes that the query needs, because they may lag behind
+    // a very recent change.
+    let empty_view = View::from_client_cache(Catalog::default(), ExcerptSet::default());
+    let lookups = find_needed_lookups(dns, incoming, &results, Some(&empty_view));
+    let keys = lookups.iter().filter_map(|lookup| match lookup {
+        PendingLookup::Excerpt(key) => Some(key),
+        PendingLookup::Recursor(_)
+        | PendingLookup::Server(_)
+        | PendingLookup::Datacenter(..)
+        | PendingLookup::Failover(..) => None,
+    });
+    let refreshes: Vec<_> = keys.map(|key| servers.refresh_cache_entry(key)).collect();
+    join_all(refreshes).await;
+    for _ in 0..=DNS_CNAME_CHAIN_MAX {
+        let mut lookups = find_needed_lookups(dns, incoming, &results, None);
+        lookups.retain(|lookup| !matches!(lookup, PendingLookup::Recursor(_)));
+        if lookups.is_empty() {
+            break;
+        }
+        let forwarded = || dns.to_forwarded_caller(caller);
+        dns.fetcher.perform_lookups(lookups, forwarded, true, &mut results).await;
+    }
+    results
+}
+
+/// Returns the lookups that a query needs beyond `results` and `view`, by default the current one.
+fn find_needed_lookups(
+    dns: &DnsResponder,
+    incoming: &IncomingQuery<'_>,
+    results: &FetchResults,
+    view: Option<&View>,
+) -> Vec<PendingLookup> {
+    let (snapshot, upstream) =
+        (dns.snapshot(), dns.fetcher.results_as_upstream_source(results, None));
+    let context = dns.query_context(&snapshot, &upstream);
+    let context = QueryContext { view: view.unwrap_or(context.view), ..context };
+    let answer = || responder::respond(&context, incoming, &mut dns.new_worker(), &mut Vec::new());
+    let Ok(QueryDisposition::Fetch(lookups)) = catch_panic(answer) else { return Vec::new() };
+    lookups
 }
 
 /// Logs the reason for a negative answer. To find it, the query is answered again with each stage

@@ -1,59 +1,30 @@
-//! Resolves DNS queries that cannot be answered from local data.
-//!
-//! For such a query, the `dns` crate returns a list of the lookups that it needs. This module
-//! performs them against recursors and lictor servers, then passes the query to the crate again
-//! with the results. This runs outside the listeners, so queries for local names never wait for it.
+//! Performs the lookups that a DNS query needs from recursors, lictor servers and other datacenters.
 
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use lictor_base::model::dns_config::SelectionPolicy;
-use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
-use lictor_base::model::lock::lock;
-use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::QueryFailover;
-use lictor_base::supervise::catch_panic;
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, PendingLookup, RemoteCaller, UpstreamError, UpstreamQuery, UpstreamResult,
     UpstreamSource,
 };
-use lictor_dns::responder::{
-    self, DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition,
-};
-use lictor_state::catalog::view::ExcerptSet;
-use lictor_state::catalog::{Catalog, ExcerptKey, View};
-use tokio::sync::Semaphore;
+use lictor_state::catalog::ExcerptKey;
 
 use crate::cluster::datacenters::DatacenterRouter;
-use crate::dns::caller::DnsCaller;
+use crate::dns::caller::{DnsCaller, ForwardedCaller};
 use crate::dns::datacenters;
-use crate::dns::query_metrics::QueryMetrics;
-use crate::dns::responder::DnsResponder;
 use crate::dns::servers::ServerResolver;
 
-/// A query that is waiting for upstream lookups.
-pub(crate) struct PendingQuery {
-    pub(crate) lookups: Vec<PendingLookup>,
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) transport: DnsTransport,
-    pub(crate) source: SocketAddr,
-    pub(crate) caller: DnsCaller,
-}
-
-/// Performs the upstream lookups of pending queries and produces their answers.
+/// The upstreams of this agent.
 pub(crate) struct UpstreamFetcher {
     forwarder: Arc<Forwarder>,
     /// Fetches catalog data and DNS answers from the lictor servers. Set on client agents only.
     servers: Option<ServerResolver>,
     /// Routes queries to other datacenters. Set on servers only.
     datacenters: Option<DatacenterRouter>,
-    /// Limits the number of pending queries.
-    permits: Semaphore,
-    /// The `DnsWorker` that builds the replies to pending queries, and their metrics. The worker
-    /// has no answer cache, because the forwarder already caches the recursors' answers.
-    state: Mutex<(DnsWorker, QueryMetrics)>,
 }
 
 /// The results of the lookups performed for one query.
@@ -77,12 +48,8 @@ impl UpstreamFetcher {
         forwarder: Arc<Forwarder>,
         servers: Option<ServerResolver>,
         datacenters: Option<DatacenterRouter>,
-        node: &NodeName,
-        rng: fastrand::Rng,
     ) -> Self {
-        let state = (DnsWorker::without_cache(rng), QueryMetrics::for_upstream_lookups(node));
-        let slots = Semaphore::new(DNS_QUERIES_WAITING_MAX);
-        Self { forwarder, servers, datacenters, permits: slots, state: Mutex::new(state) }
+        Self { forwarder, servers, datacenters }
     }
 
     pub(crate) fn forwarder(&self) -> &Forwarder {
@@ -92,116 +59,6 @@ impl UpstreamFetcher {
     /// Returns the resolver that queries the servers, or `None` if this agent is a server.
     pub(crate) fn servers(&self) -> Option<&ServerResolver> {
         self.servers.as_ref()
-    }
-
-    /// Performs a query's pending lookups, including follow-up lookups, and returns the reply.
-    /// Returns `None` if no reply is to be sent.
-    pub(crate) async fn resolve_pending_query(
-        &self,
-        responder: &DnsResponder,
-        pending: PendingQuery,
-    ) -> Option<Vec<u8>> {
-        responder.token.fetch_unless_cached().await;
-        let mut results = FetchResults::default();
-        let mut lookups = pending.lookups;
-        let caller = &pending.caller;
-        let permit = self.permits.try_acquire();
-        if permit.is_ok() && lookups.is_empty() {
-            responder.wait_until_catalog_loaded().await;
-        }
-        for lookup in &lookups {
-            if let PendingLookup::Recursor(upstream_query) = lookup {
-                self.forwarder.probe_if_loop_suspected(caller.client, upstream_query);
-            }
-        }
-        // Each round of lookups follows one more CNAME, so the maximum CNAME chain length bounds
-        // the rounds. One extra round is needed if a service turns out to be too large for a client
-        // agent's cache, so that a server must answer the query.
-        for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
-            let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
-            let fetches = lookups
-                .into_iter()
-                .map(|lookup| self.perform_upstream_lookup(responder, lookup, caller, may_fetch));
-            results.extend(join_all(fetches).await);
-            let upstream = self.results_as_upstream_source(&results, Some(caller));
-            let (bytes, transport) = (&*pending.bytes, pending.transport);
-            let incoming = IncomingQuery { bytes, transport, source: pending.source };
-            match self.try_answer_from_available_data(responder, &upstream, &incoming) {
-                Ok(reply) => return reply,
-                Err(more) => lookups = more,
-            }
-        }
-        None
-    }
-
-    /// Performs the lookups that a client agent needs from the lictor servers to answer a query,
-    /// including follow-up lookups. Recursors are not queried.
-    pub(crate) async fn fetch_from_servers(
-        &self,
-        responder: &DnsResponder,
-        incoming: &IncomingQuery<'_>,
-        caller: &DnsCaller,
-    ) -> FetchResults {
-        let mut results = FetchResults::default();
-        let Some(servers) = &self.servers else { return results };
-        responder.token.fetch_unless_cached().await;
-        // First refresh the cached services and nodes that the query needs, because they may lag
-        // behind a very recent change.
-        join_all(
-            self.required_cache_keys(responder, incoming)
-                .iter()
-                .map(|key| servers.refresh_cache_entry(key)),
-        )
-        .await;
-        for _ in 0..=DNS_CNAME_CHAIN_MAX {
-            let QueryDisposition::Fetch(mut lookups) = ({
-                let upstream = self.results_as_upstream_source(&results, None);
-                let (snapshot, mut worker) = (responder.snapshot(), responder.new_worker());
-                responder.respond_with_upstream(
-                    &snapshot,
-                    &upstream,
-                    incoming,
-                    &mut worker,
-                    &mut Vec::new(),
-                )
-            }) else {
-                break;
-            };
-            lookups.retain(|lookup| !matches!(lookup, PendingLookup::Recursor(_)));
-            if lookups.is_empty() {
-                break;
-            }
-            let fetches = lookups
-                .into_iter()
-                .map(|lookup| self.perform_upstream_lookup(responder, lookup, caller, true));
-            results.extend(join_all(fetches).await);
-        }
-        results
-    }
-
-    /// Returns the keys of the catalog data, such as services and nodes, that a query needs,
-    /// whether or not it is cached.
-    fn required_cache_keys(
-        &self,
-        responder: &DnsResponder,
-        incoming: &IncomingQuery<'_>,
-    ) -> Vec<ExcerptKey> {
-        let (snapshot, upstream) =
-            (responder.snapshot(), self.results_as_upstream_source(FetchResults::NONE, None));
-        let empty_view = View::from_client_cache(Catalog::default(), ExcerptSet::default());
-        let context =
-            QueryContext { view: &empty_view, ..responder.query_context(&snapshot, &upstream) };
-        let answer =
-            || responder::respond(&context, incoming, &mut responder.new_worker(), &mut Vec::new());
-        let Ok(QueryDisposition::Fetch(lookups)) = catch_panic(answer) else { return Vec::new() };
-        let needs = lookups.into_iter().filter_map(|lookup| match lookup {
-            PendingLookup::Excerpt(key) => Some(key),
-            PendingLookup::Recursor(_)
-            | PendingLookup::Server(_)
-            | PendingLookup::Datacenter(..)
-            | PendingLookup::Failover(..) => None,
-        });
-        needs.collect()
     }
 
     /// Wraps the lookup `results` as an `UpstreamSource`, from which the `dns` crate reads them. A
@@ -214,40 +71,25 @@ impl UpstreamFetcher {
         FetchedUpstream { fetcher: self, results, caller }
     }
 
-    /// Tries to answer a query from local data and the results fetched so far.
-    /// # Errors
-    /// Returns the lookups that are still needed.
-    pub(crate) fn try_answer_from_available_data(
+    /// Performs `lookups` concurrently, and adds their outcomes to `results`. Without `may_fetch`,
+    /// each of them fails at once. `forwarded` describes the caller to a server.
+    pub(super) async fn perform_lookups(
         &self,
-        responder: &DnsResponder,
-        upstream: &FetchedUpstream<'_>,
-        incoming: &IncomingQuery<'_>,
-    ) -> Result<Option<Vec<u8>>, Vec<PendingLookup>> {
-        let mut state = lock(&self.state);
-        let (worker, metrics) = &mut *state;
-        let mut reply = Vec::new();
-        let snapshot = responder.state_with_forwarded_acl(upstream.caller);
-        match responder.respond_with_upstream(&snapshot, upstream, incoming, worker, &mut reply) {
-            QueryDisposition::Reply(stats) => {
-                metrics.record_answer(&stats);
-                Ok(Some(reply))
-            }
-            QueryDisposition::Fetch(lookups) => Err(lookups),
-            QueryDisposition::Ignore | QueryDisposition::ForPrimary => Ok(None),
-        }
+        lookups: Vec<PendingLookup>,
+        forwarded: impl Fn() -> ForwardedCaller,
+        may_fetch: bool,
+        results: &mut FetchResults,
+    ) {
+        let perform = |lookup| self.perform_lookup(lookup, &forwarded, may_fetch);
+        results.extend(join_all(lookups.into_iter().map(perform)).await);
     }
 
-    async fn perform_upstream_lookup(
+    async fn perform_lookup(
         &self,
-        responder: &DnsResponder,
         lookup: PendingLookup,
-        caller: &DnsCaller,
+        forwarded: &impl Fn() -> ForwardedCaller,
         may_fetch: bool,
     ) -> FetchOutcome {
-        let forwarded = || {
-            caller
-                .to_forwarded(responder.token.tokens(), &responder.config.load().settings.selection)
-        };
         let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
         let servers = self.servers.as_ref().filter(|_| may_fetch);
         match (lookup, servers) {

@@ -1,10 +1,14 @@
 //! Runs the DNS server: the listeners, the responder that they share, and the upstream lookups.
 
+pub(crate) mod handler;
+
 pub(crate) mod responder;
+
+mod pending;
 
 mod token;
 
-mod explain;
+pub(crate) mod explain;
 
 mod caller;
 
@@ -14,7 +18,7 @@ mod datacenters;
 
 mod servers;
 
-mod prefetch;
+pub(crate) mod prefetch;
 
 mod query_metrics;
 
@@ -26,7 +30,7 @@ mod zone_files;
 
 mod zone_state;
 
-mod zone_import;
+mod zone_writes;
 
 mod notify_schedule;
 
@@ -34,7 +38,7 @@ mod primary;
 
 mod transfer_limiter;
 
-mod secondaries;
+pub(crate) mod secondaries;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,6 +56,7 @@ use tokio::net::TcpListener;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::cluster::datacenters::DatacenterRouter;
+use crate::dns::handler::DnsHandler;
 use crate::dns::responder::DnsResponder;
 use crate::dns::stream::StreamServer;
 #[doc(hidden)]
@@ -66,7 +71,7 @@ use crate::{ServerError, clock};
 /// A running DNS server.
 #[must_use = "listeners answer until `stop`"]
 pub(crate) struct DnsServer {
-    pub(crate) responder: Arc<DnsResponder>,
+    pub(crate) handler: DnsHandler,
     forwarder: Arc<Forwarder>,
     /// The zones loaded from zone files, each with the path of its file.
     pub(crate) zone_files: ZoneFiles,
@@ -133,30 +138,25 @@ impl DnsServer {
         let zone_files = ZoneFiles::load(config, clock::now()).await;
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
         let tokens = Arc::clone(tokens);
-        let responder = Arc::new(DnsResponder::new(
-            catalog.into(),
-            tokens,
-            dns,
-            zones,
-            Arc::clone(&forwarder),
-            rng,
-        ));
+        let responder =
+            DnsResponder::new(catalog.into(), tokens, dns, zones, Arc::clone(&forwarder), rng);
+        let handler = DnsHandler::new(responder, rng);
         let stream = stream::start_listeners(
             sockets.tcp,
             sockets.encrypted,
-            &responder,
+            &handler,
             files.dns_connections,
         );
         let mut udp = Vec::new();
         for sockets in sockets.udp {
             let address: SocketAddr = sockets.address;
-            let threads = sockets.start(&responder);
+            let threads = sockets.start(&handler);
             let error = |source| ServerError::Bind { purpose: "DNS over UDP", address, source };
             udp.push(threads.map_err(error)?);
         }
         let mut signature_checks = interval(SIGNATURE_CHECK_INTERVAL);
         signature_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Ok(Self { responder, forwarder, zone_files, signature_checks, udp, stream, handover })
+        Ok(Self { handler, forwarder, zone_files, signature_checks, udp, stream, handover })
     }
 
     /// Returns the service that answers DNS-over-HTTPS queries on the HTTPS port.
@@ -177,7 +177,9 @@ impl DnsServer {
     /// Applies a new DNS configuration and reloads the zone files.
     pub(crate) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = self.zone_files.reload(config, clock::now()).await;
-        self.responder.replace_settings_and_zones(config.to_dns_config(node), zone_files.zones());
+        self.handler
+            .responder
+            .replace_settings_and_zones(config.to_dns_config(node), zone_files.zones());
         self.replace_zone_files(zone_files).await;
     }
 
@@ -204,7 +206,7 @@ impl DnsServer {
         if zone_files.needs_renewal(now) {
             self.signature_checks.reset_after(RENEWAL_RETRY_DELAY);
         }
-        self.responder.rebuild_served_zones(Some(zone_files.zones()));
+        self.handler.responder.zones.rebuild(Some(zone_files.zones()));
         self.replace_zone_files(zone_files).await;
     }
 

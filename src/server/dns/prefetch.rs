@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
-use lictor_cluster::remote::{CatalogCache, PrefetchScope, PrefetchState};
+use lictor_cluster::remote::{CatalogCache, PrefetchScope};
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 use lictor_state::catalog::reply::Topic;
 use tokio::time::timeout;
@@ -14,32 +14,28 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::pool::PoolHandle;
 use crate::dns::responder::DnsResponder;
 
-impl DnsResponder {
-    /// Returns whether this agent has prefetched all services, or `None` on a server.
-    pub(crate) fn prefetch_state(&self) -> Option<PrefetchState> {
-        self.fetcher.servers().map(|servers| servers.cache.prefetch_state())
+/// The task that keeps a client agent's selection of services up to date.
+#[derive(Clone)]
+pub(crate) struct PrefetchSelector {
+    pub(crate) responder: Arc<DnsResponder>,
+    pub(crate) cache: CatalogCache,
+    pub(crate) members: PoolHandle,
+}
+
+impl PrefetchSelector {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.keep_selection_updated()).await;
     }
 
-    /// Keeps the selection of services to prefetch up to date until `stop` is cancelled. Returns
-    /// immediately on a server.
-    pub(crate) async fn run_service_prefetch(
-        self: Arc<Self>,
-        members: PoolHandle,
-        stop: CancellationToken,
-    ) {
-        let Some(servers) = self.fetcher.servers() else { return };
-        stop.run_until_cancelled(self.keep_prefetch_selection_updated(&servers.cache, &members))
-            .await;
-    }
-
-    async fn keep_prefetch_selection_updated(&self, cache: &CatalogCache, members: &PoolHandle) {
+    async fn keep_selection_updated(&self) {
+        let Self { responder, cache, members } = self;
         // Wake on ACL changes, and also when this agent's own node changes in the cache. That node
         // arrives with the first response from a server, so its arrival means that the DNS token
         // can now be resolved.
-        let local_node = Topic::Node(self.config.load().node.clone());
-        let mut changed = self.reader.register_waiter(vec![Topic::Acl, local_node]);
+        let local_node = Topic::Node(responder.config.load().node.clone());
+        let mut changed = responder.reader.register_waiter(vec![Topic::Acl, local_node]);
         loop {
-            let authorizer = resolve_dns_authorizer(self.token.tokens()).await;
+            let authorizer = resolve_dns_authorizer(responder.token.tokens()).await;
             let interval = match authorizer {
                 Err(TokenError::Unknown) => UNKNOWN_TOKEN_INTERVAL,
                 Ok(_) | Err(TokenError::Denied) => POLL_INTERVAL,
@@ -52,7 +48,7 @@ impl DnsResponder {
                     rules: authorizer
                         .unwrap_or_else(|_unknown| Authorizer::deny_all())
                         .node_and_service_rules(),
-                    instances_max: self.config.load().settings.prefetch_limit,
+                    instances_max: responder.config.load().settings.prefetch_limit,
                     agent_count: u32::try_from(members.members().len()).unwrap_or(u32::MAX),
                 });
             }

@@ -5,7 +5,7 @@
 //! the limits and the logging.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -13,33 +13,26 @@ use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::{PRIMARY_REQUESTS_MAX, UPDATES_PER_SECOND_MAX};
 use lictor_base::model::lock::lock;
-use lictor_base::model::principal::Principal;
 use lictor_base::model::repeats::RepeatSuppressor;
-use lictor_base::model::zone_update::{UpdateOutcome, ZoneUpdate};
+use lictor_base::model::zone_update::ZoneUpdate;
 use lictor_base::supervise::spawn_blocking;
+use lictor_dns::responder::IncomingQuery;
 use lictor_dns::responder::primary::{self, PrimaryError, PrimaryTask, ReplyBuilder, ZoneTransfer};
 use lictor_dns::responder::upstream::NoUpstream;
-use lictor_dns::responder::{DnsTransport, IncomingQuery};
-use lictor_state::catalog::Command;
-use lictor_state::catalog::reply::Reply;
-use lictor_state::cluster::{ProposeError, Proposer};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::clock;
+use crate::dns::pending::{OwnedQuery, PendingResolver, Prerequisite};
 use crate::dns::responder::{DnsResponder, write_servfail};
 use crate::dns::transfer_limiter::{TransferLimiter, TransferPermit};
+use crate::dns::zone_writes::{commit_update, import_zone_file_if_needed};
 
-pub(super) struct PrimaryState {
-    /// Commits dynamic updates through Raft. `None` on a client agent.
-    pub(super) proposer: Option<Arc<dyn Proposer>>,
-    /// Wakes the task that sends DNS NOTIFY messages after a configuration reload. That task sleeps
-    /// while no primary DNS features are configured.
-    pub(super) reconfigured: Notify,
+pub(super) struct DnsPrimary {
+    responder: Arc<DnsResponder>,
+    pending: Arc<PendingResolver>,
     requests: Arc<Semaphore>,
     transfers: TransferLimiter,
-    /// State of the rate limit for dynamic updates: the current Unix time in seconds, and the
-    /// number of updates per TSIG key in that second.
-    rates: Mutex<(u64, HashMap<String, u32>)>,
+    update_rates: UpdateRateLimiter,
     /// Suppresses repeated warnings by client address and cause, because any client could flood the
     /// log with refused requests.
     logged: Mutex<RepeatSuppressor<(IpAddr, String)>>,
@@ -81,14 +74,18 @@ impl Iterator for DnsReplies {
     }
 }
 
-impl PrimaryState {
-    pub(super) fn new(proposer: Option<Arc<dyn Proposer>>, seed: u64) -> Self {
+impl DnsPrimary {
+    pub(super) fn new(
+        responder: &Arc<DnsResponder>,
+        pending: &Arc<PendingResolver>,
+        seed: u64,
+    ) -> Self {
         Self {
-            proposer,
-            reconfigured: Notify::new(),
+            responder: Arc::clone(responder),
+            pending: Arc::clone(pending),
             requests: Arc::new(Semaphore::new(PRIMARY_REQUESTS_MAX)),
             transfers: TransferLimiter::new(),
-            rates: Mutex::default(),
+            update_rates: UpdateRateLimiter::default(),
             logged: Mutex::default(),
             next_nonce: AtomicU64::new(seed),
         }
@@ -118,88 +115,44 @@ impl PrimaryState {
         }
     }
 
-    fn enforce_update_rate_limit(&self, key: &str) -> Result<(), PrimaryError> {
-        let ((second, counts), now) = (&mut *lock(&self.rates), clock::now().0 / 1_000);
-        if std::mem::replace(second, now) != now {
-            counts.clear();
-        }
-        let count = counts.entry(key.to_owned()).or_default();
-        *count += 1;
-        let cause =
-            || format!("key `{key}` sends more than {UPDATES_PER_SECOND_MAX} updates a second");
-        if *count <= UPDATES_PER_SECOND_MAX {
-            Ok(())
-        } else {
-            Err(PrimaryError::new(ResponseCode::Refused, cause()))
-        }
-    }
-
-    pub(super) async fn commit_update_through_raft(
-        &self,
-        update: &ZoneUpdate,
-    ) -> Result<UpdateOutcome, PrimaryError> {
-        let failed = |cause: &str| PrimaryError::new(ResponseCode::ServFail, cause);
-        let proposer = self.proposer.as_ref().ok_or_else(|| failed("this is a client agent"))?;
-        let try_propose =
-            || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
-        let reply = match try_propose().await {
-            // The leader was lost, so it is unknown whether the update was committed. Retrying is
-            // safe: the catalog records each update's TSIG signature and does not apply it twice.
-            Err(ProposeError::Unknown) => try_propose().await,
-            reply => reply,
-        };
-        let rejection = |error: ProposeError| {
-            // Retrying an oversized update cannot help, so reply with REFUSED instead of SERVFAIL.
-            let is_final = matches!(error, ProposeError::TooLarge { .. });
-            let rcode = if is_final { ResponseCode::Refused } else { ResponseCode::ServFail };
-            PrimaryError::new(rcode, error.to_string())
-        };
-        let Reply::Updated(outcome) = reply.map_err(rejection)? else {
-            return Err(failed("the leader runs an older version that does not support updates"));
-        };
-        Ok(outcome)
-    }
-}
-
-impl DnsResponder {
     /// Starts answering a TSIG-signed query, a dynamic update or a zone transfer request. Returns
     /// `None` if too many are in progress.
-    pub(crate) fn start_signed_or_transfer_request(
+    pub(super) fn start_request(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
-        let next_nonce = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
-        self.start_signed_request_with_nonce(
+        let next_nonce = || self.next_nonce.fetch_add(1, Ordering::Relaxed);
+        self.start_request_with_nonce(
             incoming,
             primary::update_needs_deduplication_nonce(incoming).then(next_nonce),
         )
     }
 
-    /// Like `start_signed_or_transfer_request`, but takes the `nonce` that the agent which first
+    /// Like `start_request`, but takes the `nonce` that the agent which first
     /// received the message chose. The nonce keeps a DoH or DoQ update from being discarded as a
     /// duplicate of a separate update with the same TSIG signature.
-    pub(super) fn start_signed_request_with_nonce(
+    pub(super) fn start_request_with_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
         nonce: Option<u64>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
-        let permit = Arc::clone(&self.primary.requests).try_acquire_owned().ok()?;
-        let (responder, message) = (Arc::clone(self), OwnedQuery::from_incoming(incoming));
+        let permit = Arc::clone(&self.requests).try_acquire_owned().ok()?;
+        let (primary, message) = (Arc::clone(self), OwnedQuery::from_incoming(incoming));
         Some(Box::pin(async move {
             let _permit = permit;
-            responder.answer_signed_or_transfer_request(message, nonce).await.unwrap_or_default()
+            primary.answer(message, nonce).await.unwrap_or_default()
         }))
     }
 
-    async fn answer_signed_or_transfer_request(
+    async fn answer(
         self: Arc<Self>,
         message: OwnedQuery,
         nonce: Option<u64>,
     ) -> Option<DnsReplies> {
         let (incoming, client) = (message.as_incoming(), message.source.ip());
-        if let Some(servers) = self.fetcher.servers() {
+        if let Some(servers) = self.responder.fetcher.servers() {
             let refused = primary::refuse_if_client_denied(
-                &self.query_context(&self.snapshot(), &NoUpstream),
+                &self.responder.query_context(&self.responder.snapshot(), &NoUpstream),
                 &incoming,
             );
             if let Some((builder, rejection)) = refused {
@@ -213,17 +166,16 @@ impl DnsResponder {
             );
         }
         let (mut builder, task) = primary::authorize_request(
-            &self.query_context(&self.snapshot(), &NoUpstream),
+            &self.responder.query_context(&self.responder.snapshot(), &NoUpstream),
             &incoming,
         )?;
         let result = match task {
             Ok(PrimaryTask::Query(query)) => {
-                let answer = self
-                    .resolve_pending_query(Vec::new(), query, message.transport, message.source)
-                    .await;
+                let query = IncomingQuery { bytes: &query, ..incoming };
+                let answer = self.pending.resolve(&query, Prerequisite::TokenAndCatalog).await;
                 return Some(answer.map(|answer| builder.sign_answer(answer, clock::now())).into());
             }
-            Ok(PrimaryTask::Transfer) => match self.primary.transfers.acquire(client).await {
+            Ok(PrimaryTask::Transfer) => match self.transfers.acquire(client).await {
                 Some(permit) => {
                     return spawn_blocking(move || {
                         self.handle_zone_transfer(&message, builder, permit)
@@ -241,7 +193,7 @@ impl DnsResponder {
                 // DoH or DoQ updates can have the same MAC, so XOR it with the nonce to make it
                 // unique. Skip that if the unmodified MAC is already recorded: the message then
                 // replays an update that was sent without a nonce, and must be discarded.
-                if self.reader.load().previous_update_outcome(update.receipt).is_none() {
+                if self.responder.reader.load().previous_update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
                 self.handle_dynamic_update(&key, &update, client).await
@@ -259,7 +211,7 @@ impl DnsResponder {
     ) -> DnsReplies {
         let client = message.source.ip();
         match primary::build_transfer(
-            &self.query_context(&self.snapshot(), &NoUpstream),
+            &self.responder.query_context(&self.responder.snapshot(), &NoUpstream),
             &message.as_incoming(),
             &mut builder,
         ) {
@@ -267,7 +219,7 @@ impl DnsResponder {
                 metrics::counter!("lictor.dns.primary.transfers").increment(1);
                 tracing::debug!(zone, %client, records, "Transferring zone");
                 if let Some(cause) = warning {
-                    self.primary.warn_rate_limited(client, "A zone has a large record set", &cause);
+                    self.warn_rate_limited(client, "A zone has a large record set", &cause);
                 }
                 DnsReplies { first: None, rest: Some((messages.into_iter(), permit)) }
             }
@@ -276,22 +228,22 @@ impl DnsResponder {
     }
 
     async fn handle_dynamic_update(
-        self: &Arc<Self>,
+        &self,
         key: &str,
         update: &ZoneUpdate,
         client: IpAddr,
     ) -> Result<ResponseCode, PrimaryError> {
         // Check first whether this update was already processed, so that an attacker who replays a
         // captured message cannot exhaust the TSIG key's rate limit.
-        let recorded = self.reader.load().previous_update_outcome(update.receipt);
+        let recorded = self.responder.reader.load().previous_update_outcome(update.receipt);
         let outcome = match recorded {
             Some(outcome) => outcome,
             None => {
-                self.primary.enforce_update_rate_limit(key)?;
+                self.update_rates.check(key)?;
                 // If the zone is not in the catalog yet, import its zone file first. Otherwise the
                 // update would create the zone without the file's records.
-                self.import_zone_file_if_needed(&update.zone).await?;
-                let outcome = self.primary.commit_update_through_raft(update).await?;
+                import_zone_file_if_needed(&self.responder, &update.zone).await?;
+                let outcome = commit_update(&self.responder, update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
                 let (first, changes) =
                     (update.changes.first().map(|(name, _)| name), update.changes.len());
@@ -301,7 +253,7 @@ impl DnsResponder {
         };
         // Rebuild the served zones before replying, so that the client's next query sees its
         // update.
-        self.rebuild_zones_on_blocking_thread().await;
+        self.responder.zones.rebuild_on_blocking_thread().await;
         primary::outcome_to_rcode(update, outcome)
     }
 
@@ -313,27 +265,32 @@ impl DnsResponder {
     ) -> DnsReplies {
         let rcode = result.unwrap_or_else(|PrimaryError { rcode, cause }| {
             metrics::counter!("lictor.dns.primary.refusals").increment(1);
-            self.primary.warn_rate_limited(client, "A DNS request was not carried out", &cause);
+            self.warn_rate_limited(client, "A DNS request was not carried out", &cause);
             rcode
         });
         Some(builder.build_rcode_reply(rcode, clock::now())).into()
     }
 }
 
-/// An owned version of [`IncomingQuery`].
-struct OwnedQuery {
-    bytes: Vec<u8>,
-    transport: DnsTransport,
-    source: SocketAddr,
-}
+/// The current Unix time in seconds, and the number of updates per TSIG key in that second.
+#[derive(Default)]
+struct UpdateRateLimiter(Mutex<(u64, HashMap<String, u32>)>);
 
-impl OwnedQuery {
-    fn from_incoming(&IncomingQuery { bytes, transport, source }: &IncomingQuery<'_>) -> Self {
-        Self { bytes: bytes.to_vec(), transport, source }
-    }
-
-    fn as_incoming(&self) -> IncomingQuery<'_> {
-        IncomingQuery { bytes: &self.bytes, transport: self.transport, source: self.source }
+impl UpdateRateLimiter {
+    fn check(&self, key: &str) -> Result<(), PrimaryError> {
+        let ((second, counts), now) = (&mut *lock(&self.0), clock::now().0 / 1_000);
+        if std::mem::replace(second, now) != now {
+            counts.clear();
+        }
+        let count = counts.entry(key.to_owned()).or_default();
+        *count += 1;
+        let cause =
+            || format!("key `{key}` sends more than {UPDATES_PER_SECOND_MAX} updates a second");
+        if *count <= UPDATES_PER_SECOND_MAX {
+            Ok(())
+        } else {
+            Err(PrimaryError::new(ResponseCode::Refused, cause()))
+        }
     }
 }
 
@@ -346,17 +303,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn update_rate_is_limited_per_key() {
-        let primary = PrimaryState::new(None, 0);
+        let limiter = UpdateRateLimiter::default();
         let work = async {
-            assert!(
-                (0..UPDATES_PER_SECOND_MAX).all(|_| primary.enforce_update_rate_limit("a").is_ok())
-            );
-            assert!(
-                primary.enforce_update_rate_limit("a").is_err()
-                    && primary.enforce_update_rate_limit("b").is_ok()
-            );
+            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| limiter.check("a").is_ok()));
+            assert!(limiter.check("a").is_err() && limiter.check("b").is_ok());
             sleep(Duration::from_secs(1)).await;
-            assert!(primary.enforce_update_rate_limit("a").is_ok());
+            assert!(limiter.check("a").is_ok());
         };
         SimProcess::new("n1", 0, Instant::now()).run(work).await;
     }

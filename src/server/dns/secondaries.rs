@@ -27,8 +27,11 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::dns::handler::DnsHandler;
 use crate::dns::notify_schedule::{NotifySchedule, NotifyTarget};
+use crate::dns::primary::DnsPrimary;
 use crate::dns::responder::DnsResponder;
+use crate::dns::zone_writes::{import_zone_files, needs_zone_file_reimport};
 
 /// A NOTIFY message that is ready to be sent.
 struct PendingNotify {
@@ -38,42 +41,50 @@ struct PendingNotify {
     message: Vec<u8>,
 }
 
-impl DnsResponder {
-    /// Sends NOTIFY messages to the secondary DNS servers until `stop` is cancelled. Their source
-    /// address is one of `sources`, because a secondary only accepts a NOTIFY from the address of
-    /// its configured primary.
-    pub(crate) async fn run_notify_loop(
-        self: Arc<Self>,
-        sources: Vec<IpAddr>,
-        stop: CancellationToken,
-    ) {
-        let Some(proposer) = &self.primary.proposer else { return };
+/// The task that notifies the secondary DNS servers.
+#[derive(Clone)]
+pub(crate) struct SecondaryNotifier {
+    responder: Arc<DnsResponder>,
+    primary: Arc<DnsPrimary>,
+    /// The possible source addresses. A secondary only accepts a NOTIFY from the address of its
+    /// configured primary.
+    sources: Vec<IpAddr>,
+}
+
+impl SecondaryNotifier {
+    pub(crate) fn new(handler: &DnsHandler, sources: Vec<IpAddr>) -> Self {
+        let (responder, primary) = (Arc::clone(&handler.responder), Arc::clone(&handler.primary));
+        Self { responder, primary, sources }
+    }
+
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let Some(proposer) = &self.responder.proposer else { return };
         let (mut schedule, mut settings) = (NotifySchedule::default(), None);
         let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
         // Treat all zones as changed at first, because the task may be restarting after a panic.
-        lock(&self.zones.changes).is_rebuilt = true;
+        lock(&self.responder.zones.changes).is_rebuilt = true;
         let work = async {
             loop {
-                while self.config.load().primary.is_empty() {
-                    self.primary.reconfigured.notified().await;
+                while self.responder.config.load().primary.is_empty() {
+                    self.responder.reconfigured.notified().await;
                 }
                 // Visit all zones only if the configuration or the set of zones may have changed.
                 // Otherwise visit only the updated zones.
-                let changes = std::mem::take(&mut *lock(&self.zones.changes));
+                let changes = std::mem::take(&mut *lock(&self.responder.zones.changes));
                 if changes.is_rebuilt {
-                    schedule.load_secondaries_from_config(&self.config.load());
+                    schedule.load_secondaries_from_config(&self.responder.config.load());
                     digests = self.hash_dns_settings();
-                    imports = self.zones.seed_files.load().keys().cloned().collect();
+                    imports = self.responder.zones.seed_files.load().keys().cloned().collect();
                 }
                 imports.extend(
                     changes
                         .updated
                         .iter()
-                        .filter(|zone| self.needs_zone_file_reimport(zone))
+                        .filter(|zone| needs_zone_file_reimport(&self.responder, zone))
                         .cloned(),
                 );
                 schedule.pending.extend(changes.updated);
-                self.import_zone_files(&mut imports).await;
+                import_zone_files(&self.responder, &mut imports).await;
                 self.bump_serial_on_settings_change(&**proposer, digests, &mut settings).await;
                 let due = if proposer.cluster_status().is_leader {
                     self.build_due_notifications(&mut schedule)
@@ -85,7 +96,7 @@ impl DnsResponder {
                 sleep(POLL_INTERVAL).await;
                 if !due.is_empty() {
                     let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(POLL_INTERVAL);
-                    self.send_notifications(due, &sources, &mut schedule).await;
+                    self.send_notifications(due, &mut schedule).await;
                     sleep_until(next).await;
                 }
             }
@@ -97,13 +108,13 @@ impl DnsResponder {
     /// first is used if the DNS token is restricted, and the second if it allows everything, so
     /// that switching between the two also changes the hash.
     fn hash_dns_settings(&self) -> [u64; 2] {
-        let config = self.config.load();
+        let config = self.responder.config.load();
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, selection, .. } =
             &config.settings;
         // Hash the zone names too: a zone such as `example.consul` hides the catalog's names below
         // it, so adding or removing one changes the records.
         let zones: BTreeSet<_> =
-            self.zones.published.load().iter().map(|it| it.apex().clone()).collect();
+            self.responder.zones.published.load().iter().map(|it| it.apex().clone()).collect();
         let fail_open = selection.fail_open.iter().map(|rule| format!("{rule:?}"));
         let fail_open = fail_open.collect::<Vec<_>>().concat();
         [false, true].map(|allows_all| {
@@ -123,7 +134,7 @@ impl DnsResponder {
         [restricted, unrestricted]: [u64; 2],
         previous: &mut Option<(u64, Authorizer)>,
     ) {
-        let Some(acl) = self.token.authorizer() else { return };
+        let Some(acl) = self.responder.token.authorizer() else { return };
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
             Some((old, permissions)) => *old == digest && permissions.is_clone_of(&acl),
@@ -131,7 +142,7 @@ impl DnsResponder {
             // does not store the DNS token's previous permissions, so assume that they changed
             // unless the token allows everything.
             None => {
-                self.reader.load().table_revisions().dns_settings == Some(digest)
+                self.responder.reader.load().table_revisions().dns_settings == Some(digest)
                     && acl.allows_all()
             }
         };
@@ -142,8 +153,8 @@ impl DnsResponder {
     }
 
     fn build_due_notifications(&self, schedule: &mut NotifySchedule) -> Vec<PendingNotify> {
-        let snapshot = self.snapshot();
-        let context = self.query_context(&snapshot, &NoUpstream);
+        let snapshot = self.responder.snapshot();
+        let context = self.responder.query_context(&snapshot, &NoUpstream);
         let pending =
             |(zone, serial, NotifyTarget { secondary, key }): (String, u32, NotifyTarget)| {
                 let message = build_notify(&context, &zone, key.as_deref(), rand::random())?;
@@ -159,14 +170,10 @@ impl DnsResponder {
     /// Sends the `due` NOTIFY messages and records which are acknowledged. The others are sent
     /// again on every pass of the NOTIFY loop, so that a secondary DNS server catches up soon after
     /// it recovers.
-    async fn send_notifications(
-        &self,
-        due: Vec<PendingNotify>,
-        sources: &[IpAddr],
-        schedule: &mut NotifySchedule,
-    ) {
-        let sending =
-            due.into_iter().map(async |pending| (send_notify(&pending, sources).await, pending));
+    async fn send_notifications(&self, due: Vec<PendingNotify>, schedule: &mut NotifySchedule) {
+        let sending = due
+            .into_iter()
+            .map(async |pending| (send_notify(&pending, &self.sources).await, pending));
         let mut results =
             stream::iter(sending.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_NOTIFIES_MAX);
         while let Some((result, PendingNotify { zone, secondary, serial, .. })) =

@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
+use lictor_dns::responder::ResponderConfig;
 use lictor_dns::responder::primary::{ServedZones, ServedZonesChange};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 use lictor_state::catalog::reply::Topic;
+use lictor_state::publish::ViewReader;
 use tokio_util::sync::CancellationToken;
 
-use crate::dns::responder::DnsResponder;
-
-#[derive(Default)]
-pub(super) struct ZoneState {
+pub(crate) struct ZoneState {
+    reader: ViewReader,
+    config: Arc<ArcSwap<ResponderConfig>>,
     pub(super) published: ArcSwap<ZoneSet>,
     served: Mutex<ServedZones>,
     /// The zone files that provide the initial records of dynamic zones, keyed by lowercase zone
@@ -35,11 +36,28 @@ pub(super) struct ZoneChanges {
     pub(super) updated: BTreeSet<String>,
 }
 
-impl DnsResponder {
+impl ZoneState {
+    pub(super) fn new(
+        reader: &ViewReader,
+        config: &Arc<ArcSwap<ResponderConfig>>,
+        files: ZoneSet,
+    ) -> Self {
+        let zones = Self {
+            reader: reader.clone(),
+            config: Arc::clone(config),
+            published: ArcSwap::default(),
+            served: Mutex::default(),
+            seed_files: ArcSwap::default(),
+            changes: Mutex::default(),
+        };
+        zones.rebuild(Some(files));
+        zones
+    }
+
     /// Updates the zones that queries are answered from with the catalog's current dynamic zones.
     /// If `files` is given, it replaces the zones loaded from zone files.
-    pub(super) fn rebuild_served_zones(&self, files: Option<ZoneSet>) {
-        let mut served = lock(&self.zones.served);
+    pub(super) fn rebuild(&self, files: Option<ZoneSet>) {
+        let mut served = lock(&self.served);
         let config = self.config.load_full();
         if let Some(files) = files {
             served.set_file_backed_zones(&files);
@@ -50,7 +68,7 @@ impl DnsResponder {
                     "Ignoring a zone file: client agents query the servers for zones of `dns_zones`"
                 );
             }
-            self.zones.seed_files.store(Arc::new(seed_files));
+            self.seed_files.store(Arc::new(seed_files));
         }
         let change = served.sync_with_catalog(&self.reader.load(), &config);
         // If no zone changed, keep the current `Arc`. Storing a new one would make the listeners
@@ -58,31 +76,31 @@ impl DnsResponder {
         if change == ServedZonesChange::Updated(Vec::new()) {
             return;
         }
-        self.zones.published.store(Arc::new(served.zones().clone()));
-        let mut changes = lock(&self.zones.changes);
+        self.published.store(Arc::new(served.zones().clone()));
+        let mut changes = lock(&self.changes);
         match change {
             ServedZonesChange::Rebuilt => changes.is_rebuilt = true,
             ServedZonesChange::Updated(apexes) => changes.updated.extend(apexes),
         }
     }
 
-    /// Runs `rebuild_served_zones` on a blocking thread, because it can be slow: after a snapshot
+    /// Runs `rebuild` on a blocking thread, because it can be slow: after a snapshot
     /// restore, every name in the dynamic zones has changed.
-    pub(super) async fn rebuild_zones_on_blocking_thread(self: &Arc<Self>) {
+    pub(super) async fn rebuild_on_blocking_thread(self: &Arc<Self>) {
         if !self.config.load().primary.zones.is_empty() {
-            let responder = Arc::clone(self);
+            let zones = Arc::clone(self);
             // The only possible error is a panic, which has already been logged.
-            let _ = spawn_blocking(move || responder.rebuild_served_zones(None)).await;
+            let _ = spawn_blocking(move || zones.rebuild(None)).await;
         }
     }
 
     /// Rebuilds the served zones whenever the catalog changes, for example after another server
     /// accepted a dynamic update. Runs until `stop` is cancelled.
-    pub(crate) async fn keep_served_zones_updated(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn keep_updated(self: Arc<Self>, stop: CancellationToken) {
         let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
-        self.rebuild_zones_on_blocking_thread().await;
+        self.rebuild_on_blocking_thread().await;
         while stop.run_until_cancelled(waiter.changed()).await.is_some() {
-            self.rebuild_zones_on_blocking_thread().await;
+            self.rebuild_on_blocking_thread().await;
         }
     }
 }

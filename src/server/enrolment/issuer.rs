@@ -14,6 +14,7 @@ use lictor_base::model::tls_config::Issuance;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_cluster::rpc::{EnrolmentHandler, LogThrottle};
+use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::catalog::command::Enrolment;
 use lictor_state::catalog::reply::Rejection;
@@ -23,7 +24,6 @@ use lictor_state::publish::ViewReader;
 
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
-use crate::dns::responder::DnsResponder;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, UNKNOWN_MACHINE,
     build_agent_token, generate_secret, live_servers,
@@ -40,15 +40,14 @@ pub(crate) struct CertificateIssuer {
     pub(super) reader: ViewReader,
     pub(super) proposer: Arc<dyn Proposer>,
     pub(super) members: PoolHandle,
-    /// Provides the token resolver.
-    pub(super) dns: Arc<DnsResponder>,
+    pub(super) tokens: Arc<dyn TokenResolver>,
     pub(super) refusal_warning: LogThrottle,
 }
 
 impl CertificateIssuer {
     /// Returns `None` unless this agent is a server that has a cluster CA.
     pub(crate) fn new(
-        ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
+        ClusterContext { config, catalog, .. }: ClusterContext<'_>,
         members: &PoolHandle,
     ) -> Option<Arc<Self>> {
         let has_authority =
@@ -65,7 +64,7 @@ impl CertificateIssuer {
                 reader: catalog.reader.clone(),
                 proposer: Arc::clone(&catalog.proposer),
                 members: members.clone(),
-                dns: Arc::clone(&dns.responder),
+                tokens: Arc::clone(&catalog.resolver),
                 refusal_warning: LogThrottle::default(),
             })
         })
@@ -167,7 +166,7 @@ impl CertificateIssuer {
         // `Principal::Anonymous` would get the permissions of this server's default token.
         let principal =
             Principal::Token(token.unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)));
-        let tokens = self.dns.token.tokens();
+        let tokens = &self.tokens;
         if let Some(lookup) = tokens.fetch_token(&principal) {
             let _ = lookup.await;
         }

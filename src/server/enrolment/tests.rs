@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_api::fixture::{TestApi, test_api};
-use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::enrolment::{CREDENTIALS_FILE, EnrolmentError, PrivateKeyPem};
-use lictor_base::model::forward_config::ForwardConfig;
 use lictor_base::model::invitation::JoinSecret;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
@@ -15,8 +13,6 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::tls::{AgentTls, authority};
 use lictor_cluster::rpc::{EnrolmentHandler as _, LogThrottle};
 use lictor_config::{Config, ConfigSources};
-use lictor_dns::forward::Forwarder;
-use lictor_dns::zone::ZoneSet;
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{Enrolment, MachineRemove};
@@ -25,8 +21,6 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::pool::{PoolHandle, PoolKind};
-use crate::dns::DnsCatalog;
-use crate::dns::responder::DnsResponder;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
     enrol_at_first_start, load_certificate,
@@ -175,16 +169,7 @@ struct IssuerHarness {
 impl IssuerHarness {
     async fn new() -> Self {
         let api = test_api(false, Some(1));
-        let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).await.unwrap();
         let (config, name) = (Config::new(false), NodeName::new("n1").unwrap());
-        let dns = DnsResponder::new(
-            DnsCatalog::from(&api.reader),
-            Arc::new(WriterTokenOnly),
-            DnsConfig::new(config.datacenter.clone(), name.clone()),
-            ZoneSet::default(),
-            Arc::new(forwarder),
-            &mut fastrand::Rng::with_seed(1),
-        );
         let (address, status) = ([127, 0, 0, 1].into(), MemberStatus::Alive);
         let own = Member { name, address, port: 8301, tags: Arc::default(), status };
         let stop = CancellationToken::new();
@@ -196,7 +181,7 @@ impl IssuerHarness {
             reader: api.reader.clone(),
             proposer: Arc::clone(&api.proposer),
             members: PoolHandle::start(PoolKind::Lan, &config, own, None, 1, &stop).unwrap(),
-            dns: Arc::new(dns),
+            tokens: Arc::new(WriterTokenOnly),
             refusal_warning: LogThrottle::default(),
         };
         let server = Self { issuer, api, machine_key: new_key() };
@@ -247,6 +232,7 @@ async fn first_start(data_dir: &Path, hcl: &str) -> Result<bool, String> {
     let config = load_config(data_dir, &format!("bootstrap_wait = \"0s\"\n{hcl}"));
     Box::pin(enrol_at_first_start(&config, &SystemHost::default()))
         .await
+        .map(|identity| identity.is_some())
         .map_err(|error| error.to_string())
 }
 

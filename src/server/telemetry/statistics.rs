@@ -66,7 +66,7 @@ impl StatsCollector<'_> {
             pool.members_unreachable_over_udp().map(|blocked| blocked.to_string())
         };
         let prefetch =
-            self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
+            self.handle.dns.responder.prefetch_state().and_then(PrefetchState::warning_message);
         // The `cluster` notice already describes `OtherCluster`.
         let unavailable =
             Unavailability::diagnose(&self.handle.members, self.handle.role.remote_catalog())
@@ -133,7 +133,7 @@ impl StatsCollector<'_> {
             ("services", self.view.services().count().to_string()),
             ("tombstones", self.view.tombstone_count().to_string()),
         ];
-        let prefetch = self.handle.responder.prefetch_state();
+        let prefetch = self.handle.dns.responder.prefetch_state();
         section.extend(prefetch.map(|state| ("prefetch", state.as_str().to_owned())));
         section
     }

@@ -9,14 +9,16 @@ use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::dns::responder::DnsResponder;
-
 /// The time since this server's last contact with the Raft leader, as last measured. It indicates
 /// how stale the catalog may be.
-pub(super) struct CatalogAge {
+pub(crate) struct CatalogAge {
+    reader: ViewReader,
+    /// `None` on a client agent.
+    proposer: Option<Arc<dyn Proposer>>,
     age_ms: AtomicU64,
     /// After a restart, DNS queries wait for the catalog to be loaded from disk, but only until
     /// this deadline.
@@ -24,8 +26,12 @@ pub(super) struct CatalogAge {
 }
 
 impl CatalogAge {
-    pub(super) fn new() -> Self {
-        Self { age_ms: AtomicU64::new(0), load_deadline: Instant::now() + STORED_CATALOG_WAIT_MAX }
+    pub(super) fn new(reader: &ViewReader, proposer: Option<Arc<dyn Proposer>>) -> Self {
+        let load_deadline = Instant::now() + STORED_CATALOG_WAIT_MAX;
+        let age =
+            Self { reader: reader.clone(), proposer, age_ms: AtomicU64::new(0), load_deadline };
+        age.refresh();
+        age
     }
 
     fn set(&self, age: Duration) {
@@ -35,21 +41,15 @@ impl CatalogAge {
     pub(super) fn get(&self) -> Duration {
         Duration::from_millis(self.age_ms.load(Ordering::Relaxed))
     }
-}
 
-impl DnsResponder {
-    /// Periodically copies the time since the last contact with the Raft leader into `CatalogAge`,
-    /// until `stop` is cancelled.
-    pub(crate) async fn track_time_since_leader_contact(
-        self: Arc<Self>,
-        proposer: Arc<dyn Proposer>,
-        stop: CancellationToken,
-    ) {
+    /// Periodically measures the age, until `stop` is cancelled.
+    pub(crate) async fn track_time_since_leader_contact(self: Arc<Self>, stop: CancellationToken) {
+        let Some(proposer) = &self.proposer else { return };
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         loop {
             let cluster = proposer.cluster_status();
             let age = cluster.last_contact;
-            self.age.set(age);
+            self.set(age);
             if cluster.is_leader {
                 let age_ms = age.as_secs_f64() * 1_000.0;
                 metrics::histogram!("consul.raft.leader.lastContact").record(age_ms);
@@ -63,19 +63,19 @@ impl DnsResponder {
     }
 
     /// Measures the catalog's age now, because a catalog loaded from disk can be stale at once.
-    pub(super) fn refresh_catalog_age(&self) {
-        if let Some(proposer) = &self.primary.proposer {
-            self.age.set(proposer.leader_contact().last_contact);
+    fn refresh(&self) {
+        if let Some(proposer) = &self.proposer {
+            self.set(proposer.leader_contact().last_contact);
         }
     }
 
     /// Returns whether this server has just restarted and is still loading its catalog from disk.
     /// Always false if the Raft log is empty, or once `load_deadline` has passed.
-    pub(super) fn is_loading_catalog_after_restart(&self) -> bool {
+    pub(in crate::dns) fn is_loading_catalog_after_restart(&self) -> bool {
         let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
         !self.reader.load().is_ready()
-            && Instant::now() < self.age.load_deadline
-            && self.primary.proposer.as_ref().is_some_and(is_member)
+            && Instant::now() < self.load_deadline
+            && self.proposer.as_ref().is_some_and(is_member)
     }
 
     /// After a restart, waits until the catalog has been loaded from disk or `load_deadline`
@@ -88,8 +88,8 @@ impl DnsResponder {
         // available.
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         if self.is_loading_catalog_after_restart() {
-            let _ = timeout_at(self.age.load_deadline, published.changed()).await;
-            self.refresh_catalog_age();
+            let _ = timeout_at(self.load_deadline, published.changed()).await;
+            self.refresh();
         }
     }
 }

@@ -1,4 +1,4 @@
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 
 use lictor_base::model::forward_config::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
@@ -10,6 +10,7 @@ use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
 
 use super::*;
+use crate::dns::handler::DnsHandler;
 
 /// An `UpstreamSource` that panics when it is used.
 struct PanickingUpstream;
@@ -29,7 +30,7 @@ impl TokenResolver for FailingToken {
     }
 }
 
-async fn new_responder(tokens: impl TokenResolver, recursors: Vec<Recursor>) -> Arc<DnsResponder> {
+async fn new_responder(tokens: impl TokenResolver, recursors: Vec<Recursor>) -> DnsResponder {
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
     let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
     let (publisher, reader) = view_channel();
@@ -38,7 +39,7 @@ async fn new_responder(tokens: impl TokenResolver, recursors: Vec<Recursor>) -> 
     let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
     let (catalog, tokens, zones) =
         (DnsCatalog::from(&reader), Arc::new(tokens), ZoneSet::default());
-    Arc::new(DnsResponder::new(catalog, tokens, config, zones, forwarder, &mut rng))
+    DnsResponder::new(catalog, tokens, config, zones, forwarder, &mut rng)
 }
 
 #[tokio::test]
@@ -49,12 +50,12 @@ async fn only_a_resolved_token_causes_negative_answers() {
         (TokenError::Unknown, ResponseCode::NXDomain),
     ] {
         let responder = new_responder(FailingToken(error), Vec::new()).await;
+        let handler = DnsHandler::new(responder, &mut fastrand::Rng::with_seed(1));
         for name in ["web.service.consul", "n1.node.consul"] {
             let query = responder::build_query(name, "A", &QueryOptions::default(), 7).unwrap();
-            let responder = Arc::clone(&responder);
-            let reply =
-                responder.resolve_pending_query(Vec::new(), query, DnsTransport::Udp, source);
-            assert_eq!(reply.await.unwrap()[3] & 0x0f, expected.low(), "{name} with {error:?}");
+            let incoming = IncomingQuery { bytes: &query, transport: DnsTransport::Udp, source };
+            let (reply, _) = handler.exchange(&incoming).await.unwrap();
+            assert_eq!(reply[3] & 0x0f, expected.low(), "{name} with {error:?}");
         }
     }
 }
@@ -69,7 +70,7 @@ async fn panic_is_answered_with_servfail() {
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
     let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
     let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
-    let outgoing = responder.respond_with_upstream(
+    let outgoing = responder.respond(
         &responder.snapshot(),
         &PanickingUpstream,
         &incoming,

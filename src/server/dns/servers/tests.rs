@@ -18,9 +18,7 @@ use lictor_cluster::remote::{
     CatalogCache, CatalogCacheOptions, ServerRoute, SubscriberKind, handle_subscription,
 };
 use lictor_dns::forward::Forwarder;
-use lictor_dns::responder::{
-    self, DnsTransport, IncomingQuery, QueryDisposition, QueryOptions, text,
-};
+use lictor_dns::responder::{self, DnsTransport, IncomingQuery, QueryOptions, text};
 use lictor_dns::zone::ZoneSet;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::apply::apply;
@@ -34,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::dns::DnsCatalog;
+use crate::dns::handler::DnsHandler;
 use crate::dns::responder::DnsResponder;
 
 /// An in-process server that a test agent reaches through `LoopbackTransport`.
@@ -41,7 +40,7 @@ pub(in crate::dns) struct TestServer {
     catalog: Mutex<Catalog>,
     publisher: ViewPublisher,
     reader: ViewReader,
-    responder: Arc<DnsResponder>,
+    handler: DnsHandler,
     pub(in crate::dns) is_up: watch::Sender<bool>,
     calls: AtomicUsize,
 }
@@ -50,13 +49,15 @@ pub(in crate::dns) fn dns_config(datacenter: &str, node: &str) -> DnsConfig {
     DnsConfig::new(Datacenter::new(datacenter).unwrap(), NodeName::new(node).unwrap())
 }
 
-pub(in crate::dns) fn new_responder(catalog: DnsCatalog, config: DnsConfig) -> Arc<DnsResponder> {
+pub(in crate::dns) fn new_handler(catalog: DnsCatalog, config: DnsConfig) -> DnsHandler {
     // The future is ready immediately, because there are no recursor host names to resolve.
     let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();
     let (tokens, forwarder) = (Arc::new(AclsDisabled), Arc::new(forwarder));
     let mut rng = fastrand::Rng::with_seed(1);
-    Arc::new(DnsResponder::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng))
+    let responder =
+        DnsResponder::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng);
+    DnsHandler::new(responder, &mut rng)
 }
 
 impl TestServer {
@@ -70,13 +71,13 @@ impl TestServer {
         others: Option<DatacenterRouter>,
     ) -> Arc<Self> {
         let (publisher, reader) = view_channel();
-        let responder = new_responder(
+        let handler = new_handler(
             DnsCatalog::Local(reader.clone(), others, None),
             dns_config(datacenter, "s1"),
         );
         let (catalog, is_up) = (Mutex::default(), watch::Sender::new(true));
         let server =
-            Self { catalog, publisher, reader, responder, is_up, calls: AtomicUsize::new(0) };
+            Self { catalog, publisher, reader, handler, is_up, calls: AtomicUsize::new(0) };
         server.apply(serde_json::json!({"op": "reap_tombstones", "revision": 0}));
         Arc::new(server)
     }
@@ -113,7 +114,7 @@ impl Calls for LoopbackTransport {
                     })
                     .await
                 }
-                RpcMethod::Resolve => server.responder.answer_forwarded_query(&call.body).await,
+                RpcMethod::Resolve => server.handler.answer_forwarded_query(&call.body).await,
                 method => panic!("{method:?}"),
             }
         };
@@ -131,7 +132,7 @@ impl Calls for LoopbackTransport {
 
 /// A client agent with a DNS responder.
 pub(in crate::dns) struct TestAgent {
-    responder: Arc<DnsResponder>,
+    handler: DnsHandler,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -158,8 +159,8 @@ impl TestAgent {
             CatalogCache::new(Arc::new(LoopbackTransport(Arc::clone(server))), route, options);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
         tasks.spawn(cache.clone().run(stop.clone()));
-        let responder = new_responder(DnsCatalog::Cached(cache), config);
-        Self { responder, stop, tasks }
+        let handler = new_handler(DnsCatalog::Cached(cache), config);
+        Self { handler, stop, tasks }
     }
 
     /// Sends the comma-separated `questions` and compares a transcript of the answers, which also
@@ -186,20 +187,8 @@ impl TestAgent {
         let bytes = responder::build_query(name, qtype, &QueryOptions::default(), 7).unwrap();
         let (transport, source) = (DnsTransport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
-        let (mut worker, mut reply) = (self.responder.new_worker(), Vec::new());
-        let outgoing =
-            self.responder.respond(&self.responder.snapshot(), &incoming, &mut worker, &mut reply);
-        match outgoing {
-            QueryDisposition::Ignore | QueryDisposition::ForPrimary => panic!("{name} is ignored"),
-            QueryDisposition::Reply(_) => ("", reply),
-            QueryDisposition::Fetch(lookups) => {
-                let responder = Arc::clone(&self.responder);
-                let reply = responder
-                    .resolve_pending_query(lookups, bytes.clone(), transport, source)
-                    .await;
-                (" asks a server", reply.unwrap())
-            }
-        }
+        let (reply, is_deferred) = self.handler.exchange(&incoming).await.unwrap();
+        (if is_deferred { " asks a server" } else { "" }, reply)
     }
 
     pub(in crate::dns) async fn stop(mut self) {

@@ -51,7 +51,7 @@ use self::close_reason::CloseReason;
 pub(crate) use self::quic::QuicListener;
 pub(crate) use self::service::DnsStreamService;
 use self::slots::{ConnectionSlot, ConnectionSlots};
-use crate::dns::responder::DnsResponder;
+use crate::dns::handler::DnsHandler;
 
 /// A listener for DNS over TLS or DNS over QUIC. DNS over HTTPS shares the HTTP API's listener
 /// instead.
@@ -67,11 +67,11 @@ pub(crate) enum EncryptedListener {
 pub(crate) fn start_listeners(
     plain: Vec<TcpListener>,
     encrypted: Vec<EncryptedListener>,
-    responder: &Arc<DnsResponder>,
+    handler: &DnsHandler,
     connections_max: usize,
 ) -> StreamServer {
     let slots = ConnectionSlots::new(connections_max, connections_max.div_ceil(2));
-    let (service, mut tasks) = (Arc::new(DnsStreamService::new(responder, slots)), JoinSet::new());
+    let (service, mut tasks) = (Arc::new(DnsStreamService::new(handler, slots)), JoinSet::new());
     for listener in plain {
         tasks.spawn(serve_listener(listener, None, Arc::clone(&service)));
     }

@@ -5,22 +5,21 @@ use std::future::{Ready, ready};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::model::lock::lock;
-use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery, QueryDisposition};
+use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery};
 use tokio_util::sync::CancellationToken;
 
+use crate::dns::handler::{DnsHandler, MessageOutcome};
 use crate::dns::primary::DnsReplies;
 use crate::dns::query_metrics::QueryMetrics;
-use crate::dns::responder::DnsResponder;
 use crate::dns::stream::close_reason::{CloseReason, TimeoutKind};
 use crate::dns::stream::slots::{ConnectionSlot, ConnectionSlots};
 
 /// The state shared by all connection-based DNS listeners.
 pub(crate) struct DnsStreamService {
-    responder: Arc<DnsResponder>,
+    handler: DnsHandler,
     state: Mutex<WorkerState>,
     slots: Arc<ConnectionSlots>,
     pub(super) stop: CancellationToken,
@@ -39,13 +38,14 @@ struct WorkerState {
 type PendingReply = Either<Ready<DnsReplies>, BoxFuture<'static, DnsReplies>>;
 
 impl DnsStreamService {
-    pub(super) fn new(responder: &Arc<DnsResponder>, slots: ConnectionSlots) -> Self {
+    pub(super) fn new(handler: &DnsHandler, slots: ConnectionSlots) -> Self {
+        let responder = &handler.responder;
         let metrics_by_transport =
             [(DnsTransport::Tcp, responder.new_metrics(DnsTransport::Tcp))].into();
         let state =
             Mutex::new(WorkerState { worker: responder.new_worker(), metrics_by_transport });
         let (slots, stop) = (Arc::new(slots), CancellationToken::new());
-        Self { responder: Arc::clone(responder), state, slots, stop }
+        Self { handler: handler.clone(), state, slots, stop }
     }
 
     /// Reserves a slot under the connection limits for a new connection, or returns `None` if none
@@ -81,35 +81,22 @@ impl DnsStreamService {
         source: SocketAddr,
     ) -> PendingReply {
         let incoming = IncomingQuery { bytes, transport, source };
-        let snapshot = self.responder.snapshot();
+        let snapshot = self.handler.responder.snapshot();
         let mut reply = Vec::new();
         let WorkerState { worker, metrics_by_transport } = &mut *lock(&self.state);
         let metrics = metrics_by_transport
             .entry(transport)
-            .or_insert_with(|| self.responder.new_metrics(transport));
+            .or_insert_with(|| self.handler.responder.new_metrics(transport));
         let started = metrics.start_batch_timer();
-        match self.responder.respond(&snapshot, &incoming, worker, &mut reply) {
-            QueryDisposition::Reply(stats) => {
+        match self.handler.handle(&snapshot, &incoming, worker, &mut reply) {
+            MessageOutcome::Reply(stats) => {
                 metrics.record_answer(&stats);
                 metrics.record_batch_latency(started);
                 Either::Left(ready(Some(reply).into()))
             }
-            QueryDisposition::Fetch(lookups) => {
-                let reply = Arc::clone(&self.responder).resolve_pending_query(
-                    lookups,
-                    bytes.to_vec(),
-                    transport,
-                    source,
-                );
-                Either::Right(reply.map(DnsReplies::from).boxed())
-            }
-            QueryDisposition::ForPrimary => {
-                match self.responder.start_signed_or_transfer_request(&incoming) {
-                    Some(replies) => Either::Right(replies),
-                    None => Either::Left(ready(DnsReplies::servfail(bytes))),
-                }
-            }
-            QueryDisposition::Ignore => {
+            MessageOutcome::Deferred(replies) => Either::Right(replies),
+            MessageOutcome::Overloaded => Either::Left(ready(DnsReplies::servfail(bytes))),
+            MessageOutcome::Ignore => {
                 metrics.record_dropped_query();
                 Either::Left(ready(DnsReplies::default()))
             }

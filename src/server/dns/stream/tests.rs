@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::dns::DnsCatalog;
-use crate::dns::servers::tests::{dns_config, new_responder};
+use crate::dns::servers::tests::{dns_config, new_handler};
 
 const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
@@ -25,8 +25,8 @@ const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALH
 async fn connection_lifetime<T>(
     client: impl AsyncFnOnce(DuplexStream, &DnsStreamService) -> T,
 ) -> Duration {
-    let responder = new_responder(DnsCatalog::from(&view_channel().1), dns_config("dc1", "n1"));
-    let service = DnsStreamService::new(&responder, ConnectionSlots::new(4, 2));
+    let handler = new_handler(DnsCatalog::from(&view_channel().1), dns_config("dc1", "n1"));
+    let service = DnsStreamService::new(&handler, ConnectionSlots::new(4, 2));
     let ((near, far), started) = (duplex(1 << 20), Instant::now());
     let (_client, ended) = tokio::join!(client(near, &service), async {
         service.serve_http2(far, CLIENT, || false).await;

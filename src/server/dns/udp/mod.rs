@@ -15,11 +15,11 @@ use std::thread::JoinHandle;
 
 use lictor_base::platform::udp::{QueryBatch, ReplyBatch};
 use lictor_base::supervise::TaskSupervisor;
-use lictor_dns::responder::{DnsTransport, IncomingQuery, QueryDisposition};
+use lictor_dns::responder::{DnsTransport, IncomingQuery};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
-use crate::dns::responder::DnsResponder;
+use crate::dns::handler::{DnsHandler, MessageOutcome};
 use crate::dns::udp::deferred::DeferredReplies;
 
 mod deferred;
@@ -39,20 +39,20 @@ pub(crate) struct UdpThreads {
 }
 
 impl UdpSockets {
-    pub(crate) fn start(self, responder: &Arc<DnsResponder>) -> io::Result<UdpThreads> {
+    pub(crate) fn start(self, handler: &DnsHandler) -> io::Result<UdpThreads> {
         let is_stopping = Arc::new(AtomicBool::new(false));
         let sockets: Vec<_> = self.sockets.into_iter().map(Arc::new).collect();
         let mut threads = Vec::new();
         for (number, socket) in sockets.iter().enumerate() {
-            let (socket, responder, is_stopping) =
-                (Arc::clone(socket), Arc::clone(responder), Arc::clone(&is_stopping));
+            let (socket, handler, is_stopping) =
+                (Arc::clone(socket), handler.clone(), Arc::clone(&is_stopping));
             let thread = std::thread::Builder::new().name(format!("dns-udp-{number}"));
             let deferred = DeferredReplies::new(Arc::clone(&socket));
             let mut supervisor = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
             threads.push(thread.spawn(move || {
                 // Restart after a panic, because the kernel keeps routing clients to this socket.
                 while supervisor.run_sync_and_back_off_on_panic(|| {
-                    serve(&socket, &responder, &deferred, &is_stopping);
+                    serve(&socket, &handler, &deferred, &is_stopping);
                 }) {}
             })?);
         }
@@ -84,10 +84,11 @@ impl UdpThreads {
 /// Answers queries on `socket` until `is_stopping` is set.
 fn serve(
     socket: &Socket,
-    responder: &Arc<DnsResponder>,
+    handler: &DnsHandler,
     deferred: &DeferredReplies,
     is_stopping: &AtomicBool,
 ) {
+    let responder = &*handler.responder;
     let mut worker = responder.new_worker();
     let mut metrics = responder.new_metrics(DnsTransport::Udp);
     let (mut inbox, mut outbox) = (QueryBatch::default(), ReplyBatch::default());
@@ -103,32 +104,17 @@ fn serve(
                 }
                 let (bytes, source) = (datagram.bytes, datagram.source);
                 let incoming = IncomingQuery { bytes, transport: DnsTransport::Udp, source };
-                match responder.respond(&snapshot, &incoming, &mut worker, outbox.draft()) {
-                    QueryDisposition::Reply(stats) => {
+                match handler.handle(&snapshot, &incoming, &mut worker, outbox.draft()) {
+                    MessageOutcome::Reply(stats) => {
                         metrics.record_answer(&stats);
                         outbox.push(datagram.source, datagram.local, socket);
                     }
-                    QueryDisposition::Fetch(lookups) => {
-                        let responder = Arc::clone(responder);
-                        deferred.spawn_reply(
-                            &datagram,
-                            responder.resolve_pending_query(
-                                lookups,
-                                bytes.to_vec(),
-                                DnsTransport::Udp,
-                                source,
-                            ),
-                        );
+                    MessageOutcome::Deferred(replies) => {
+                        deferred.spawn_reply(&datagram, async { replies.await.next() });
                     }
-                    QueryDisposition::ForPrimary => {
-                        match responder.start_signed_or_transfer_request(&incoming) {
-                            Some(replies) => {
-                                deferred.spawn_reply(&datagram, async { replies.await.next() });
-                            }
-                            None => metrics.record_dropped_query(),
-                        }
+                    MessageOutcome::Overloaded | MessageOutcome::Ignore => {
+                        metrics.record_dropped_query();
                     }
-                    QueryDisposition::Ignore => metrics.record_dropped_query(),
                 }
             }
             metrics.record_batch_latency(started);
