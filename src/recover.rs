@@ -1,7 +1,7 @@
 //! Implements `lictor operator recover`, which turns one stopped server or a snapshot into a
 //! single-server cluster after a majority is permanently lost.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use lictor_base::model::name::NodeName;
 use lictor_cli::{CliError, Output, RecoverFlags, read_snapshot, render_with_header, row};

@@ -67,7 +67,7 @@ fn read_ip_san(diagnostics: &mut Diagnostics, block: &ConfigValue) -> Vec<IpAddr
 pub(crate) fn report_auto_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
-    purpose: LoadPurpose,
+    purpose: LoadPurpose<'_>,
 ) {
     let Some(value) = root.get("auto_config") else { return };
     // The block has no schema, so it is not in canonical form.

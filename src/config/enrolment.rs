@@ -20,7 +20,7 @@ use crate::error::ConfigError;
 use crate::identity;
 use crate::read::{self, Diagnostics};
 use crate::sources::{file_location, read_file_bounded};
-use crate::value::ConfigValue;
+use crate::value::{ConfigValue, ValueKind};
 
 /// The settings for creating or joining a cluster that has its own CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,9 @@ pub enum JoinTokenSource {
 
 /// The reason for loading a configuration, which determines how the identity file is treated.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoadPurpose {
+pub(crate) enum LoadPurpose<'a> {
+    /// An agent has just received this identity.
+    Enrolled(&'a AgentCredentials),
     /// An agent starts or reloads, so it must be able to read an existing identity file.
     Agent,
     /// A user validates the files, possibly without access to the data directory.
@@ -120,6 +122,11 @@ pub fn read_credentials(data_dir: &Path) -> io::Result<Option<AgentCredentials>>
     })
 }
 
+/// Returns whether the document or the environment has `init` or a join token.
+pub(crate) fn is_requested(root: &ConfigValue) -> bool {
+    read::get_bool(root, "init") == Some(true) || find_join_token(root, true).is_some()
+}
+
 /// Reads the enrolment settings, and adds the settings that enrolment implies to `root`.
 ///
 /// Most of those are also added before the first enrolment, so that a configuration that could not
@@ -128,7 +135,7 @@ pub(crate) fn apply_enrolment(
     diagnostics: &mut Diagnostics,
     root: &mut ConfigValue,
     dev: bool,
-    purpose: LoadPurpose,
+    purpose: LoadPurpose<'_>,
 ) -> EnrolmentSettings {
     let mut settings = EnrolmentSettings {
         init: read::get_bool(root, "init") == Some(true),
@@ -149,10 +156,11 @@ pub(crate) fn apply_enrolment(
     }
     let data_dir = PathBuf::from(read::get_str(root, "data_dir"));
     let path = data_dir.join(CREDENTIALS_FILE);
-    let stored = if data_dir.as_os_str().is_empty() || purpose == LoadPurpose::Services {
-        Ok(None)
-    } else {
-        read_credentials(&data_dir)
+    let stored = match purpose {
+        LoadPurpose::Enrolled(identity) => Ok(Some(identity.clone())),
+        LoadPurpose::Services => Ok(None),
+        _ if data_dir.as_os_str().is_empty() => Ok(None),
+        LoadPurpose::Agent | LoadPurpose::Validation => read_credentials(&data_dir),
     };
     match stored {
         Ok(Some(AgentCredentials { membership: Some(membership), founding, .. })) => {
@@ -166,7 +174,7 @@ pub(crate) fn apply_enrolment(
             if let Some(founding) = founding {
                 let token = founding.management_token.as_str();
                 identity::set(root, &source.source, "acl.tokens.initial_management", token);
-                identity::set(root, &source.source, "bootstrap", "true");
+                identity::set(root, &source.source, "bootstrap", true);
             }
             // Set the agent token last, because `apply_protection` rejects a configured one.
             let token = membership.agent_token.as_str();
@@ -191,7 +199,7 @@ pub(crate) fn apply_enrolment(
         // A join token takes precedence, so that the first server rejoins with its configuration.
         settings.init = settings.join_token.is_none();
         if settings.init && read::get_bool(root, "server") == Some(true) {
-            identity::set(root, "init", "bootstrap", "true");
+            identity::set(root, "init", "bootstrap", true);
         }
     }
     settings
@@ -258,7 +266,7 @@ fn override_bootstrap_expect(diagnostics: &mut Diagnostics, root: &mut ConfigVal
     if read::get_integer(root, "bootstrap_expect").is_some_and(|expect| 0 < expect) {
         let text = "`bootstrap_expect` is ignored: `init` starts the cluster with one server";
         diagnostics.warn(read::key_location(root, "bootstrap_expect"), text);
-        identity::set(root, "init", "bootstrap_expect", "0");
+        identity::set(root, "init", "bootstrap_expect", ValueKind::Number(0.to_string()));
     }
 }
 

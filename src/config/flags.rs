@@ -12,17 +12,9 @@ use crate::value::{ConfigField, ConfigValue, ValueKind};
 pub(crate) fn flag_to_document(flag: &FlagSetting) -> ConfigValue {
     let source: Arc<str> = Arc::from(flag.flag.as_str());
     let location = SourceLocation::whole_source(&source);
-    let mut keys: Vec<&str> = flag.key.split('.').collect();
-    let value_type = lookup_key_type(&keys);
-    let mut value = ConfigValue {
-        kind: parse_flag_value(&flag.value, value_type, &location),
-        location: location.clone(),
-    };
-    while let Some(key) = keys.pop() {
-        let entry = ConfigField { key: key.to_owned(), location: location.clone(), value };
-        value = ConfigValue { kind: ValueKind::Object(vec![entry]), location: location.clone() };
-    }
-    value
+    let keys: Vec<&str> = flag.key.split('.').collect();
+    let kind = parse_flag_value(&flag.value, lookup_key_type(&keys), &location);
+    ConfigValue { kind, location }.nest_under(&flag.key)
 }
 
 /// Returns the schema type of the key at this path, or `None` if the key is unknown.

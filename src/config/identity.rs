@@ -3,14 +3,13 @@
 //! The configuration summary is built earlier, so a reload never reports these settings as changed.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use lictor_base::model::enrolment::Membership;
 
 use crate::error::{ConfigError, SourceLocation};
-use crate::flags::flag_to_document;
 use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
-use crate::sources::FlagSetting;
 use crate::value::{ConfigValue, ValueKind};
 
 /// Adds the names, gossip key and server addresses from the identity file at `file`.
@@ -36,17 +35,21 @@ pub(crate) fn apply_membership(
             let hint = format!("remove the setting; {file} provides it");
             diagnostics.report(ConfigError::at(location, text).with_hint(hint), "");
         }
-        set(root, &file.source, key, enrolled);
     }
+    set(root, &file.source, "node_name", membership.node.as_str());
+    set(root, &file.source, "datacenter", membership.datacenter.as_str());
+    set(root, &file.source, "domain", membership.domain.as_str());
+    set(root, &file.source, "server", membership.is_server);
     // A configured key takes precedence: an agent that missed a key rotation needs the new key.
     if find_setting(root, "encrypt").is_none()
         && let Some(key) = membership.gossip_keys.first()
     {
-        set(root, &file.source, "encrypt", &key.to_string());
+        set(root, &file.source, "encrypt", key.to_string().as_str());
     }
     for server in &membership.servers {
         let address = SocketAddr::new(server.ip, server.gossip_port).to_string();
-        set(root, &file.source, "retry_join", &address);
+        let entry = ConfigValue { kind: ValueKind::Text(address), location: file.clone() };
+        set(root, &file.source, "retry_join", ValueKind::List(vec![entry]));
     }
 }
 
@@ -73,10 +76,10 @@ pub(crate) fn apply_protection(diagnostics: &mut Diagnostics, root: &mut ConfigV
             diagnostics.report(conflict_error(location, key, reason), "");
         }
     }
-    set(root, "enrolment", "acl.enabled", "true");
+    set(root, "enrolment", "acl.enabled", true);
     set(root, "enrolment", "acl.default_policy", "deny");
     if find_setting(root, "acl.dns_reads_all").is_none() {
-        set(root, "enrolment", "acl.dns_reads_all", "true");
+        set(root, "enrolment", "acl.dns_reads_all", true);
     }
 }
 
@@ -86,10 +89,9 @@ pub(crate) fn conflict_error(location: &SourceLocation, key: &str, reason: &str)
 }
 
 /// Sets the dotted `key`, or appends to it if it is a list. Errors name `source` as its origin.
-pub(crate) fn set(root: &mut ConfigValue, source: &str, key: &str, value: &str) {
-    let setting =
-        FlagSetting { flag: source.to_owned(), key: key.to_owned(), value: value.to_owned() };
-    root.merge(flag_to_document(&setting));
+pub(crate) fn set(root: &mut ConfigValue, source: &str, key: &str, value: impl Into<ValueKind>) {
+    let location = SourceLocation::whole_source(&Arc::from(source));
+    root.merge(ConfigValue { kind: value.into(), location }.nest_under(key));
 }
 
 /// Returns the string or boolean at the dotted `key`. An empty string counts as unset.

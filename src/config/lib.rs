@@ -151,12 +151,14 @@ pub use self::web_ui::UiSettings;
 pub use self::zones::{LoadedZones, RejectedZone, load_zone, load_zones};
 
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::enrolment::AgentCredentials;
 use lictor_base::model::redact::redact;
 use lictor_state::catalog::archive::AclRuleParser;
 
 use self::enrolment::LoadPurpose;
 use self::read::Diagnostics;
 use self::schema::InputOrigin;
+use self::sources::MergedSources;
 
 /// Parsers for the ACL rules in a snapshot.
 pub const RULE_PARSER: AclRuleParser =
@@ -175,9 +177,21 @@ pub struct LoadedConfig {
     /// Errors for script checks that are defined although scripts are disabled. They prevent the
     /// agent from starting.
     pub disabled_checks: Vec<ConfigError>,
+    /// The merged sources, while the agent has yet to enrol.
+    unenrolled: Option<MergedSources>,
 }
 
 impl LoadedConfig {
+    /// Completes the configuration of an agent that has just enrolled.
+    ///
+    /// # Errors
+    /// Returns a [`ConfigLoadError`] with the settings that contradict `identity`.
+    pub fn with_identity(mut self, identity: &AgentCredentials) -> Result<Self, ConfigLoadError> {
+        let Some(merged) = self.unenrolled.take() else { return Ok(self) };
+        let diagnostics = Diagnostics::new(InputOrigin::Operator);
+        analyze(diagnostics, merged, false, LoadPurpose::Enrolled(identity)).into_agent_config()
+    }
+
     /// Rejects the configuration if it defines script checks while scripts are disabled.
     ///
     /// # Errors
@@ -213,9 +227,7 @@ fn load_with_diagnostics(
     diagnostics: Diagnostics,
     sources: &ConfigSources,
 ) -> Result<LoadedConfig, ConfigLoadError> {
-    let mut analysis = load_and_collect_errors(diagnostics, sources, LoadPurpose::Agent);
-    analysis.errors.append(&mut analysis.missing);
-    analysis.into_result()
+    load_and_collect_errors(diagnostics, sources, LoadPurpose::Agent).into_agent_config()
 }
 
 /// Validates the sources as an agent would at startup.
@@ -265,17 +277,27 @@ struct ConfigAnalysis {
     warnings: Vec<String>,
     /// Warnings about world-readable files that contain secrets.
     permission_warnings: Vec<String>,
+    unenrolled: Option<MergedSources>,
 }
 
 fn load_and_collect_errors(
-    mut diagnostics: Diagnostics,
+    diagnostics: Diagnostics,
     sources: &ConfigSources,
-    purpose: LoadPurpose,
+    purpose: LoadPurpose<'_>,
 ) -> ConfigAnalysis {
-    let mut merged = sources::read_and_merge(sources);
-    let enrolment =
-        enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, sources.dev, purpose);
-    let config = build::build_config(&mut diagnostics, sources.dev, &merged.root, enrolment);
+    analyze(diagnostics, sources::read_and_merge(sources), sources.dev, purpose)
+}
+
+fn analyze(
+    mut diagnostics: Diagnostics,
+    mut merged: MergedSources,
+    dev: bool,
+    purpose: LoadPurpose<'_>,
+) -> ConfigAnalysis {
+    let original = enrolment::is_requested(&merged.root).then(|| merged.clone());
+    let enrolment = enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, dev, purpose);
+    let unenrolled = original.filter(|_| !enrolment.is_enrolled);
+    let config = build::build_config(&mut diagnostics, dev, &merged.root, enrolment);
     if !config.server {
         auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
     }
@@ -304,18 +326,39 @@ fn load_and_collect_errors(
         disabled_checks: diagnostics.disabled_checks,
         warnings,
         permission_warnings,
+        unenrolled,
     }
 }
 
 impl ConfigAnalysis {
+    /// Also fails if a setting that an agent requires is missing.
+    fn into_agent_config(mut self) -> Result<LoadedConfig, ConfigLoadError> {
+        self.errors.append(&mut self.missing);
+        self.into_result()
+    }
+
     fn into_result(self) -> Result<LoadedConfig, ConfigLoadError> {
         let Self {
-            config, outline, errors, disabled_checks, warnings, permission_warnings, ..
+            config,
+            outline,
+            errors,
+            disabled_checks,
+            warnings,
+            permission_warnings,
+            unenrolled,
+            ..
         } = self;
         if !errors.is_empty() {
             return Err(ConfigLoadError { errors });
         }
-        Ok(LoadedConfig { config, outline, warnings, permission_warnings, disabled_checks })
+        Ok(LoadedConfig {
+            config,
+            outline,
+            warnings,
+            permission_warnings,
+            disabled_checks,
+            unenrolled,
+        })
     }
 }
 

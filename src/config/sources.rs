@@ -6,6 +6,7 @@
     reason = "`ConfigError` already includes the path and adds its own hints"
 )]
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -72,6 +73,7 @@ impl ConfigSources {
 }
 
 /// The merged document of all sources, with the errors and warnings from reading them.
+#[derive(Clone)]
 pub(crate) struct MergedSources {
     pub(crate) root: ConfigValue,
     pub(crate) outline: ConfigOutline,
@@ -80,6 +82,13 @@ pub(crate) struct MergedSources {
     /// One line per world-readable file that contains secrets.
     pub(crate) permission_warnings: Vec<String>,
     no_effect_keys: IgnoredKeys,
+}
+
+/// Omits the contents, which include secrets.
+impl fmt::Debug for MergedSources {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("MergedSources")
+    }
 }
 
 pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {

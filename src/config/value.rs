@@ -35,7 +35,28 @@ pub(crate) struct ConfigField {
     pub(crate) value: ConfigValue,
 }
 
+impl From<bool> for ValueKind {
+    fn from(is_on: bool) -> Self {
+        Self::Bool(is_on)
+    }
+}
+
+impl From<&str> for ValueKind {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
 impl ConfigValue {
+    /// Returns a document in which the dotted `key` has this value.
+    pub(crate) fn nest_under(self, key: &str) -> Self {
+        key.rsplit('.').fold(self, |value, key| {
+            let location = value.location.clone();
+            let field = ConfigField { key: key.to_owned(), location: location.clone(), value };
+            Self { kind: ValueKind::Object(vec![field]), location }
+        })
+    }
+
     /// Returns whether the value requests no feature, as in `ports.grpc = -1`, `segments = []`,
     /// `partition = "default"` or `audit { enabled = false }`. A key that lictor does not implement
     /// causes no warning if it has such a value.

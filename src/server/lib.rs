@@ -160,8 +160,8 @@ async fn run_agent(
     let config_watcher =
         config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone(), &config.tls));
     let starting = async {
-        if enrolment::enrol_at_first_start(&loaded.config, host).await? {
-            loaded = load_config(sources)?;
+        if let Some(identity) = enrolment::enrol_at_first_start(&loaded.config, host).await? {
+            loaded = loaded.with_identity(&identity)?;
         }
         start::start(loaded, sources.clone(), host).await
     };

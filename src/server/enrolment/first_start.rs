@@ -28,14 +28,14 @@ use crate::host::Host;
 use crate::{ServerError, clock, identity, settings};
 
 /// Enrols this agent if the configuration requests it and the data directory has no identity.
-/// Returns whether it did, in which case the caller must load the configuration again.
+/// Returns the new identity, which the caller must apply to the configuration.
 pub(crate) async fn enrol_at_first_start(
     config: &Config,
     host: &dyn Host,
-) -> Result<bool, ServerError> {
+) -> Result<Option<AgentCredentials>, ServerError> {
     let settings = &config.enrolment;
     let is_requested = settings.init || settings.join_token.is_some();
-    let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(false) };
+    let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(None) };
     let network = host.network();
     let dialer = TcpDialer { tls: AgentTls::default(), bind_addr: Some(config.bind_addr), network };
     if settings.is_enrolled {
@@ -43,7 +43,7 @@ pub(crate) async fn enrol_at_first_start(
         if let Some(Ok(invitation)) = settings.join_token.as_ref().map(JoinTokenSource::read) {
             check_token_matches_identity(&invitation, path, &dialer).await?;
         }
-        return Ok(false);
+        return Ok(None);
     }
     let _lock = DataDir::open(path)?;
     if path.join("raft").exists() {
@@ -92,7 +92,7 @@ pub(crate) async fn enrol_at_first_start(
     credentials.membership = Some(membership);
     accept_certificate(&mut credentials, grant.certificate);
     save_credentials(path, &credentials).map_err(ServerError::File)?;
-    Ok(true)
+    Ok(Some(credentials))
 }
 
 /// Returns the name of the machine that the token replaces, if any, instead of the host name.
