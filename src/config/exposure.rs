@@ -39,7 +39,7 @@ impl Config {
             (true, DefaultPolicy::Allow) => {
                 "set `acl.default_policy = \"deny\"` once all clients have tokens"
             }
-            (false, _) => "see `lictor help security` for how to enable ACLs",
+            (false, _) => "see `lictor help acls` for how to enable ACLs",
         };
         Some(format!(
             "any client that can reach the HTTP API at {open} can write without a token: {advice}"

@@ -66,7 +66,7 @@ impl CertificateExpiry {
         let advice = if self.is_identity {
             "issue a new one, as `lictor tls cert create` does, and reload the agent"
         } else {
-            "all certificates that it issued expire with it: see `lictor help security` for how to replace it"
+            "all certificates that it issued expire with it: see `lictor help encryption` for how to replace it"
         };
         Some(if seconds < 0 {
             format!("the certificate in {path} expired at {date}: {advice}")

@@ -409,4 +409,4 @@ Save the SecretID: only this token can read it again. Then run:
   lictor acl policy create -name dns -rules 'service_prefix \"\" { policy = \"read\" } node_prefix \"\" { policy = \"read\" }'
   lictor acl token update -id 00000000-0000-0000-0000-000000000002 -policy-name dns
 
-lets all clients read nodes and services, including over DNS. See `lictor help security` for more.";
+lets all clients read nodes and services, including over DNS. See `lictor help acls` for more.";

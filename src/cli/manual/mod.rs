@@ -29,11 +29,11 @@ const GROUPS: &[(&str, &[Page])] = &[
     ),
     (
         "Operations",
-        pages!["production" "clusters" "operations" "security" "monitoring" "log" "systemd" "troubleshooting"],
+        pages!["production" "clusters" "operations" "upgrades" "security" "acls" "encryption" "enrolment" "monitoring" "log" "systemd" "troubleshooting"],
     ),
     (
         "Reference",
-        pages!["configuration" "commands" "connection" "dns-names" "http-api" "limits" "differences" "clients"],
+        pages!["configuration" "ignored-keys" "commands" "connection" "dns-names" "http-api" "limits" "differences" "clients"],
     ),
     ("Internals", pages!["architecture" "development" "benchmarks"]),
 ];

@@ -175,7 +175,7 @@ settings! {
         /// TTL of service answers, by service name; `web*` matches a prefix and `*` matches all
         /// services
         "dns_config.service_ttl": Map, "`0s`", Reload;
-        /// number of addresses per answer to [select by weight](deploys.md#weights), up to 64;
+        /// number of addresses per answer to [select by weight](selection.md#weights), up to 64;
         /// keyed like `service_ttl`
         "dns_config.answers": MapOfIntegers, "0: all", Reload;
         /// how long resolvers may cache a negative answer, in seconds
@@ -464,7 +464,7 @@ settings! {
         "acl.enabled": Bool, "`false`", Restart;
         /// policy when no rule matches: `allow` or `deny`
         "acl.default_policy": Text, "`allow`", Restart;
-        /// log and count the [rules that `deny` would require](security.md#from-allow-to-deny)
+        /// log and count the [rules that `deny` would require](acls.md#from-allow-to-deny)
         "acl.log_missing_rules": Bool, "`false`", Restart => log_missing_rules: bool, "ACLLogMissingRules";
         /// policy while no server is reachable: `allow`, `deny`, or `extend-cache` to use cached
         /// permissions

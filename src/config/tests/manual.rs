@@ -23,12 +23,6 @@ fn manual_tables_match_setting_rows() {
     let (mut section, mut paragraphs) = ("", Vec::new());
     for paragraph in page.split("\n\n") {
         section = paragraph.strip_prefix("## ").unwrap_or(section);
-        if matches!(section, "Unimplemented keys" | "Ignored keys") && paragraph.starts_with("- ") {
-            let list = format_ignored_keys(section == "Unimplemented keys");
-            let end = if paragraph.ends_with('\n') { "\n" } else { "" };
-            paragraphs.push(list + end);
-            continue;
-        }
         let mut rows = ROWS.iter().filter(|row| row.section == section).peekable();
         if !paragraph.starts_with("| key | type |") || rows.peek().is_none() {
             paragraphs.push(paragraph.to_owned());
@@ -48,14 +42,35 @@ fn manual_tables_match_setting_rows() {
             write!(schema, "\n| `{key}` | {value_type} | {default} |{reload}{} |", row.description)
                 .unwrap();
         }
+        if paragraph.ends_with('\n') {
+            schema.push('\n');
+        }
         paragraphs.push(schema);
     }
     expect_file!["../../manual/configuration.md"].assert_eq(&paragraphs.join("\n\n"));
 }
 
+/// Run `cargo golden` to regenerate the manual's lists.
+#[test]
+fn manual_lists_match_ignored_keys() {
+    let page = read_manual_page("ignored-keys");
+    let (mut section, mut paragraphs) = ("", Vec::new());
+    for paragraph in page.split("\n\n") {
+        section = paragraph.strip_prefix("## ").unwrap_or(section);
+        if paragraph.starts_with("- ") {
+            let list = format_ignored_keys(section == "Unimplemented keys");
+            let end = if paragraph.ends_with('\n') { "\n" } else { "" };
+            paragraphs.push(list + end);
+        } else {
+            paragraphs.push(paragraph.to_owned());
+        }
+    }
+    expect_file!["../../manual/ignored-keys.md"].assert_eq(&paragraphs.join("\n\n"));
+}
+
 #[test]
 fn manual_documents_every_config_key() {
-    let page = read_manual_page("configuration");
+    let page = ["configuration", "ignored-keys"].map(read_manual_page).concat();
     let mut keys = collect_keys(&CONFIG_SCHEMA, "");
     keys.extend(collect_keys(&SERVICE_SCHEMA, "service."));
     assert_keys_documented(&page, &keys);

@@ -42,7 +42,7 @@ class Deploys(Place):
         self.assertEqual(set(results), {None})
 
     def test_shares_follow_the_weights(self):
-        server = self.server(LICTOR, 1, manual("deploys", "answers"))
+        server = self.server(LICTOR, 1, manual("selection", "answers"))
         for weight in 1, 2:
             server.put("agent/service/register", {"Name": "web", "ID": str(weight), "Address": f"10.0.0.{weight}",
                                                   "Weights": {"Passing": weight, "Warning": 1}})

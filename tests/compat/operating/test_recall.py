@@ -58,7 +58,7 @@ class Recall(Place):
         until(lambda: flap(server, "web", ["pass"]) or server.dig("web.service.consul"), "the end of the hold")
 
     def test_the_missing_rules_are_enough_for_deny(self):
-        agents = self.cluster(3, ACL, manual("security", "log_missing_rules"))
+        agents = self.cluster(3, ACL, manual("acls", "log_missing_rules"))
         client = agents[-1]
         register(agents[0], "db")
         register(client, "web")
@@ -76,7 +76,7 @@ class Recall(Place):
         print(client.run("acl", "missing"))
         self.assertIn("would need under `deny`", client.log())
         self.assertIn(b"lictor_acl_missing_rules", client.ask("GET", "agent/metrics?format=prometheus")[1])
-        self.sh(client, manual("security", "anonymous.hcl"))
+        self.sh(client, manual("acls", "anonymous.hcl"))
         self.assertEqual(client.run("acl", "missing").splitlines()[1:],
                          ['# node "stray" { policy = "write" } # 1 ×: give the agent or service a token instead'])
         client.run("acl", "missing", "-id", "anonymus", code=1)
@@ -89,7 +89,7 @@ class Recall(Place):
         self.assertEqual(client.ask("PUT", "catalog/register", stray | {"Address": "192.0.2.2"}, token="")[0], 403)
 
     def test_the_restart_empties_the_list_and_logs_a_service_without_a_token(self):
-        settings = manual("security", "log_missing_rules") + f'acl {{ tokens {{ master = "{MASTER}" }} }}'
+        settings = manual("acls", "log_missing_rules") + f'acl {{ tokens {{ master = "{MASTER}" }} }}'
         server, client = self.cluster(1, settings, 'service { name = "web" }')
         for agent in server, client:
             token = server.put("acl/token", {"NodeIdentities": [{"NodeName": agent.name, "Datacenter": "dc1"}]})
