@@ -38,6 +38,16 @@ const GROUPS: &[(&str, &[Page])] = &[
     ("Internals", pages!["architecture" "development" "benchmarks"]),
 ];
 
+/// Other names that `lictor help` accepts, each with the name of its page. An alias must not be the
+/// name of a page or a command, because it would hide that help.
+const ALIASES: &[(&str, &str)] = &[
+    ("backup", "operations"),
+    ("docker", "containers"),
+    ("libraries", "clients"),
+    ("migration", "moving"),
+    ("ui", "page"),
+];
+
 fn all_pages() -> impl Iterator<Item = Page> {
     GROUPS.iter().flat_map(|(_, pages)| pages.iter().copied())
 }
@@ -46,8 +56,9 @@ pub(super) fn topics<'a>() -> impl Iterator<Item = &'a str> {
     all_pages().map(|(topic, _)| topic)
 }
 
-/// Returns the Markdown source of a page.
+/// Returns the Markdown source of a page, given its name or an alias.
 pub(super) fn find_page(topic: &str) -> Option<&'static str> {
+    let topic = ALIASES.iter().find(|(alias, _)| *alias == topic).map_or(topic, |(_, name)| *name);
     all_pages().find(|(name, _)| *name == topic).map(|(_, page)| page)
 }
 

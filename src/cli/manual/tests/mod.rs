@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::client::CONNECTION_HEADING;
 use crate::command_tree;
-use crate::manual::{GROUPS, all_pages, find_page, topics};
+use crate::manual::{ALIASES, GROUPS, all_pages, find_page, topics};
 
 mod limits;
 
@@ -25,6 +25,17 @@ fn readme_lists_the_pages_by_group() {
         for (topic, _) in *pages {
             assert!(row.contains(&format!("](src/manual/{topic}.md)")), "{group}: {topic}");
         }
+    }
+}
+
+#[test]
+fn aliases_find_their_pages_and_hide_nothing() {
+    let tree = command_tree();
+    for &(alias, topic) in ALIASES {
+        let (_, page) = all_pages().find(|(name, _)| *name == topic).expect("the page exists");
+        assert_eq!(find_page(alias), Some(page), "{alias}");
+        assert!(topics().all(|name| name != alias), "{alias} is a page");
+        assert!(tree.find_subcommand(alias).is_none(), "{alias} is a command");
     }
 }
 
