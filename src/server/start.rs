@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use lictor_agent::{Agent, AgentOptions, ContainerFeed};
 use lictor_api::ApiServices;
 use lictor_api::router::HttpService;
@@ -297,6 +298,16 @@ pub(crate) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Send + 'stati
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
     run: impl Fn(CancellationToken) -> F + Send + 'static,
+) {
+    spawn_supervised(name, stop, tasks, Box::new(move |stop| Box::pin(run(stop))));
+}
+
+/// Not generic, because each type of task would get its own copy of Tokio's task code.
+fn spawn_supervised(
+    name: &'static str,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+    run: Box<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send>,
 ) {
     let stop = stop.clone();
     tasks.spawn(in_current_sim_process(async move {

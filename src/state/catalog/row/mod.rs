@@ -144,6 +144,7 @@ impl Catalog {
     }
 }
 
+#[inline(never)]
 fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
     match rmp_serde::to_vec_named(value) {
         Ok(bytes) => bytes,
@@ -154,6 +155,8 @@ fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Deserializes a stored row and calls `put` to insert it into the catalog. `put` returns `None` if
 /// the row belongs to a node that does not exist, which is an error.
+// Inlined, all tables would form one function, which takes the optimizer far longer.
+#[inline(never)]
 fn load<'a, T: Deserialize<'a>>(
     key: &[u8],
     value: &'a [u8],
