@@ -7,6 +7,7 @@
 //! that their client agents can switch to the new cluster. A server that was recovered from a
 //! cluster's backup does that without a wait.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,8 +38,6 @@ pub(crate) struct BootstrapCoordinator {
     wait: Duration,
     /// The `retry_join` addresses. Unreachable ones may be the servers of an earlier cluster.
     seeds: Vec<SeedAddress>,
-    /// The cluster from whose backup this server's data directory was created.
-    recovered_from: Option<ClusterTag>,
     pool: PoolHandle,
     raft: RaftNode,
     state: Mutex<BootstrapState>,
@@ -52,23 +51,23 @@ struct BootstrapState {
     /// Whether this server, which has no Raft data, asks the other servers to bootstrap a new
     /// cluster without waiting for an earlier one.
     is_starting_over: bool,
+    /// The IDs of the clusters that the operator has given up. Gossip may report their failed
+    /// servers only after that decision.
+    abandoned: BTreeSet<u64>,
 }
 
 impl BootstrapCoordinator {
     pub(super) fn new(config: &Config, members: &PoolHandle, raft: &RaftNode) -> Self {
+        let recovered_from = config.data_dir.as_deref().and_then(read_recovered_cluster_id);
+        let abandoned = recovered_from.into_iter().collect();
         Self {
             datacenter: config.datacenter.clone(),
             expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
             wait: config.settings.bootstrap_wait,
             seeds: config.join.retry_join.clone(),
-            recovered_from: config
-                .data_dir
-                .as_deref()
-                .and_then(read_recovered_cluster_id)
-                .map(ClusterTag::Id),
             pool: members.clone(),
             raft: raft.clone(),
-            state: Mutex::default(),
+            state: Mutex::new(BootstrapState { abandoned, ..BootstrapState::default() }),
         }
     }
 
@@ -112,6 +111,7 @@ impl BootstrapCoordinator {
         lock(&self.state).is_starting_over = cluster_id.is_none();
         let missing = MissingCluster::find_among_members(cluster_id, &self.pool.members())
             .unwrap_or_default();
+        lock(&self.state).abandoned.extend(&missing.ids);
         for server in &missing.failed_servers {
             self.pool.force_leave(server, false).await?;
         }
@@ -148,10 +148,10 @@ impl BootstrapCoordinator {
         let mut members = self.pool.clone();
         let mut logged = None;
         loop {
+            let others = self.remove_abandoned_servers().await;
             let reason = match self.raft.cluster_id() {
                 None => self.bootstrap_or_get_wait_reason(&mut logged).await,
                 cluster_id => {
-                    let others = self.abandon_recovered_cluster().await;
                     let missing = MissingCluster::find_among_members(cluster_id, &others);
                     missing.as_ref().map(describe_earlier_cluster_members)
                 }
@@ -171,10 +171,13 @@ impl BootstrapCoordinator {
         }
     }
 
-    /// Marks the failed servers of the cluster that this one was recovered from as left. Returns the
-    /// members that do not belong to that cluster.
-    async fn abandon_recovered_cluster(&self) -> Vec<Member> {
-        let is_old = |member: &Member| Some(ClusterTag::from_member(member)) == self.recovered_from;
+    /// Marks the failed servers of the abandoned clusters as left. Returns the members that belong
+    /// to none of those clusters.
+    async fn remove_abandoned_servers(&self) -> Vec<Member> {
+        let mut abandoned = lock(&self.state).abandoned.clone();
+        // An empty server joins a cluster that returns after all.
+        abandoned.retain(|id| Some(*id) != self.raft.cluster_id());
+        let is_old = |member: &Member| matches!(ClusterTag::from_member(member), ClusterTag::Id(id) if abandoned.contains(&id));
         let (old, others): (Vec<_>, _) = self.pool.members().iter().cloned().partition(is_old);
         for server in old.iter().filter(|it| it.is_server() && it.status == MemberStatus::Failed) {
             if let Err(reason) = self.pool.force_leave(&server.name, false).await {

@@ -56,6 +56,8 @@ pub struct MissingCluster {
     /// The number of live client agents whose `cluster` tag names a Raft cluster that has no
     /// running server.
     pub client_count: usize,
+    /// The cluster IDs of those servers and client agents.
+    pub ids: BTreeSet<u64>,
 }
 
 impl MissingCluster {
@@ -83,6 +85,11 @@ impl MissingCluster {
                 missing.failed_servers.push(member.name.clone());
             } else if !member.is_server() && is_alive(member) && tag != ClusterTag::Absent {
                 missing.client_count += 1;
+            } else {
+                continue;
+            }
+            if let ClusterTag::Id(id) = tag {
+                missing.ids.insert(id);
             }
         }
         let blocks_bootstrap = local.is_none() && !missing.failed_servers.is_empty();

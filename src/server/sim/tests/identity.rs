@@ -132,6 +132,18 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn start_over_applies_to_servers_that_gossip_reports_later() {
+    let (servers, agents) = start_cluster().await;
+    start_replacement_servers(&servers, &agents).await;
+    let server = servers.server(4).unwrap();
+    let warning = servers.wait_for("the wait", || server.agent.role().operator_warning()).await;
+    assert!(!warning.contains("n1, n2, n3"), "{warning}");
+    let abandoned = server.run_in_process(server.agent.role().abandon_earlier_cluster()).await;
+    assert_eq!(abandoned, Some(Ok(())));
+    await_binding(&servers, &agents).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn empty_servers_bootstrap_after_the_documented_wait() {
     let (servers, agents) = start_cluster().await;
     // The long variant of this test uses the default `bootstrap_wait` of 15 minutes.
