@@ -12,6 +12,7 @@ use reqwest::Method;
 use serde_json::{Map, Value, json};
 
 use crate::acl::require_flag;
+use crate::api::acl::Token;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::error::CliError;
 use crate::file;
@@ -72,11 +73,10 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     let connection = ClientFlags { token: Some(String::new()), ..flags.client.clone() };
     let client = AgentClient::new(&connection, output)?;
     let request = post_request("Error logging in", "/v1/acl/login", body.to_string().into_bytes());
-    let token: Value = client
+    let token: Token = client
         .fetch_json(&request)
         .map_err(|error| replace_hint_on_403(error, LOGIN_DENIED_HINT))?;
-    let secret = token.get("SecretID").and_then(Value::as_str).unwrap_or_default();
-    write_token_to_file(sink, secret).map_err(CliError::File)
+    write_token_to_file(sink, &token.secret).map_err(CliError::File)
 }
 
 /// Writes the token's secret to the `-token-sink-file`, readable only by its owner. The file is

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
-use crate::acl::format::string_field;
+use crate::acl::token::ANONYMOUS_ACCESSOR;
+use crate::api::acl::{AclObjectId, Token};
+use crate::api::agent::AgentSelf;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, HttpResponse};
 use crate::output::Output;
 
@@ -31,12 +33,11 @@ pub(super) fn find_problem(
     }
 }
 
-fn check_node_identities(caller: &AgentClient, token: &Value) -> Option<String> {
-    let identities = token.get("NodeIdentities")?.as_array().filter(|list| !list.is_empty())?;
-    let nodes: Vec<&str> = identities.iter().map(|it| string_field(it, "NodeName")).collect();
-    let agent = get_json(caller, "/v1/agent/self")?;
-    let node = agent.pointer("/Config/NodeName")?.as_str()?;
-    if nodes.iter().any(|name| name.eq_ignore_ascii_case(node)) {
+fn check_node_identities(caller: &AgentClient, token: &Token) -> Option<String> {
+    let identities = Some(&token.grants.node_identities).filter(|list| !list.is_empty())?;
+    let nodes: Vec<&str> = identities.iter().map(|it| it.node_name.as_str()).collect();
+    let node = get_json::<AgentSelf>(caller, "/v1/agent/self")?.config.node_name;
+    if node.is_empty() || nodes.iter().any(|name| name.eq_ignore_ascii_case(&node)) {
         return None;
     }
     let names: Vec<String> = nodes.iter().map(|name| format!("{name:?}")).collect();
@@ -46,14 +47,13 @@ fn check_node_identities(caller: &AgentClient, token: &Value) -> Option<String> 
 fn explain_unknown(caller: &AgentClient, secret: &str) -> Option<String> {
     // Every secret is unknown before the bootstrap, and may seem so without a leader. Reading the
     // caller's own token rules out both.
-    let own = get_json(caller, SELF_PATH)?;
-    if string_field(&own, "AccessorID") == ANONYMOUS_ACCESSOR {
+    let own: AclObjectId = get_json(caller, SELF_PATH)?;
+    if own.accessor == ANONYMOUS_ACCESSOR {
         return None;
     }
     // Search the list, so that a possible secret does not appear in a URL, which may be logged.
-    let tokens = get_json(caller, "/v1/acl/tokens").unwrap_or_default();
-    let mut tokens = tokens.as_array().into_iter().flatten();
-    let text = if tokens.any(|it| string_field(it, "AccessorID").eq_ignore_ascii_case(secret)) {
+    let tokens: Vec<AclObjectId> = get_json(caller, "/v1/acl/tokens").unwrap_or_default();
+    let text = if tokens.iter().any(|it| it.accessor.eq_ignore_ascii_case(secret)) {
         "this value is a token's AccessorID, but the agent needs its SecretID"
     } else {
         "this value is not the SecretID of any token"
@@ -61,7 +61,7 @@ fn explain_unknown(caller: &AgentClient, secret: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-fn get_json(client: &AgentClient, path: &str) -> Option<Value> {
+fn get_json<T: DeserializeOwned>(client: &AgentClient, path: &str) -> Option<T> {
     let response = get(client, path).filter(|response| response.status == 200)?;
     serde_json::from_slice(&response.body).ok()
 }
@@ -73,8 +73,6 @@ fn get(client: &AgentClient, path: &str) -> Option<HttpResponse> {
 }
 
 const SELF_PATH: &str = "/v1/acl/token/self";
-
-const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 
 /// Time limit for each lookup, so that unreachable servers barely delay setting the token.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);

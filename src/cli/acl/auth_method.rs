@@ -1,13 +1,12 @@
 //! Implements `lictor acl auth-method`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::acl::format::{format_auth_method, format_auth_methods};
-use crate::acl::{
-    AclOutputFlags, initial_fields_for_update, read_file_stdin_or_literal, save_acl_object,
-    set_field_if_some,
-};
+use crate::acl::format::{format_auth_method, format_listed_auth_method};
+use crate::acl::{AclOutputFlags, read_file_stdin_or_literal, save_acl_object, set_if_given};
+use crate::api::Verbatim;
+use crate::api::acl::AuthMethod;
 use crate::client::{AgentClient, ApiRequest, decode_json, endpoint};
 use crate::error::CliError;
 use crate::operator::validate_duration;
@@ -97,13 +96,8 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             require_flag(flags.kind.as_ref(), "type")?;
             let name = require_flag(flags.name.as_ref(), "name")?;
             let client = flags.listing.open_client(output)?;
-            flags.apply_save_and_print(
-                &client,
-                "Failed to create new auth method",
-                name,
-                Map::new(),
-                output,
-            )
+            let context = "Failed to create new auth method";
+            flags.apply_save_and_print(&client, context, name, AuthMethod::default(), output)
         }
         AuthMethodCommand::Delete(flags) => {
             let name = require_name_flag(flags.name.as_ref())?;
@@ -113,10 +107,9 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             output.print_line(&format!("Auth method {name:?} deleted successfully"))
         }
         AuthMethodCommand::List(flags) => {
-            let client = flags.open_client(output)?;
             let context = "Failed to retrieve the auth method list";
             let request = ApiRequest::get(context, "/v1/acl/auth-methods");
-            flags.print(&client.fetch_json(&request)?, output, format_auth_methods)
+            flags.fetch_and_print_list(&request, output, format_listed_auth_method, "\n")
         }
         AuthMethodCommand::Read(flags) => {
             let name = require_name_flag(flags.name.as_ref())?;
@@ -126,15 +119,9 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
         AuthMethodCommand::Update(flags) => {
             let name = require_name_flag(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
-            let existing =
-                initial_fields_for_update(read_auth_method(&client, name)?, flags.no_merge);
-            flags.apply_save_and_print(
-                &client,
-                "Error updating auth method",
-                name,
-                existing,
-                output,
-            )
+            let existing = read_auth_method(&client, name)?.decoded;
+            let method = if flags.no_merge { AuthMethod::default() } else { existing };
+            flags.apply_save_and_print(&client, "Error updating auth method", name, method, output)
         }
     }
 }
@@ -147,22 +134,22 @@ impl AuthMethodFlags {
         client: &AgentClient,
         context: &str,
         name: &str,
-        mut method: Map<String, Value>,
+        mut method: AuthMethod,
         output: &mut Output,
     ) -> Result<(), CliError> {
-        set_field_if_some(&mut method, "Name", Some(name));
-        set_field_if_some(&mut method, "Type", self.kind.clone());
-        set_field_if_some(&mut method, "DisplayName", self.display_name.clone());
-        set_field_if_some(&mut method, "Description", self.description.clone());
-        set_field_if_some(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
-        set_field_if_some(&mut method, "TokenLocality", self.token_locality.clone());
-        set_field_if_some(&mut method, "TokenNameFormat", self.token_name_format.clone());
+        name.clone_into(&mut method.name);
+        set_if_given(&mut method.kind, self.kind.as_ref());
+        set_if_given(&mut method.display_name, self.display_name.as_ref());
+        set_if_given(&mut method.description, self.description.as_ref());
+        set_if_given(&mut method.max_token_ttl, self.max_token_ttl.as_ref());
+        set_if_given(&mut method.token_locality, self.token_locality.as_ref());
+        set_if_given(&mut method.token_name_format, self.token_name_format.as_ref());
         if let Some(config) = &self.config {
             let config: Value = serde_json::from_str(&read_file_stdin_or_literal(config)?)
                 .map_err(|error| CliError::Message(format!("Error parsing JSON: {error}")))?;
-            set_field_if_some(&mut method, "Config", Some(config));
+            method.config = Some(config);
         }
-        let config = method.entry("Config").or_insert_with(|| json!({}));
+        let config = method.config.get_or_insert_with(|| json!({}));
         for (key, value) in [
             ("Host", &self.kubernetes_host),
             ("CACert", &self.kubernetes_ca_cert),
@@ -172,12 +159,12 @@ impl AuthMethodFlags {
                 config.insert(key.to_owned(), read_file_stdin_or_literal(value)?.trim().into());
             }
         }
-        let stored = save_acl_object(client, context, &auth_method_path(name), method)?;
+        let stored = save_acl_object(client, context, &auth_method_path(name), &method)?;
         self.listing.print(&stored, output, format_auth_method)
     }
 }
 
-fn read_auth_method(client: &AgentClient, name: &str) -> Result<Value, CliError> {
+fn read_auth_method(client: &AgentClient, name: &str) -> Result<Verbatim<AuthMethod>, CliError> {
     let context = format!("Error reading auth method {name:?}");
     let found = client.fetch_if_exists(&ApiRequest::get(&context, auth_method_path(name)))?;
     let not_found = || CliError::Message(format!("Auth method not found with name {name:?}"));

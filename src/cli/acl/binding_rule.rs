@@ -1,14 +1,13 @@
 //! Implements `lictor acl binding-rule`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use crate::acl::auth_method::require_flag;
-use crate::acl::format::{format_binding_rule, format_binding_rules};
-use crate::acl::{
-    AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object,
-    set_field_if_some,
-};
+use crate::acl::format::{format_binding_rule, format_listed_binding_rule};
+use crate::acl::{AclOutputFlags, resolve_id_prefix, save_acl_object, set_if_given};
+use crate::api::Verbatim;
+use crate::api::acl::BindingRule;
 use crate::client::{AgentClient, ApiRequest, decode_json};
 use crate::error::CliError;
 use crate::output::Output;
@@ -97,7 +96,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
             require_flag(flags.bind_name.as_ref(), "bind-name")?;
             let client = flags.listing.open_client(output)?;
             let context = "Failed to create new binding rule";
-            let service = Map::from_iter([("BindType".to_owned(), "service".into())]);
+            let service = BindingRule { bind_type: "service".to_owned(), ..BindingRule::default() };
             flags.apply_save_and_print(&client, context, "/v1/acl/binding-rule", service, output)
         }
         BindingRuleCommand::Delete(flags) => {
@@ -108,12 +107,11 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
             output.print_line(&format!("Binding rule {id:?} deleted successfully"))
         }
         BindingRuleCommand::List(flags) => {
-            let client = flags.listing.open_client(output)?;
             let mut request = list_rules_request();
             if flags.method.is_some() {
                 request = request.with_param("authmethod", flags.method.clone());
             }
-            flags.listing.print(&client.fetch_json(&request)?, output, format_binding_rules)
+            flags.listing.fetch_and_print_list(&request, output, format_listed_binding_rule, "\n")
         }
         BindingRuleCommand::Read(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -123,15 +121,10 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
         BindingRuleCommand::Update(flags) => {
             let client = flags.listing.open_client(output)?;
             let id = resolve_rule_id(&client, flags.id.as_ref())?;
-            let existing =
-                initial_fields_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
-            flags.apply_save_and_print(
-                &client,
-                "Error updating binding rule",
-                &binding_rule_path(&id),
-                existing,
-                output,
-            )
+            let existing = read_binding_rule(&client, &id)?.decoded;
+            let rule = if flags.no_merge { BindingRule::default() } else { existing };
+            let context = "Error updating binding rule";
+            flags.apply_save_and_print(&client, context, &binding_rule_path(&id), rule, output)
         }
     }
 }
@@ -144,25 +137,23 @@ impl BindingRuleFlags {
         client: &AgentClient,
         context: &str,
         path: &str,
-        mut rule: Map<String, Value>,
+        mut rule: BindingRule,
         output: &mut Output,
     ) -> Result<(), CliError> {
-        set_field_if_some(&mut rule, "AuthMethod", self.method.clone());
-        set_field_if_some(&mut rule, "BindType", self.bind_type.clone());
-        set_field_if_some(&mut rule, "BindName", self.bind_name.clone());
+        set_if_given(&mut rule.auth_method, self.method.as_ref());
+        set_if_given(&mut rule.bind_type, self.bind_type.as_ref());
+        set_if_given(&mut rule.bind_name, self.bind_name.as_ref());
         // Only a templated policy has variables, so a change to another type removes them.
         if self.bind_type.as_ref().is_some_and(|kind| kind != "templated-policy") {
-            rule.remove("BindVars");
+            rule.bind_vars = None;
         }
-        let variables = self.bind_vars.last().map(|name| json!({ "Name": name }));
-        set_field_if_some(&mut rule, "BindVars", variables);
-        set_field_if_some(&mut rule, "Selector", self.selector.clone());
-        set_field_if_some(&mut rule, "Description", self.description.clone());
-        self.listing.print(
-            &save_acl_object(client, context, path, rule)?,
-            output,
-            format_binding_rule,
-        )
+        if let Some(name) = self.bind_vars.last() {
+            rule.bind_vars = Some(Map::from_iter([("Name".to_owned(), json!(name))]));
+        }
+        set_if_given(&mut rule.selector, self.selector.as_ref());
+        set_if_given(&mut rule.description, self.description.as_ref());
+        let stored = save_acl_object(client, context, path, &rule)?;
+        self.listing.print(&stored, output, format_binding_rule)
     }
 }
 
@@ -174,7 +165,7 @@ fn parse_name_variable(text: &str) -> Result<String, String> {
     }
 }
 
-fn read_binding_rule(client: &AgentClient, id: &str) -> Result<Value, CliError> {
+fn read_binding_rule(client: &AgentClient, id: &str) -> Result<Verbatim<BindingRule>, CliError> {
     let context = format!("Error reading binding rule {id:?}");
     let found = client.fetch_if_exists(&ApiRequest::get(&context, binding_rule_path(id)))?;
     let not_found = || CliError::Message(format!("Binding rule not found with ID {id:?}"));

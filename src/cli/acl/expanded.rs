@@ -3,22 +3,23 @@
 use std::fmt::Write as _;
 
 use lictor_state::acl::PolicyTemplate;
-use serde_json::Value;
 
-use crate::acl::format::{format_datacenters, format_token_header, string_field};
+use crate::acl::format::{format_scope, format_token_header};
+use crate::api::acl::{AclLink, ExpandedToken, Grants, Policy};
 
 /// Formats a token with the rules of all its policies, identities and roles.
-pub(super) fn format_expanded_token(token: &Value) -> String {
-    let mut text = format_token_header(token, false);
-    write_grants(&mut text, token, token, "");
-    for link in write_heading(&mut text, list_field(token, "Roles"), "", "Roles") {
-        let role = find_linked(list_field(token, "ExpandedRoles"), link);
-        write_name_and_id(&mut text, "Role", role, "\t");
-        write_grants(&mut text, token, role, "\t\t");
+pub(super) fn format_expanded_token(expanded: &ExpandedToken, shows_meta: bool) -> String {
+    let ExpandedToken { token, resolved_by_agent: agent, default_policy, down_policy, .. } =
+        expanded;
+    let mut text = format_token_header(token, shows_meta);
+    write_grants(&mut text, &token.grants, &expanded.expanded_policies, "");
+    for link in write_heading(&mut text, &token.roles, "", "Roles") {
+        let role = expanded.expanded_roles.iter().find(|role| role.id == link.id);
+        write_link(&mut text, "Role", link, role.map(|it| (&*it.name, &*it.description)), "\t");
+        if let Some(role) = role {
+            write_grants(&mut text, &role.grants, &expanded.expanded_policies, "\t\t");
+        }
     }
-    let agent = string_field(token, "ResolvedByAgent");
-    let default_policy = string_field(token, "AgentACLDefaultPolicy");
-    let down_policy = string_field(token, "AgentACLDownPolicy");
     let _ = write!(
         text,
         "=== End of Authorizer Layer 0: Token ===\n\
@@ -33,35 +34,30 @@ pub(super) fn format_expanded_token(token: &Value) -> String {
     text
 }
 
-/// Writes the policies and identities of `owner`, which is `token` or one of its roles.
-fn write_grants(text: &mut String, token: &Value, owner: &Value, indent: &str) {
+/// Writes the policies and identities of a token or role. `policies` may lack a linked policy.
+fn write_grants(text: &mut String, grants: &Grants, policies: &[Policy], indent: &str) {
     let inner = format!("{indent}\t");
-    for link in write_heading(text, list_field(owner, "Policies"), indent, "Policies") {
-        let policy = find_linked(list_field(token, "ExpandedPolicies"), link);
-        write_name_and_id(text, "Policy", policy, &inner);
-        write_rules(text, string_field(policy, "Rules"), &inner);
+    for link in write_heading(text, &grants.policies, indent, "Policies") {
+        let policy = policies.iter().find(|policy| policy.id == link.id);
+        write_link(text, "Policy", link, policy.map(|it| (&*it.name, &*it.description)), &inner);
+        write_rules(text, policy.map_or("", |it| &it.rules), &inner);
     }
-    let services = list_field(owner, "ServiceIdentities");
-    for service in write_heading(text, services, indent, "Service Identities") {
-        let (name, datacenters) = (string_field(service, "ServiceName"), format_scope(service));
+    for service in write_heading(text, &grants.service_identities, indent, "Service Identities") {
+        let (name, datacenters) = (&service.service_name, format_scope(&service.datacenters));
         let _ = writeln!(text, "{inner}Name: {name} (Datacenters: {datacenters})");
         write_synthetic_policy(text, PolicyTemplate::Service, name, &inner);
     }
-    let nodes = list_field(owner, "NodeIdentities");
-    for node in write_heading(text, nodes, indent, "Node Identities") {
-        let (name, datacenter) = (string_field(node, "NodeName"), string_field(node, "Datacenter"));
-        let _ = writeln!(text, "{inner}Name: {name} (Datacenter: {datacenter})");
-        write_synthetic_policy(text, PolicyTemplate::Node, name, &inner);
+    for node in write_heading(text, &grants.node_identities, indent, "Node Identities") {
+        let _ = writeln!(text, "{inner}Name: {} (Datacenter: {})", node.node_name, node.datacenter);
+        write_synthetic_policy(text, PolicyTemplate::Node, &node.node_name, &inner);
     }
-    let templated = list_field(owner, "TemplatedPolicies");
-    for policy in write_heading(text, templated, indent, "Templated Policies") {
-        let template = string_field(policy, "TemplateName");
+    for policy in write_heading(text, &grants.templated_policies, indent, "Templated Policies") {
+        let (template, name) = (&policy.template_name, policy.name_variable());
         let _ = writeln!(text, "{inner}{template}");
-        let name = policy.pointer("/TemplateVariables/name").and_then(Value::as_str);
         if let Some(name) = name {
             let _ = writeln!(text, "{inner}\tName: {name}");
         }
-        let _ = writeln!(text, "{inner}\tDatacenters: {}", format_scope(policy));
+        let _ = writeln!(text, "{inner}\tDatacenters: {}", format_scope(&policy.datacenters));
         if let Some(template) = PolicyTemplate::from_name_or_id(template) {
             write_synthetic_policy(text, template, name.unwrap_or_default(), &inner);
         }
@@ -69,23 +65,29 @@ fn write_grants(text: &mut String, token: &Value, owner: &Value, indent: &str) {
 }
 
 /// Writes a section's heading unless `entries` is empty, and returns `entries`.
-fn write_heading<'a>(
+fn write_heading<'a, T>(
     text: &mut String,
-    entries: &'a [Value],
+    entries: &'a [T],
     indent: &str,
     heading: &str,
-) -> &'a [Value] {
+) -> &'a [T] {
     if !entries.is_empty() {
         let _ = writeln!(text, "{indent}{heading}:");
     }
     entries
 }
 
-fn write_name_and_id(text: &mut String, kind: &str, object: &Value, indent: &str) {
-    let _ = writeln!(text, "{indent}{kind} Name: {}", string_field(object, "Name"));
-    for key in ["ID", "Description"] {
-        let _ = writeln!(text, "{indent}\t{key}: {}", string_field(object, key));
-    }
+/// `target` is the name and description of the linked object, unless the agent omitted it.
+fn write_link(
+    text: &mut String,
+    kind: &str,
+    link: &AclLink,
+    target: Option<(&str, &str)>,
+    indent: &str,
+) {
+    let (name, description) = target.unwrap_or((&link.name, ""));
+    let _ = writeln!(text, "{indent}{kind} Name: {name}\n{indent}\tID: {}", link.id);
+    let _ = writeln!(text, "{indent}\tDescription: {description}");
 }
 
 fn write_synthetic_policy(text: &mut String, template: PolicyTemplate, name: &str, indent: &str) {
@@ -105,18 +107,4 @@ fn write_rules(text: &mut String, rules: &str, indent: &str) {
         let _ = writeln!(text, "{indent}\t\t{line}");
     }
     text.push('\n');
-}
-
-fn format_scope(object: &Value) -> String {
-    let datacenters = format_datacenters(object);
-    if datacenters.is_empty() { "all".to_owned() } else { datacenters }
-}
-
-/// Returns the policy or role that `link` refers to, or `link` itself if the agent omitted it.
-fn find_linked<'a>(objects: &'a [Value], link: &'a Value) -> &'a Value {
-    objects.iter().find(|object| object.get("ID") == link.get("ID")).unwrap_or(link)
-}
-
-fn list_field<'a>(object: &'a Value, key: &str) -> &'a [Value] {
-    object.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }

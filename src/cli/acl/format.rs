@@ -1,266 +1,217 @@
 //! Formats ACL objects from the HTTP API as text, in the layout of Consul's CLI.
+//!
+//! `shows_meta` is the `-meta` flag, which adds an object's hash and Raft indexes.
 
 use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use data_encoding::HEXLOWER;
-use serde_json::Value;
 
-pub(super) fn format_token(token: &Value) -> String {
-    format_token_entry(token, false)
+use crate::api::acl::{AclLink, AclMeta, AuthMethod, BindingRule, Grants, Policy, Role, Token};
+
+pub(super) fn format_token(token: &Token, shows_meta: bool) -> String {
+    token_header(token, false, shows_meta).grants(&token.grants, &token.roles)
 }
 
-/// Formats a token as text. `is_listed` means that it is an entry of `lictor acl token list`, which
-/// omits the secret.
-fn format_token_entry(token: &Value, is_listed: bool) -> String {
-    let mut text = format_token_header(token, is_listed);
-    write_policy_or_role_links(&mut text, "Policies", token, "");
-    write_policy_or_role_links(&mut text, "Roles", token, "");
-    write_service_and_node_identities(&mut text, token, "");
-    text.trim_end().to_owned()
+/// Formats an entry of `lictor acl token list`, which omits the secret.
+pub(super) fn format_listed_token(token: &Token, shows_meta: bool) -> String {
+    token_header(token, true, shows_meta).grants(&token.grants, &token.roles)
 }
 
 /// Formats the fields of a token that precede its policies, roles and identities.
-pub(super) fn format_token_header(token: &Value, is_listed: bool) -> String {
-    let mut text = String::new();
-    write_labeled_field(&mut text, "AccessorID", token, "AccessorID");
-    if !is_listed {
-        write_labeled_field(&mut text, "SecretID", token, "SecretID");
+pub(super) fn format_token_header(token: &Token, shows_meta: bool) -> String {
+    token_header(token, false, shows_meta).text
+}
+
+fn token_header(token: &Token, is_listed: bool, shows_meta: bool) -> FieldWriter {
+    FieldWriter::new(18)
+        .field("AccessorID", &token.accessor)
+        .optional("SecretID", (!is_listed).then_some(&token.secret))
+        .unless_empty("Name", &token.name)
+        .field("Description", &token.description)
+        .field("Local", &token.local.to_string())
+        .optional("Auth Method", token.auth_method.as_ref())
+        .field("Create Time", &format_go_time(&token.create_time))
+        .optional("Expiration Time", token.expiration_time.as_deref().map(format_go_time))
+        .optional("Legacy", is_listed.then_some(token.legacy))
+        .meta(&token.meta, shows_meta)
+}
+
+pub(super) fn format_policy(policy: &Policy, shows_meta: bool) -> String {
+    let fields = FieldWriter::new(14)
+        .field("ID", &policy.id)
+        .field("Name", &policy.name)
+        .field("Description", &policy.description)
+        .field("Datacenters", &policy.datacenters.join(", "))
+        .meta(&policy.meta, shows_meta);
+    fields.text + "Rules:\n" + &policy.rules
+}
+
+pub(super) fn format_listed_policy(policy: &Policy, shows_meta: bool) -> String {
+    FieldWriter::list_entry(&policy.name)
+        .field("ID", &policy.id)
+        .field("Description", &policy.description)
+        .field("Datacenters", &policy.datacenters.join(", "))
+        .meta(&policy.meta, shows_meta)
+        .finish()
+}
+
+pub(super) fn format_role(role: &Role, shows_meta: bool) -> String {
+    FieldWriter::new(14)
+        .field("ID", &role.id)
+        .field("Name", &role.name)
+        .field("Description", &role.description)
+        .meta(&role.meta, shows_meta)
+        .grants(&role.grants, &[])
+}
+
+pub(super) fn format_listed_role(role: &Role, shows_meta: bool) -> String {
+    FieldWriter::list_entry(&role.name)
+        .field("ID", &role.id)
+        .field("Description", &role.description)
+        .meta(&role.meta, shows_meta)
+        .grants(&role.grants, &[])
+}
+
+pub(super) fn format_auth_method(method: &AuthMethod, shows_meta: bool) -> String {
+    let mut fields = FieldWriter::new(15)
+        .unless_empty("Name", &method.name)
+        .unless_empty("Type", &method.kind)
+        .unless_empty("DisplayName", &method.display_name)
+        .field("Description", &method.description)
+        .unless_empty("MaxTokenTTL", &method.max_token_ttl)
+        .unless_empty("TokenLocality", &method.token_locality);
+    // This label is wider than the column.
+    if !method.token_name_format.is_empty() {
+        let _ = writeln!(fields.text, "TokenNameFormat: {}", method.token_name_format);
     }
-    if !string_field(token, "Name").is_empty() {
-        write_labeled_field(&mut text, "Name", token, "Name");
+    let config = method.config.clone().unwrap_or_default();
+    format!("{}Config:\n{config:#}", fields.meta(&method.meta, shows_meta).text)
+}
+
+pub(super) fn format_listed_auth_method(method: &AuthMethod, shows_meta: bool) -> String {
+    FieldWriter::list_entry(&method.name)
+        .unless_empty("Type", &method.kind)
+        .unless_empty("DisplayName", &method.display_name)
+        .field("Description", &method.description)
+        .meta(&method.meta, shows_meta)
+        .finish()
+}
+
+pub(super) fn format_binding_rule(rule: &BindingRule, shows_meta: bool) -> String {
+    binding_rule_fields(FieldWriter::new(14).field("ID", &rule.id), rule, shows_meta)
+}
+
+pub(super) fn format_listed_binding_rule(rule: &BindingRule, shows_meta: bool) -> String {
+    binding_rule_fields(FieldWriter::list_entry(&rule.id), rule, shows_meta)
+}
+
+fn binding_rule_fields(start: FieldWriter, rule: &BindingRule, shows_meta: bool) -> String {
+    let name = rule.bind_vars.as_ref().and_then(|variables| variables.get("Name")?.as_str());
+    let mut fields = start
+        .field("AuthMethod", &rule.auth_method)
+        .field("Description", &rule.description)
+        .field("BindType", &rule.bind_type)
+        .field("BindName", &rule.bind_name)
+        .field("Selector", &rule.selector);
+    if let Some(name) = name.filter(|name| !name.is_empty()) {
+        let indent = fields.indent;
+        let _ = writeln!(fields.text, "{indent}BindVars:\n{indent} - Name: {name}");
     }
-    write_labeled_field(&mut text, "Description", token, "Description");
-    let is_local = token.get("Local").and_then(Value::as_bool).unwrap_or(false);
-    let _ = writeln!(text, "{:<18}{is_local}", "Local:");
-    if token.get("AuthMethod").is_some() {
-        write_labeled_field(&mut text, "Auth Method", token, "AuthMethod");
+    fields.meta(&rule.meta, shows_meta).finish()
+}
+
+/// Formats the datacenters in which an identity or a templated policy applies.
+pub(super) fn format_scope(datacenters: &[String]) -> String {
+    let datacenters = datacenters.join(", ");
+    if datacenters.is_empty() { "all".to_owned() } else { datacenters }
+}
+
+/// Writes `Label: value` lines with aligned values.
+struct FieldWriter {
+    text: String,
+    indent: &'static str,
+    /// Width of a label, including its colon and padding.
+    width: usize,
+}
+
+impl FieldWriter {
+    fn new(width: usize) -> Self {
+        Self { text: String::new(), indent: "", width }
     }
-    let _ = writeln!(
-        text,
-        "{:<18}{}",
-        "Create Time:",
-        format_go_time(string_field(token, "CreateTime"))
-    );
-    if token.get("ExpirationTime").is_some() {
-        let _ = writeln!(
-            text,
-            "{:<18}{}",
-            "Expiration Time:",
-            format_go_time(string_field(token, "ExpirationTime"))
-        );
+
+    fn list_entry(heading: &str) -> Self {
+        Self { text: format!("{heading}:\n"), indent: "   ", width: 14 }
     }
-    if is_listed {
-        let is_legacy = token.get("Legacy").and_then(Value::as_bool).unwrap_or(false);
-        let _ = writeln!(text, "{:<18}{is_legacy}", "Legacy:");
+
+    fn field(mut self, label: &str, value: &str) -> Self {
+        let Self { indent, width, .. } = self;
+        let _ = writeln!(self.text, "{indent}{:<width$}{value}", format!("{label}:"));
+        self
     }
-    write_hash_and_indexes(&mut text, token, "", 18);
-    text
-}
 
-pub(super) fn format_policy(policy: &Value) -> String {
-    let line = |name: &str, value: &str| format!("{:<14}{value}\n", format!("{name}:"));
-    let mut text = line("ID", string_field(policy, "ID"))
-        + &line("Name", string_field(policy, "Name"))
-        + &line("Description", string_field(policy, "Description"))
-        + &line("Datacenters", &format_datacenters(policy));
-    write_hash_and_indexes(&mut text, policy, "", 14);
-    text + "Rules:\n" + string_field(policy, "Rules")
-}
-
-pub(super) fn format_policies(policies: &Value) -> String {
-    format_list(policies, |policy| {
-        let mut text = format!(
-            "{}:\n   ID:           {}\n   Description:  {}\n   Datacenters:  {}\n",
-            string_field(policy, "Name"),
-            string_field(policy, "ID"),
-            string_field(policy, "Description"),
-            format_datacenters(policy)
-        );
-        write_hash_and_indexes(&mut text, policy, "   ", 14);
-        text.strip_suffix('\n').unwrap_or_default().to_owned()
-    })
-}
-
-pub(super) fn format_role(role: &Value) -> String {
-    let mut text = format!(
-        "ID:           {}\nName:         {}\nDescription:  {}\n",
-        string_field(role, "ID"),
-        string_field(role, "Name"),
-        string_field(role, "Description")
-    );
-    write_hash_and_indexes(&mut text, role, "", 14);
-    write_policy_or_role_links(&mut text, "Policies", role, "");
-    write_service_and_node_identities(&mut text, role, "");
-    text.trim_end().to_owned()
-}
-
-pub(super) fn format_roles(roles: &Value) -> String {
-    format_list(roles, |role| {
-        let mut text = format!(
-            "{}:\n   ID:           {}\n   Description:  {}\n",
-            string_field(role, "Name"),
-            string_field(role, "ID"),
-            string_field(role, "Description")
-        );
-        write_hash_and_indexes(&mut text, role, "   ", 14);
-        write_policy_or_role_links(&mut text, "Policies", role, "   ");
-        write_service_and_node_identities(&mut text, role, "   ");
-        text.trim_end().to_owned()
-    })
-}
-
-pub(super) fn format_tokens(tokens: &Value) -> String {
-    let tokens = tokens.as_array().into_iter().flatten();
-    tokens.map(|token| format_token_entry(token, true)).collect::<Vec<_>>().join("\n\n")
-}
-
-/// Returns a string field of an object, or `""` if it is missing.
-pub(super) fn string_field<'a>(object: &'a Value, key: &str) -> &'a str {
-    object.get(key).and_then(Value::as_str).unwrap_or_default()
-}
-
-/// Formats a single auth method, including its configuration.
-pub(super) fn format_auth_method(method: &Value) -> String {
-    let mut text = String::new();
-    for (name, key) in [
-        ("Name", "Name"),
-        ("Type", "Type"),
-        ("DisplayName", "DisplayName"),
-        ("Description", "Description"),
-        ("MaxTokenTTL", "MaxTokenTTL"),
-        ("TokenLocality", "TokenLocality"),
-        ("TokenNameFormat", "TokenNameFormat"),
-    ] {
-        let value = string_field(method, key);
-        if !value.is_empty() || key == "Description" {
-            let _ = writeln!(text, "{:<14} {value}", format!("{name}:"));
+    fn optional(self, label: &str, value: Option<impl ToString>) -> Self {
+        match value {
+            Some(value) => self.field(label, &value.to_string()),
+            None => self,
         }
     }
-    write_hash_and_indexes(&mut text, method, "", 15);
-    let config = method.get("Config").cloned().unwrap_or_default();
-    text + "Config:\n" + &format!("{config:#}")
-}
 
-pub(super) fn format_auth_methods(methods: &Value) -> String {
-    format_list(methods, |method| {
-        let mut text = format!("{}:\n", string_field(method, "Name"));
-        for key in ["Type", "DisplayName", "Description"] {
-            let value = string_field(method, key);
-            if !value.is_empty() || key == "Description" {
-                let _ = writeln!(text, "   {:<14}{value}", format!("{key}:"));
-            }
+    fn unless_empty(self, label: &str, value: &str) -> Self {
+        if value.is_empty() { self } else { self.field(label, value) }
+    }
+
+    fn meta(self, meta: &AclMeta, is_shown: bool) -> Self {
+        if !is_shown {
+            return self;
         }
-        write_hash_and_indexes(&mut text, method, "   ", 14);
-        text.strip_suffix('\n').unwrap_or_default().to_owned()
-    })
-}
-
-pub(super) fn format_binding_rule(rule: &Value) -> String {
-    let mut text = format!("{:<14}{}\n", "ID:", string_field(rule, "ID"));
-    write_binding_rule_fields(&mut text, rule, "");
-    text.strip_suffix('\n').unwrap_or_default().to_owned()
-}
-
-pub(super) fn format_binding_rules(rules: &Value) -> String {
-    format_list(rules, |rule| {
-        let mut text = format!("{}:\n", string_field(rule, "ID"));
-        write_binding_rule_fields(&mut text, rule, "   ");
-        text.strip_suffix('\n').unwrap_or_default().to_owned()
-    })
-}
-
-fn write_binding_rule_fields(text: &mut String, rule: &Value, indent: &str) {
-    for key in ["AuthMethod", "Description", "BindType", "BindName", "Selector"] {
-        let _ = writeln!(text, "{indent}{:<14}{}", format!("{key}:"), string_field(rule, key));
+        let hash = BASE64_STANDARD.decode(&meta.hash).unwrap_or_default();
+        self.unless_empty("Hash", &HEXLOWER.encode(&hash))
+            .optional("Create Index", meta.create_index)
+            .optional("Modify Index", meta.modify_index)
     }
-    let name = rule.get("BindVars").map_or("", |variables| string_field(variables, "Name"));
-    if !name.is_empty() {
-        let _ = writeln!(text, "{indent}BindVars:\n{indent} - Name: {name}");
-    }
-    write_hash_and_indexes(text, rule, indent, 14);
-}
 
-/// Appends an ACL object's hash and Raft indexes to `text`, if it has them. The hash is in
-/// hexadecimal, as in Consul's CLI.
-fn write_hash_and_indexes(text: &mut String, object: &Value, indent: &str, width: usize) {
-    let hash = BASE64_STANDARD.decode(string_field(object, "Hash")).unwrap_or_default();
-    if !hash.is_empty() {
-        let hash = HEXLOWER.encode(&hash);
-        let _ = writeln!(text, "{indent}{:<width$}{hash}", "Hash:");
-    }
-    for (name, key) in [("Create Index:", "CreateIndex"), ("Modify Index:", "ModifyIndex")] {
-        if let Some(index) = object.get(key) {
-            let _ = writeln!(text, "{indent}{name:<width$}{index}");
+    /// Writes a heading with one line per entry, or nothing if there are no entries.
+    fn list<T>(mut self, heading: &str, entries: &[T], format: fn(&T) -> String) -> Self {
+        if !entries.is_empty() {
+            let _ = writeln!(self.text, "{}{heading}:", self.indent);
         }
+        for entry in entries {
+            let _ = writeln!(self.text, "{}   {}", self.indent, format(entry));
+        }
+        self
     }
-}
 
-/// JSON fields of an ACL object that `-format pretty` prints only if `-meta` is given.
-pub(super) const META_KEYS: [&str; 3] = ["Hash", "CreateIndex", "ModifyIndex"];
+    /// Writes the lists that end a token or role, and returns the text.
+    fn grants(self, grants: &Grants, roles: &[AclLink]) -> String {
+        let format_link = |link: &AclLink| format!("{} - {}", link.id, link.name);
+        let fields = self
+            .list("Policies", &grants.policies, format_link)
+            .list("Roles", roles, format_link)
+            .list("Service Identities", &grants.service_identities, |it| {
+                format!("{} (Datacenters: {})", it.service_name, format_scope(&it.datacenters))
+            })
+            .list("Node Identities", &grants.node_identities, |it| {
+                format!("{} (Datacenter: {})", it.node_name, it.datacenter)
+            })
+            .list("Templated Policies", &grants.templated_policies, |it| {
+                match it.name_variable().unwrap_or_default() {
+                    "" => it.template_name.clone(),
+                    name => format!("{} (Name: {name})", it.template_name),
+                }
+            });
+        fields.text.trim_end().to_owned()
+    }
 
-fn format_list(list: &Value, format_item: impl Fn(&Value) -> String) -> String {
-    let blocks = list.as_array().into_iter().flatten().map(format_item);
-    blocks.collect::<Vec<_>>().join("\n")
-}
-
-fn write_labeled_field(text: &mut String, name: &str, object: &Value, key: &str) {
-    let _ = writeln!(text, "{:<18}{}", format!("{name}:"), string_field(object, key));
+    /// Returns the text without its final newline.
+    fn finish(mut self) -> String {
+        self.text.pop();
+        self.text
+    }
 }
 
 /// Converts an RFC 3339 UTC timestamp to Go's default time format.
 fn format_go_time(timestamp: &str) -> String {
     timestamp.replacen('T', " ", 1).trim_end_matches('Z').to_owned() + " +0000 UTC"
-}
-
-pub(super) fn format_datacenters(policy: &Value) -> String {
-    let list = policy.get("Datacenters").and_then(Value::as_array).into_iter().flatten();
-    list.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
-}
-
-fn write_policy_or_role_links(text: &mut String, key: &str, object: &Value, indent: &str) {
-    let list = object.get(key).and_then(Value::as_array).filter(|list| !list.is_empty());
-    let Some(list) = list else { return };
-    let _ = writeln!(text, "{indent}{key}:");
-    for link in list {
-        let _ = writeln!(
-            text,
-            "{indent}   {} - {}",
-            string_field(link, "ID"),
-            string_field(link, "Name")
-        );
-    }
-}
-
-fn write_service_and_node_identities(text: &mut String, object: &Value, indent: &str) {
-    let list = |key: &str| object.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
-    let (services, nodes) = (list("ServiceIdentities"), list("NodeIdentities"));
-    if !services.is_empty() {
-        let _ = writeln!(text, "{indent}Service Identities:");
-    }
-    for service in services {
-        let datacenters = format_datacenters(&service);
-        let datacenters = if datacenters.is_empty() { "all" } else { &datacenters };
-        let name = string_field(&service, "ServiceName");
-        let _ = writeln!(text, "{indent}   {name} (Datacenters: {datacenters})");
-    }
-    if !nodes.is_empty() {
-        let _ = writeln!(text, "{indent}Node Identities:");
-    }
-    for node in nodes {
-        let (name, datacenter) =
-            (string_field(&node, "NodeName"), string_field(&node, "Datacenter"));
-        let _ = writeln!(text, "{indent}   {name} (Datacenter: {datacenter})");
-    }
-    let templated = list("TemplatedPolicies");
-    if !templated.is_empty() {
-        let _ = writeln!(text, "{indent}Templated Policies:");
-    }
-    for policy in templated {
-        let name =
-            policy.get("TemplateVariables").map_or("", |variables| string_field(variables, "name"));
-        let name = if name.is_empty() { String::new() } else { format!(" (Name: {name})") };
-        let _ = writeln!(text, "{indent}   {}{name}", string_field(&policy, "TemplateName"));
-    }
 }

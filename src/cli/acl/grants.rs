@@ -4,11 +4,12 @@ use std::ffi::OsStr;
 
 use clap::Args;
 use lictor_config::parse_templated_policies;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use crate::acl::policy::list_policies_request;
+use crate::acl::resolve_id_prefix;
 use crate::acl::role::list_roles_request;
-use crate::acl::{resolve_id_prefix, set_field_if_some, set_list_unless_empty};
+use crate::api::acl::{AclLink, Grants, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 use crate::client::AgentClient;
 use crate::error::CliError;
 use crate::file;
@@ -40,25 +41,48 @@ pub(super) struct GrantFlags {
 }
 
 impl GrantFlags {
-    /// Replaces each list of `object`, the JSON of a role or token, for which a flag was given.
-    pub(super) fn apply_to_role_or_token(
+    /// Updates each list for which a flag was given.
+    pub(super) fn apply_to_grants(
         &self,
         client: &AgentClient,
-        object: &mut Map<String, Value>,
+        grants: &mut Grants,
+        merged: MergedLists,
     ) -> Result<(), CliError> {
         let policies = build_links(client, LinkKind::Policy, &self.policy_id, &self.policy_name)?;
-        set_list_unless_empty(object, "Policies", policies);
+        update_list(&mut grants.policies, policies, merged.policies);
         let services = parse_service_identities(&self.service_identity);
-        set_list_unless_empty(object, "ServiceIdentities", services);
-        set_list_unless_empty(object, "NodeIdentities", parse_node_identities(&self.node_identity));
+        update_list(&mut grants.service_identities, services, merged.services);
+        let nodes = parse_node_identities(&self.node_identity);
+        update_list(&mut grants.node_identities, nodes, merged.nodes);
         let source = TemplateSource {
             name: self.templated_policy.as_deref(),
             file: self.templated_policy_file.as_deref(),
             variables: &self.var,
         };
-        set_field_if_some(object, "TemplatedPolicies", source.read()?);
+        match source.read()? {
+            Some(added) if merged.templates => {
+                append_to_list(&mut grants.templated_policies, added);
+            }
+            Some(replacement) => grants.templated_policies = replacement,
+            None => {}
+        }
         Ok(())
     }
+}
+
+/// The lists of a token or role that flags add to. Flags replace the other lists.
+#[derive(Clone, Copy, Default)]
+pub(super) struct MergedLists {
+    pub(super) policies: bool,
+    pub(super) roles: bool,
+    pub(super) services: bool,
+    pub(super) nodes: bool,
+    pub(super) templates: bool,
+}
+
+impl MergedLists {
+    pub(super) const ALL: Self =
+        Self { policies: true, roles: true, services: true, nodes: true, templates: true };
 }
 
 /// Flags that change the templated policies of an existing role or token. They require
@@ -80,23 +104,25 @@ pub(super) struct TemplateUpdateFlags {
 }
 
 impl TemplateUpdateFlags {
-    pub(super) fn apply_to_role_or_token(
+    pub(super) fn apply_to_grants(
         &self,
-        grants: &GrantFlags,
-        object: &mut Map<String, Value>,
+        flags: &GrantFlags,
+        grants: &mut Grants,
     ) -> Result<(), CliError> {
         let replacing = TemplateSource {
             name: self.replace_templated_policy.as_deref(),
             file: self.replace_templated_policy_file.as_deref(),
-            variables: &grants.var,
+            variables: &flags.var,
         };
-        set_field_if_some(object, "TemplatedPolicies", replacing.read()?);
+        if let Some(replacement) = replacing.read()? {
+            grants.templated_policies = replacement;
+        }
         let appended = TemplateSource {
             name: self.append_templated_policy.as_deref(),
             file: self.append_templated_policy_file.as_deref(),
-            variables: &grants.var,
+            variables: &flags.var,
         };
-        append_to_list(object, "TemplatedPolicies", appended.read()?.unwrap_or_default());
+        append_to_list(&mut grants.templated_policies, appended.read()?.unwrap_or_default());
         Ok(())
     }
 }
@@ -110,20 +136,21 @@ pub(super) struct TemplateSource<'a> {
 
 impl TemplateSource<'_> {
     /// Returns entries for a `TemplatedPolicies` list, or `None` if neither flag was given.
-    pub(super) fn read(&self) -> Result<Option<Vec<Value>>, CliError> {
-        let mut policies = Vec::new();
-        if let Some(name) = self.name {
-            let variables = self.variables.iter().map(|(key, value)| (key.clone(), json!(value)));
-            let variables: Map<String, Value> = variables.collect();
-            policies.push(json!({ "TemplateName": name, "TemplateVariables": variables }));
-        }
+    pub(super) fn read(&self) -> Result<Option<Vec<TemplatedPolicy>>, CliError> {
+        let build = |template: &str, variables: &[(String, String)]| TemplatedPolicy {
+            template_name: template.to_owned(),
+            template_variables: Some(
+                variables.iter().map(|(key, value)| (key.clone(), json!(value))).collect(),
+            ),
+            ..TemplatedPolicy::default()
+        };
+        let mut policies = Vec::from_iter(self.name.map(|name| build(name, self.variables)));
         if let Some(path) = self.file {
             let text = file::read_text(OsStr::new(path))?;
             let parsed = parse_templated_policies(path, &text).map_err(CliError::Message)?;
-            policies.extend(parsed.iter().map(|policy| {
-                let variables = json!({ "name": policy.name });
-                json!({ "TemplateName": policy.template, "TemplateVariables": variables })
-            }));
+            policies.extend(
+                parsed.into_iter().map(|it| build(&it.template, &[("name".to_owned(), it.name)])),
+            );
         }
         Ok(self.name.or(self.file).map(|_| policies))
     }
@@ -141,14 +168,13 @@ pub(super) enum LinkKind {
     Role,
 }
 
-/// Builds a `Policies` or `Roles` list: one `{"ID": …}` for each ID or ID prefix, and one
-/// `{"Name": …}` for each name.
+/// Builds a `Policies` or `Roles` list from IDs or ID prefixes, and names.
 pub(super) fn build_links(
     client: &AgentClient,
     kind: LinkKind,
     ids: &[String],
     names: &[String],
-) -> Result<Vec<Value>, CliError> {
+) -> Result<Vec<AclLink>, CliError> {
     let (kind, list) = match kind {
         LinkKind::Policy => ("policy", list_policies_request()),
         LinkKind::Role => ("role", list_roles_request()),
@@ -159,77 +185,81 @@ pub(super) fn build_links(
             return Err(CliError::Message(format!("A {kind} ID must not be empty")));
         }
         let id = resolve_id_prefix(client, kind, &list, Some(id))?;
-        links.push(json!({ "ID": id }));
+        links.push(AclLink { id, ..AclLink::default() });
     }
-    links.extend(names.iter().map(|name| json!({ "Name": name })));
+    links.extend(names.iter().map(|name| AclLink { name: name.clone(), ..AclLink::default() }));
     Ok(links)
 }
 
 /// Parses service identities such as `web:dc1,dc2`. Without a datacenter list, an identity applies
 /// in all datacenters.
-pub(super) fn parse_service_identities(values: &[String]) -> Vec<Value> {
-    let identities = values.iter().map(|text| match text.split_once(':') {
-        None => json!({ "ServiceName": text }),
-        Some((name, datacenters)) => {
-            let datacenters: Vec<&str> = datacenters.split(',').collect();
-            json!({ "ServiceName": name, "Datacenters": datacenters })
-        }
+pub(super) fn parse_service_identities(values: &[String]) -> Vec<ServiceIdentity> {
+    let identities = values.iter().map(|text| {
+        let (name, datacenters) = match text.split_once(':') {
+            Some((name, list)) => (name, list.split(',').map(str::to_owned).collect()),
+            None => (text.as_str(), Vec::new()),
+        };
+        ServiceIdentity { service_name: name.to_owned(), datacenters, ..Default::default() }
     });
     identities.collect()
 }
 
 /// Parses node identities of the form `NODE:DATACENTER`.
-pub(super) fn parse_node_identities(values: &[String]) -> Vec<Value> {
+pub(super) fn parse_node_identities(values: &[String]) -> Vec<NodeIdentity> {
     let identities = values.iter().map(|text| {
         let (name, datacenter) = text.split_once(':').unwrap_or((text.as_str(), ""));
-        json!({ "NodeName": name, "Datacenter": datacenter })
+        let (node_name, datacenter) = (name.to_owned(), datacenter.to_owned());
+        NodeIdentity { node_name, datacenter, ..NodeIdentity::default() }
     });
     identities.collect()
 }
 
-/// Restores the stored entries of a list that [`GrantFlags`] replaced, in front of the new entries.
-pub(super) fn prepend_existing_list_entries(
-    existing: &Map<String, Value>,
-    object: &mut Map<String, Value>,
-    key: &str,
-) {
-    let merged = merge_lists(list_field(existing, key), list_field(object, key).to_vec());
-    set_list_unless_empty(object, key, merged);
+/// Adds `entries` to `list` if `is_merged` is set, and otherwise replaces it. Without entries, the
+/// list is unchanged.
+pub(super) fn update_list<T: Grant>(list: &mut Vec<T>, entries: Vec<T>, is_merged: bool) {
+    if !is_merged && !entries.is_empty() {
+        list.clear();
+    }
+    append_to_list(list, entries);
 }
 
-/// Adds `entries` to a list such as `Policies`.
-pub(super) fn append_to_list(object: &mut Map<String, Value>, key: &str, entries: Vec<Value>) {
-    let merged = merge_lists(list_field(object, key), entries);
-    set_list_unless_empty(object, key, merged);
+/// Adds `entries` to `list`, and removes the existing entries that they supersede.
+pub(super) fn append_to_list<T: Grant>(list: &mut Vec<T>, entries: Vec<T>) {
+    list.retain(|old| !entries.iter().any(|new| new.is_same_grant(old)));
+    list.extend(entries);
 }
 
-fn list_field<'a>(object: &'a Map<String, Value>, key: &str) -> &'a [Value] {
-    object.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+/// An entry of one of the lists of a token or role.
+pub(super) trait Grant {
+    fn is_same_grant(&self, other: &Self) -> bool;
 }
 
-/// Concatenates two lists, without the entries of `stored` that an entry of `added` supersedes.
-fn merge_lists(stored: &[Value], added: Vec<Value>) -> Vec<Value> {
-    let retained = stored.iter().filter(|old| !added.iter().any(|new| is_same_grant(old, new)));
-    let mut merged: Vec<Value> = retained.cloned().collect();
-    merged.extend(added);
-    merged
+impl Grant for AclLink {
+    /// A link by name differs from a link by ID. The server removes such duplicates.
+    fn is_same_grant(&self, other: &Self) -> bool {
+        self == other
+    }
 }
 
-/// Compares service identities by service alone, and templated policies without `TemplateID`, which
-/// only the server sets. The server removes duplicate policy and role links.
-fn is_same_grant(left: &Value, right: &Value) -> bool {
-    let pointers: &[&str] = if left.get("ServiceName").is_some() {
-        &["/ServiceName"]
-    } else if left.get("TemplateName").is_some() {
-        &["/TemplateName", "/TemplateVariables/name", "/Datacenters"]
-    } else {
-        return left == right;
-    };
-    pointers.iter().all(|pointer| {
-        let [left, right] = [left, right]
-            .map(|entry| entry.pointer(pointer).filter(|value| value.as_str() != Some("")));
-        left == right
-    })
+impl Grant for ServiceIdentity {
+    fn is_same_grant(&self, other: &Self) -> bool {
+        self.service_name == other.service_name
+    }
+}
+
+impl Grant for NodeIdentity {
+    fn is_same_grant(&self, other: &Self) -> bool {
+        self == other
+    }
+}
+
+impl Grant for TemplatedPolicy {
+    /// Ignores `TemplateID`, which only the server sets.
+    fn is_same_grant(&self, other: &Self) -> bool {
+        self.template_name == other.template_name
+            && self.name_variable().unwrap_or("") == other.name_variable().unwrap_or("")
+            && self.datacenters == other.datacenters
+    }
 }
 
 const ATTACHING_FLAGS: [&str; 2] = ["templated_policy", "templated_policy_file"];

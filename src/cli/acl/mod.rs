@@ -27,10 +27,14 @@ mod why;
 use std::ffi::OsStr;
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
 pub(crate) use crate::acl::auth_method::require_flag;
 use crate::acl::format::format_token;
+use crate::api::Verbatim;
+use crate::api::acl::AclObjectId;
 use crate::arguments::too_many_args_error;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::error::CliError;
@@ -176,31 +180,28 @@ impl AclOutputFlags {
         self.listing.open_client(output)
     }
 
-    /// Prints an ACL object or a list. Pretty output omits hashes and indexes unless `-meta` is
-    /// set.
-    fn print(
+    /// Prints an ACL object. The second argument of `pretty` is the `-meta` flag.
+    fn print<T: DeserializeOwned + Default>(
         &self,
-        object: &Value,
+        object: &Verbatim<T>,
         output: &mut Output,
-        pretty: impl FnOnce(&Value) -> String,
+        pretty: impl FnOnce(&T, bool) -> String,
     ) -> Result<(), CliError> {
-        let trim = |object: &Value| {
-            if self.meta { object.clone() } else { without_hash_and_indexes(object) }
-        };
-        self.listing.print(object, output, |object| pretty(&trim(object)))
+        self.listing.print(object, output, |object| pretty(&object.decoded, self.meta))
     }
-}
 
-/// Removes the hash and index fields from an object, or from each object of a list.
-fn without_hash_and_indexes(object: &Value) -> Value {
-    match object {
-        Value::Array(list) => list.iter().map(without_hash_and_indexes).collect(),
-        Value::Object(fields) => {
-            let retained =
-                fields.iter().filter(|(key, _)| !format::META_KEYS.contains(&key.as_str()));
-            Value::Object(retained.map(|(key, value)| (key.clone(), value.clone())).collect())
-        }
-        other => other.clone(),
+    /// Fetches a list and prints its entries like `print`.
+    fn fetch_and_print_list<T: DeserializeOwned>(
+        &self,
+        request: &ApiRequest<'_>,
+        output: &mut Output,
+        pretty: fn(&T, bool) -> String,
+        separator: &str,
+    ) -> Result<(), CliError> {
+        let list: Verbatim<Vec<T>> = self.open_client(output)?.fetch_json(request)?;
+        self.print(&list, output, |list, shows_meta| {
+            list.iter().map(|entry| pretty(entry, shows_meta)).collect::<Vec<_>>().join(separator)
+        })
     }
 }
 
@@ -229,8 +230,7 @@ fn bootstrap(flags: &BootstrapFlags, output: &mut Output) -> Result<(), CliError
         _ => return Err(too_many_args_error("0 or 1", arguments.len())),
     };
     let request = ApiRequest::put("Failed ACL bootstrapping", "/v1/acl/bootstrap", body);
-    let token: Value = client.fetch_json(&request)?;
-    flags.listing.print(&token, output, format_token)?;
+    flags.listing.print(&client.fetch_json(&request)?, output, format_token)?;
     if flags.explain {
         output.print_stderr(NEXT_STEPS);
     }
@@ -253,8 +253,7 @@ fn read_secret_file(path: &str) -> Result<String, CliError> {
 fn whoami(flags: &AclOutputFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.open_client(output)?;
     let request = ApiRequest::get("Error reading the token", "/v1/acl/token/self");
-    let token: Value = client.fetch_json(&request)?;
-    flags.print(&token, output, format_token)
+    flags.print(&client.fetch_json(&request)?, output, format_token)
 }
 
 fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), CliError> {
@@ -299,26 +298,13 @@ fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), Cl
 }
 
 /// Writes an ACL object and returns the version that the server stored.
-fn save_acl_object(
+fn save_acl_object<T: Serialize + DeserializeOwned + Default>(
     client: &AgentClient,
     context: &str,
     path: &str,
-    object: Map<String, Value>,
-) -> Result<Value, CliError> {
-    client.fetch_json(&ApiRequest::put(
-        context,
-        path,
-        Value::Object(object).to_string().into_bytes(),
-    ))
-}
-
-/// Returns the JSON object that an `update` command starts from, before its flags are applied:
-/// `existing`, or an empty object if `is_replaced` is set (`-no-merge`).
-fn initial_fields_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
-    match existing {
-        Value::Object(fields) if !is_replaced => fields,
-        _ => Map::new(),
-    }
+    object: &T,
+) -> Result<Verbatim<T>, CliError> {
+    client.fetch_json(&ApiRequest::put(context, path, json!(object).to_string().into_bytes()))
 }
 
 /// Expands an ID prefix, or the name of a built-in policy, to the full ID.
@@ -343,11 +329,10 @@ fn resolve_id_prefix(
     if let Some((_, builtin_id)) = builtin {
         return Ok((*builtin_id).to_owned());
     }
-    let all: Value = client.fetch_json(list)?;
-    let key = if kind == "token" { "AccessorID" } else { "ID" };
-    let ids = all.as_array().into_iter().flatten().map(|one| format::string_field(one, key));
+    let all: Option<Vec<AclObjectId>> = client.fetch_json(list)?;
+    let ids = all.iter().flatten().map(|it| if kind == "token" { &it.accessor } else { &it.id });
     match ids.filter(|object| object.starts_with(id.as_str())).collect::<Vec<_>>()[..] {
-        [object] => Ok(object.to_owned()),
+        [object] => Ok(object.clone()),
         [] => Err(CliError::Message(format!("no such {kind} ID with prefix: {id}"))),
         _ => Err(CliError::Message(format!("several {kind} IDs begin with {id}"))),
     }
@@ -376,20 +361,11 @@ fn read_file_stdin_or_literal(text: &str) -> Result<String, CliError> {
     }
 }
 
-/// Sets a field, unless `new_value` is `None`.
-fn set_field_if_some(
-    object: &mut Map<String, Value>,
-    key: &str,
-    new_value: Option<impl Into<Value>>,
-) {
-    if let Some(value) = new_value {
-        object.insert(key.to_owned(), value.into());
+/// Overwrites `field` if its flag was given.
+fn set_if_given(field: &mut String, flag: Option<&String>) {
+    if let Some(value) = flag {
+        field.clone_from(value);
     }
-}
-
-/// Sets a list field, unless `new_value` is empty.
-fn set_list_unless_empty(object: &mut Map<String, Value>, key: &str, new_value: Vec<Value>) {
-    set_field_if_some(object, key, (!new_value.is_empty()).then_some(new_value));
 }
 
 /// Names and IDs of the policies that exist in every cluster.

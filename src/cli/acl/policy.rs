@@ -1,13 +1,14 @@
 //! Implements `lictor acl policy`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value};
 
-use crate::acl::format::{format_policies, format_policy, string_field};
+use crate::acl::format::{format_listed_policy, format_policy};
 use crate::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, initial_fields_for_update,
-    read_file_stdin_or_literal, save_acl_object, set_field_if_some,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, read_file_stdin_or_literal,
+    save_acl_object, set_if_given,
 };
+use crate::api::Verbatim;
+use crate::api::acl::Policy;
 use crate::client::{AgentClient, ApiRequest};
 use crate::error::CliError;
 use crate::output::Output;
@@ -65,11 +66,10 @@ pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), Cl
         PolicyCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let policy = read_policy(&client, &flags.object)?;
-            delete_acl_object(&client, "Policy", string_field(&policy, "ID"), output)
+            delete_acl_object(&client, "Policy", &policy.decoded.id, output)
         }
         PolicyCommand::List(flags) => {
-            let client = flags.open_client(output)?;
-            flags.print(&client.fetch_json(&list_policies_request())?, output, format_policies)
+            flags.fetch_and_print_list(&list_policies_request(), output, format_listed_policy, "\n")
         }
         PolicyCommand::Read(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -84,40 +84,39 @@ fn create(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
         return Err(CliError::Message("Missing required '-name' flag".to_owned()));
     }
     let client = flags.listing.open_client(output)?;
-    let mut policy = Map::new();
+    let mut policy = Policy::default();
     flags.apply_to_policy(&mut policy)?;
-    let stored = save_acl_object(&client, "Failed to create new policy", "/v1/acl/policy", policy)?;
+    let stored =
+        save_acl_object(&client, "Failed to create new policy", "/v1/acl/policy", &policy)?;
     flags.listing.print(&stored, output, format_policy)
 }
 
 fn update(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
-    let existing = read_policy(&client, &flags.policy)?;
-    let path = format!("/v1/acl/policy/{}", string_field(&existing, "ID"));
-    let mut policy = initial_fields_for_update(existing, flags.no_merge);
+    let existing = read_policy(&client, &flags.policy)?.decoded;
+    let path = format!("/v1/acl/policy/{}", existing.id);
+    let mut policy = if flags.no_merge { Policy::default() } else { existing };
     flags.apply_to_policy(&mut policy)?;
-    let stored = save_acl_object(&client, "Error updating policy", &path, policy)?;
+    let stored = save_acl_object(&client, "Error updating policy", &path, &policy)?;
     flags.listing.print(&stored, output, format_policy)
 }
 
 impl PolicyFlags {
     /// Sets the fields of `policy` for which a flag was given.
-    fn apply_to_policy(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
-        set_field_if_some(policy, "Name", self.policy.name.clone());
-        set_field_if_some(policy, "Description", self.description.clone());
-        set_field_if_some(
-            policy,
-            "Rules",
-            self.rules.as_deref().map(read_file_stdin_or_literal).transpose()?,
-        );
-        let datacenters =
-            (!self.valid_datacenter.is_empty()).then(|| self.valid_datacenter.clone());
-        set_field_if_some(policy, "Datacenters", datacenters);
+    fn apply_to_policy(&self, policy: &mut Policy) -> Result<(), CliError> {
+        set_if_given(&mut policy.name, self.policy.name.as_ref());
+        set_if_given(&mut policy.description, self.description.as_ref());
+        if let Some(rules) = &self.rules {
+            policy.rules = read_file_stdin_or_literal(rules)?;
+        }
+        if !self.valid_datacenter.is_empty() {
+            policy.datacenters.clone_from(&self.valid_datacenter);
+        }
         Ok(())
     }
 }
 
-fn read_policy(client: &AgentClient, policy: &IdOrNameFlags) -> Result<Value, CliError> {
+fn read_policy(client: &AgentClient, policy: &IdOrNameFlags) -> Result<Verbatim<Policy>, CliError> {
     let (path, _) = policy.resolve_api_path(client, "policy", &list_policies_request())?;
     client.fetch_json(&ApiRequest::get("Error reading policy", path))
 }

@@ -1,14 +1,14 @@
 //! Implements `lictor acl role`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value};
 
-use crate::acl::format::{format_role, format_roles, string_field};
-use crate::acl::grants::{GrantFlags, TemplateUpdateFlags, prepend_existing_list_entries};
+use crate::acl::format::{format_listed_role, format_role};
+use crate::acl::grants::{GrantFlags, MergedLists, TemplateUpdateFlags};
 use crate::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, initial_fields_for_update,
-    save_acl_object, set_field_if_some,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, save_acl_object, set_if_given,
 };
+use crate::api::Verbatim;
+use crate::api::acl::Role;
 use crate::client::{AgentClient, ApiRequest, decode_json};
 use crate::error::CliError;
 use crate::output::Output;
@@ -58,19 +58,10 @@ pub(crate) struct RoleFlags {
 
 impl RoleFlags {
     /// Sets the fields of `role` for which a flag was given, and adds to its lists.
-    fn apply_to_role(
-        &self,
-        client: &AgentClient,
-        role: &mut Map<String, Value>,
-    ) -> Result<(), CliError> {
-        let existing = role.clone();
-        set_field_if_some(role, "Name", self.role.name.clone());
-        set_field_if_some(role, "Description", self.description.clone());
-        self.grants.apply_to_role_or_token(client, role)?;
-        for key in ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"] {
-            prepend_existing_list_entries(&existing, role, key);
-        }
-        Ok(())
+    fn apply_to_role(&self, client: &AgentClient, role: &mut Role) -> Result<(), CliError> {
+        set_if_given(&mut role.name, self.role.name.as_ref());
+        set_if_given(&mut role.description, self.description.as_ref());
+        self.grants.apply_to_grants(client, &mut role.grants, MergedLists::ALL)
     }
 }
 
@@ -86,20 +77,19 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
     match command {
         RoleCommand::Create(flags) => {
             let client = flags.listing.open_client(output)?;
-            let mut role = Map::new();
+            let mut role = Role::default();
             flags.apply_to_role(&client, &mut role)?;
             let stored =
-                save_acl_object(&client, "Failed to create new role", "/v1/acl/role", role)?;
+                save_acl_object(&client, "Failed to create new role", "/v1/acl/role", &role)?;
             flags.listing.print(&stored, output, format_role)
         }
         RoleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let role = read_role(&client, &flags.object)?;
-            delete_acl_object(&client, "Role", string_field(&role, "ID"), output)
+            delete_acl_object(&client, "Role", &role.decoded.id, output)
         }
         RoleCommand::List(flags) => {
-            let client = flags.open_client(output)?;
-            flags.print(&client.fetch_json(&list_roles_request())?, output, format_roles)
+            flags.fetch_and_print_list(&list_roles_request(), output, format_listed_role, "\n")
         }
         RoleCommand::Read(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -107,18 +97,18 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
         }
         RoleCommand::Update(RoleUpdateFlags { common: flags, templates }) => {
             let client = flags.listing.open_client(output)?;
-            let role = read_role(&client, &flags.role)?;
-            let path = format!("/v1/acl/role/{}", string_field(&role, "ID"));
-            let mut role = initial_fields_for_update(role, flags.no_merge);
+            let role = read_role(&client, &flags.role)?.decoded;
+            let path = format!("/v1/acl/role/{}", role.id);
+            let mut role = if flags.no_merge { Role::default() } else { role };
             flags.apply_to_role(&client, &mut role)?;
-            templates.apply_to_role_or_token(&flags.grants, &mut role)?;
-            let stored = save_acl_object(&client, "Error updating role", &path, role)?;
+            templates.apply_to_grants(&flags.grants, &mut role.grants)?;
+            let stored = save_acl_object(&client, "Error updating role", &path, &role)?;
             flags.listing.print(&stored, output, format_role)
         }
     }
 }
 
-fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Value, CliError> {
+fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Verbatim<Role>, CliError> {
     let (path, id_or_name) = role.resolve_api_path(client, "role", &list_roles_request())?;
     let context = "Error reading role";
     let found = client.fetch_if_exists(&ApiRequest::get(context, path))?;

@@ -1,13 +1,15 @@
 //! Implements `lictor acl templated-policy`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use serde_json::json;
 
 use crate::acl::AclOutputFlags;
-use crate::acl::format::{format_policy, string_field};
+use crate::acl::format::format_policy;
 use crate::acl::grants::{TemplateSource, parse_template_variable};
+use crate::api::acl::Template;
 use crate::client::{ApiRequest, endpoint};
 use crate::error::CliError;
 use crate::output::Output;
@@ -61,7 +63,9 @@ pub(super) fn run(command: &TemplatedPolicyCommand, output: &mut Output) -> Resu
             let client = flags.open_client(output)?;
             let context = "Failed to retrieve the templated policies list";
             let request = ApiRequest::get(context, "/v1/acl/templated-policies");
-            flags.print(&client.fetch_json(&request)?, output, format_template_names)
+            flags.print(&client.fetch_json(&request)?, output, |templates, _| {
+                format_template_names(templates)
+            })
         }
         TemplatedPolicyCommand::Preview(flags) => preview(flags, output),
         TemplatedPolicyCommand::Read(flags) => read(flags, output),
@@ -83,8 +87,8 @@ fn preview(flags: &TemplatePreviewFlags, output: &mut Output) -> Result<(), CliE
         return Err(CliError::Message(text.to_owned()));
     };
     let client = flags.listing.open_client(output)?;
-    let name = endpoint::percent_encode(string_field(policy, "TemplateName"));
-    let variables = policy.get("TemplateVariables").map(ToString::to_string).unwrap_or_default();
+    let name = endpoint::percent_encode(&policy.template_name);
+    let variables = json!(policy.template_variables).to_string();
     let mut request = ApiRequest::put(
         "Failed to generate the templated policy preview",
         format!("/v1/acl/templated-policy/preview/{name}"),
@@ -101,21 +105,17 @@ fn read(flags: &TemplateReadFlags, output: &mut Output) -> Result<(), CliError> 
     let client = flags.listing.open_client(output)?;
     let context = format!("Error reading templated policy {name:?}");
     let path = format!("/v1/acl/templated-policy/name/{}", endpoint::percent_encode(name));
-    let template: Value = client.fetch_json(&ApiRequest::get(&context, path))?;
-    flags.listing.print(&template, output, |template| format_template(template, flags.listing.meta))
+    let template = client.fetch_json(&ApiRequest::get(&context, path))?;
+    flags.listing.print(&template, output, format_template)
 }
 
-fn format_template_names(templates: &Value) -> String {
-    let templates = templates.as_object().into_iter().flatten();
-    let mut names: Vec<&str> = templates.map(|(name, _)| name.as_str()).collect();
-    names.sort_unstable();
-    names.join("\n")
+fn format_template_names(templates: &BTreeMap<String, Template>) -> String {
+    templates.keys().map(String::as_str).collect::<Vec<_>>().join("\n")
 }
 
-fn format_template(template: &Value, includes_source: bool) -> String {
-    let (name, schema) = (string_field(template, "TemplateName"), string_field(template, "Schema"));
+fn format_template(template: &Template, includes_source: bool) -> String {
+    let Template { name, description, schema, source } = template;
     let mut text = format!("Name:            {name}\n");
-    let description = string_field(template, "Description");
     if !description.is_empty() {
         let _ = writeln!(text, "Description:     {description}");
     }
@@ -124,7 +124,7 @@ fn format_template(template: &Value, includes_source: bool) -> String {
     if schema.is_empty() {
         let _ = write!(text, "Input variables: None\n{usage}");
     } else {
-        let (meaning, example) = match name {
+        let (meaning, example) = match name.as_str() {
             "builtin/service" => ("The name of the service", "api"),
             "builtin/api-gateway" => ("The api gateway service name", "api-gateway"),
             _ => ("The node name", "node-1"),
@@ -136,7 +136,7 @@ fn format_template(template: &Value, includes_source: bool) -> String {
         if !schema.is_empty() {
             let _ = writeln!(text, "\nSchema:\n{schema}");
         }
-        let _ = write!(text, "\nRaw Template:\n{}", string_field(template, "Template"));
+        let _ = write!(text, "\nRaw Template:\n{source}");
     }
     text
 }

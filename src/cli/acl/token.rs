@@ -1,18 +1,18 @@
 //! Implements `lictor acl token`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value};
 
 use crate::acl::expanded::format_expanded_token;
-use crate::acl::format::{format_token, format_tokens, string_field};
+use crate::acl::format::{format_listed_token, format_token};
 use crate::acl::grants::{
-    GrantFlags, LinkKind, TemplateUpdateFlags, append_to_list, build_links, parse_node_identities,
-    parse_service_identities, prepend_existing_list_entries,
+    GrantFlags, LinkKind, MergedLists, TemplateUpdateFlags, append_to_list, build_links,
+    parse_node_identities, parse_service_identities, update_list,
 };
 use crate::acl::{
-    AclOutputFlags, delete_acl_object, resolve_id_prefix, save_acl_object, set_field_if_some,
-    set_list_unless_empty,
+    AclOutputFlags, delete_acl_object, resolve_id_prefix, save_acl_object, set_if_given,
 };
+use crate::api::Verbatim;
+use crate::api::acl::Token;
 use crate::client::{AgentClient, ApiRequest, endpoint};
 use crate::error::CliError;
 use crate::output::Output;
@@ -72,13 +72,14 @@ impl TokenFlags {
     fn apply_to_token(
         &self,
         client: &AgentClient,
-        token: &mut Map<String, Value>,
+        token: &mut Token,
+        merged: MergedLists,
     ) -> Result<(), CliError> {
-        set_field_if_some(token, "Name", self.name.clone());
-        set_field_if_some(token, "Description", self.description.clone());
+        set_if_given(&mut token.name, self.name.as_ref());
+        set_if_given(&mut token.description, self.description.as_ref());
         let roles = build_links(client, LinkKind::Role, &self.role_id, &self.role_name)?;
-        set_list_unless_empty(token, "Roles", roles);
-        self.grants.apply_to_role_or_token(client, token)
+        update_list(&mut token.roles, roles, merged.roles);
+        self.grants.apply_to_grants(client, &mut token.grants, merged)
     }
 }
 
@@ -136,17 +137,14 @@ struct AppendFlags {
 }
 
 impl AppendFlags {
-    fn apply_to_token(
-        &self,
-        client: &AgentClient,
-        token: &mut Map<String, Value>,
-    ) -> Result<(), CliError> {
+    fn apply_to_token(&self, client: &AgentClient, token: &mut Token) -> Result<(), CliError> {
         let policies = build_links(client, LinkKind::Policy, &self.policy_ids, &self.policy_names)?;
-        append_to_list(token, "Policies", policies);
+        let grants = &mut token.grants;
+        append_to_list(&mut grants.policies, policies);
         let roles = build_links(client, LinkKind::Role, &self.role_ids, &self.role_names)?;
-        append_to_list(token, "Roles", roles);
-        append_to_list(token, "ServiceIdentities", parse_service_identities(&self.services));
-        append_to_list(token, "NodeIdentities", parse_node_identities(&self.nodes));
+        append_to_list(&mut token.roles, roles);
+        append_to_list(&mut grants.service_identities, parse_service_identities(&self.services));
+        append_to_list(&mut grants.node_identities, parse_node_identities(&self.nodes));
         Ok(())
     }
 }
@@ -239,8 +237,7 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
             delete_acl_object(&client, "Token", &flags.accessor.resolve(&client)?, output)
         }
         TokenCommand::List(flags) => {
-            let client = flags.open_client(output)?;
-            flags.print(&client.fetch_json(&list_tokens_request())?, output, format_tokens)
+            flags.fetch_and_print_list(&list_tokens_request(), output, format_listed_token, "\n\n")
         }
         TokenCommand::Read(flags) => read(flags, output),
         TokenCommand::Update(flags) => update(flags, output),
@@ -256,8 +253,7 @@ fn read(flags: &TokenReadFlags, output: &mut Output) -> Result<(), CliError> {
     }
     if flags.own {
         // `/v1/acl/token/self` does not expand the token.
-        let own = read_token(&client, &accessor)?;
-        string_field(&own, "AccessorID").clone_into(&mut accessor);
+        accessor = read_token(&client, &accessor)?.decoded.accessor;
     }
     let request = read_token_request(&accessor).with_param("expanded", Some("true".to_owned()));
     flags.listing.print(&client.fetch_json(&request)?, output, format_expanded_token)
@@ -265,49 +261,48 @@ fn read(flags: &TokenReadFlags, output: &mut Output) -> Result<(), CliError> {
 
 fn create(flags: &TokenCreateFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
-    let mut token = Map::new();
-    flags.token.apply_to_token(&client, &mut token)?;
-    set_field_if_some(&mut token, "AccessorID", flags.accessor.clone());
-    set_field_if_some(&mut token, "SecretID", flags.secret.clone());
-    set_field_if_some(&mut token, "Local", flags.local.then_some(true));
-    set_field_if_some(&mut token, "ExpirationTTL", flags.expires_ttl.clone());
-    let stored = save_acl_object(&client, "Failed to create new token", "/v1/acl/token", token)?;
+    let mut token = Token {
+        accessor: flags.accessor.clone().unwrap_or_default(),
+        secret: flags.secret.clone().unwrap_or_default(),
+        local: flags.local,
+        expiration_ttl: flags.expires_ttl.clone(),
+        ..Token::default()
+    };
+    flags.token.apply_to_token(&client, &mut token, MergedLists::default())?;
+    let stored = save_acl_object(&client, "Failed to create new token", "/v1/acl/token", &token)?;
     flags.listing.print(&stored, output, format_token)
 }
 
 fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
     let accessor = flags.accessor.resolve(&client)?;
-    let mut token = read_token(&client, &accessor)?.as_object().cloned().unwrap_or_default();
-    let existing = token.clone();
-    flags.token.apply_to_token(&client, &mut token)?;
-    let merged = [
-        ("Policies", flags.merge_policies),
-        ("Roles", flags.merge_roles),
-        ("ServiceIdentities", flags.merge_service_identities),
-        ("NodeIdentities", flags.merge_node_identities),
-    ];
-    for (key, _) in merged.into_iter().filter(|(_, is_merged)| *is_merged) {
-        prepend_existing_list_entries(&existing, &mut token, key);
-    }
+    let mut token = read_token(&client, &accessor)?.decoded;
+    let merged = MergedLists {
+        policies: flags.merge_policies,
+        roles: flags.merge_roles,
+        services: flags.merge_service_identities,
+        nodes: flags.merge_node_identities,
+        templates: false,
+    };
+    flags.token.apply_to_token(&client, &mut token, merged)?;
     flags.append.apply_to_token(&client, &mut token)?;
-    flags.templates.apply_to_role_or_token(&flags.token.grants, &mut token)?;
+    flags.templates.apply_to_grants(&flags.token.grants, &mut token.grants)?;
     let context = format!("Failed to update token {accessor}");
-    let stored = save_acl_object(&client, &context, &format!("/v1/acl/token/{accessor}"), token)?;
+    let stored = save_acl_object(&client, &context, &format!("/v1/acl/token/{accessor}"), &token)?;
     flags.listing.print(&stored, output, format_token)
 }
 
 fn clone_token(flags: &TokenCloneFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
     let accessor = flags.accessor.resolve(&client)?;
-    let mut token = Map::new();
-    set_field_if_some(&mut token, "Description", flags.description.clone());
+    let description = flags.description.clone().unwrap_or_default();
+    let token = Token { description, ..Token::default() };
     let path = format!("/v1/acl/token/{accessor}/clone");
-    let stored = save_acl_object(&client, "Error cloning token", &path, token)?;
+    let stored = save_acl_object(&client, "Error cloning token", &path, &token)?;
     flags.listing.print(&stored, output, format_token)
 }
 
-fn read_token(client: &AgentClient, accessor: &str) -> Result<Value, CliError> {
+fn read_token(client: &AgentClient, accessor: &str) -> Result<Verbatim<Token>, CliError> {
     client.fetch_json(&read_token_request(accessor))
 }
 
