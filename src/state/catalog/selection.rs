@@ -12,10 +12,15 @@
 //! SRV answers stop after the third rule, because SRV records carry their priority. A verdict
 //! depends only on the service's instances and on the agent's settings, never on the DNS client, so
 //! answers stay cacheable.
+//!
+//! Prepared queries share [`Verdict`], [`HealthRule`] and the first and fourth rules. Their
+//! `InstanceFilter` replaces the second, and they have `Near` and `Failover` instead of `prefer`
+//! and `fail_open`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lictor_base::model::check::Check;
 use lictor_base::model::dns_config::{Proximity, SelectionPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceName;
@@ -56,6 +61,12 @@ pub struct InstanceCriteria<'a> {
 pub enum Verdict {
     /// The DNS token may not read the instance.
     Hidden,
+    /// The prepared query selects only service mesh proxies.
+    Mesh,
+    /// The node lacks metadata that the prepared query requires.
+    OtherNodeMeta,
+    OtherServiceMeta,
+    /// The instance lacks a required tag or has a forbidden one.
     OtherTag,
     /// The instance lacks the requested named port.
     OtherPort,
@@ -68,6 +79,15 @@ pub enum Verdict {
     Distant,
     /// The instance is in every answer.
     Preferred,
+}
+
+/// Excludes instances by the status of their checks.
+#[derive(Clone, Copy)]
+pub struct HealthRule<'a> {
+    /// Whether to exclude instances in the warning state, in addition to critical ones.
+    pub only_passing: bool,
+    /// Case-folded IDs of the checks to ignore.
+    pub ignored_checks: &'a [String],
 }
 
 /// The reason why failing open never includes an instance.
@@ -192,7 +212,7 @@ impl InstanceCriteria<'_> {
     /// Returns `None` if the instance passes them.
     #[must_use]
     pub fn exclusion(&self, instance: &Instance) -> Option<Verdict> {
-        if !self.acl.can_read_instance(&instance.node.name, &instance.service.name) {
+        if !instance.is_visible_to(self.acl) {
             return Some(Verdict::Hidden);
         }
         if self.tag.is_some_and(|tag| !instance.has_tag(tag)) {
@@ -201,11 +221,12 @@ impl InstanceCriteria<'_> {
         if self.port_name.is_some_and(|name| instance.service.ports.find(name).is_none()) {
             return Some(Verdict::OtherPort);
         }
-        match instance.status() {
-            HealthStatus::Warning if self.only_passing => Some(Verdict::Warning),
-            HealthStatus::Passing | HealthStatus::Warning => None,
-            HealthStatus::Critical => Some(Verdict::Critical),
-        }
+        self.health().exclusion(instance)
+    }
+
+    #[must_use]
+    pub fn health(&self) -> HealthRule<'static> {
+        HealthRule { only_passing: self.only_passing, ignored_checks: &[] }
     }
 
     /// Returns whether the instance suffices to make the name resolve, whatever the state of the
@@ -216,6 +237,30 @@ impl InstanceCriteria<'_> {
             self.policy.fail_open.lookup(instance.service.name.folded()).is_some()
                 && verdict.can_fail_open(instance)
         })
+    }
+}
+
+impl HealthRule<'_> {
+    /// Returns `Critical` or `Warning`, or `None` if the instance is healthy.
+    #[must_use]
+    pub fn exclusion(self, instance: &Instance) -> Option<Verdict> {
+        match self.status(instance) {
+            HealthStatus::Warning if self.only_passing => Some(Verdict::Warning),
+            HealthStatus::Passing | HealthStatus::Warning => None,
+            HealthStatus::Critical => Some(Verdict::Critical),
+        }
+    }
+
+    /// Returns the worst status among the checks that are not ignored.
+    #[must_use]
+    pub fn status(self, instance: &Instance) -> HealthStatus {
+        HealthStatus::worst(self.checks(instance).map(|check| check.status))
+    }
+
+    /// Returns the instance's checks that are not ignored.
+    pub fn checks(self, instance: &Instance) -> impl Iterator<Item = &Arc<Check>> {
+        let ignored = self.ignored_checks;
+        instance.checks().filter(move |check| !ignored.iter().any(|id| check.id.folded() == id))
     }
 }
 
@@ -267,6 +312,12 @@ impl ServiceEntry {
 }
 
 impl Instance {
+    /// Returns whether `acl` may read both the node and the service.
+    #[must_use]
+    pub fn is_visible_to(&self, acl: &Authorizer) -> bool {
+        acl.can_read_instance(&self.node.name, &self.service.name)
+    }
+
     /// Returns why failing open cannot include this instance, or `None` if it can.
     #[must_use]
     pub fn fail_open_bar(&self) -> Option<FailOpenBar> {

@@ -13,12 +13,13 @@ use lictor_base::model::number::Priority;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
-use lictor_state::catalog::selection::{FailOpenBar, FailOpenCounts, Selection, Verdict};
+use lictor_state::catalog::selection::{
+    FailOpenBar, FailOpenCounts, HealthRule, Rank, Selection, Verdict,
+};
 
 use crate::responder::answer::AnswerContext;
 use crate::responder::explain::rdata_comparison_key;
 use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
-use crate::responder::prepared::is_visible;
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::text;
 
@@ -52,23 +53,29 @@ pub(super) fn explain_service_instances(
         _ => Vec::new(),
     };
     explain_instances_with_filter(answer_context, eligible, (name, viewer), |instance| {
-        let (verdict, reason) = explain_verdict(answer_context, &selection, instance);
-        InstanceEvaluation { verdict, reason }
+        explain_service_verdict(answer_context, &selection, instance)
     })
 }
 
-fn explain_verdict(
+/// Adds the effects of `fail_open` and of the query type to [`VerdictExplainer::explain`].
+fn explain_service_verdict(
     answer_context: &AnswerContext<'_>,
     selection: &Selection<'_>,
     instance: &Instance,
-) -> (InstanceVerdict, String) {
+) -> InstanceEvaluation {
     let criteria = answer_context.context.instance_criteria();
+    let explainer = VerdictExplainer {
+        health: criteria.health(),
+        best: selection.best,
+        only_passing_key: "only_passing",
+        no_checks_reason: "it has no checks",
+    };
     let health = || match (criteria.exclusion(instance), selection.failing_open) {
         (Some(_), Some(FailOpenCounts { healthy, instances })) => format!(
             "`fail_open` applies, because {healthy} of {instances} instances are healthy; {}",
-            describe_worst_check(instance)
+            explainer.describe_worst_check(instance)
         ),
-        _ => describe_why_eligible(instance),
+        _ => explainer.describe_why_healthy(instance) + &stale_health_caveat(instance),
     };
     let fail_open = criteria.policy.fail_open.lookup(instance.service.name.folded());
     let not_failing_open = match (fail_open, instance.fail_open_bar()) {
@@ -80,37 +87,88 @@ fn explain_verdict(
             format!("`fail_open` does not apply, because over {percent}% are healthy; ")
         }
     };
-    let outranked = |verdict, reason: String| {
-        if answer_context.lists_all_priorities() {
+    let rule = selection.verdict(instance);
+    let InstanceEvaluation { verdict, reason } = explainer.explain(rule, instance);
+    let (verdict, reason) = match rule {
+        Verdict::OtherTag if instance.service.tags.is_empty() => {
+            (verdict, "it has no tags".to_owned())
+        }
+        Verdict::Critical | Verdict::Warning => (verdict, not_failing_open + &reason),
+        Verdict::Standby | Verdict::Distant if answer_context.lists_all_priorities() => {
             (InstanceVerdict::Eligible, format!("A and AAAA omit it: {reason}; {}", health()))
-        } else {
-            (verdict, reason)
         }
+        Verdict::Preferred => (verdict, health()),
+        _ => (verdict, reason),
     };
-    match selection.verdict(instance) {
-        Verdict::Hidden => (InstanceVerdict::Hidden, acl_denied_reason()),
-        Verdict::OtherTag => (InstanceVerdict::OtherTag, tag_mismatch_reason(instance)),
-        Verdict::OtherPort => (InstanceVerdict::OtherPort, describe_named_ports(instance)),
-        Verdict::Critical => {
-            (InstanceVerdict::Critical, not_failing_open + &describe_worst_check(instance))
-        }
-        Verdict::Warning => {
-            let check = describe_worst_check(instance);
-            let reason = format!("{not_failing_open}{check}, and `only_passing` is set");
-            (InstanceVerdict::Warning, reason)
-        }
-        Verdict::Standby => {
-            outranked(InstanceVerdict::Standby, describe_standby(instance, selection.best.priority))
-        }
-        Verdict::Distant => outranked(
-            InstanceVerdict::Distant,
-            describe_distant(instance, selection.best.proximity),
-        ),
-        Verdict::Preferred => (InstanceVerdict::Eligible, health()),
+    InstanceEvaluation { verdict, reason }
+}
+
+/// Describes the verdicts of both service names and prepared queries.
+pub(super) struct VerdictExplainer<'a> {
+    pub(super) health: HealthRule<'a>,
+    /// The rank of the preferred instances.
+    pub(super) best: Rank,
+    /// The name of the setting behind [`HealthRule::only_passing`].
+    pub(super) only_passing_key: &'static str,
+    pub(super) no_checks_reason: &'static str,
+}
+
+impl VerdictExplainer<'_> {
+    pub(super) fn explain(&self, verdict: Verdict, instance: &Instance) -> InstanceEvaluation {
+        let (verdict, reason) = match verdict {
+            Verdict::Hidden => {
+                let reason = "the agent's token may not read its node or its service";
+                (InstanceVerdict::Hidden, reason.to_owned())
+            }
+            Verdict::Mesh => (InstanceVerdict::Mesh, "it is not a service mesh proxy".to_owned()),
+            Verdict::OtherNodeMeta => (
+                InstanceVerdict::OtherMeta,
+                format!("its node's metadata is {:?}", instance.node.meta),
+            ),
+            Verdict::OtherServiceMeta => {
+                (InstanceVerdict::OtherMeta, format!("its metadata is {:?}", instance.service.meta))
+            }
+            Verdict::OtherTag => (InstanceVerdict::OtherTag, describe_tags(&instance.service.tags)),
+            Verdict::OtherPort => (InstanceVerdict::OtherPort, describe_named_ports(instance)),
+            Verdict::Critical => (InstanceVerdict::Critical, self.describe_worst_check(instance)),
+            Verdict::Warning => {
+                let (check, key) = (self.describe_worst_check(instance), self.only_passing_key);
+                (InstanceVerdict::Warning, format!("{check}, and `{key}` is set"))
+            }
+            Verdict::Standby => {
+                (InstanceVerdict::Standby, describe_standby(instance, self.best.priority))
+            }
+            Verdict::Distant => {
+                (InstanceVerdict::Distant, describe_distant(instance, self.best.proximity))
+            }
+            Verdict::Preferred => (InstanceVerdict::Eligible, self.describe_why_healthy(instance)),
+        };
+        InstanceEvaluation { verdict, reason }
+    }
+
+    fn describe_why_healthy(&self, instance: &Instance) -> String {
+        let counted = self.health.checks(instance).count();
+        let checks = match (self.health.status(instance), counted) {
+            (_, 0) => self.no_checks_reason.to_owned(),
+            (HealthStatus::Passing, 1) => "its check passes".to_owned(),
+            (HealthStatus::Passing, count) => format!("its {count} checks pass"),
+            (HealthStatus::Warning | HealthStatus::Critical, _) => {
+                let (check, key) = (self.describe_worst_check(instance), self.only_passing_key);
+                format!("{check}, and `{key}` is not set")
+            }
+        };
+        let ignored = instance.checks().count() - counted;
+        if ignored == 0 { checks } else { format!("{checks}, {ignored} ignored") }
+    }
+
+    /// Describes the check that determines the health of an instance.
+    fn describe_worst_check(&self, instance: &Instance) -> String {
+        let status = self.health.status(instance);
+        describe_check(self.health.checks(instance).find(|check| check.status == status))
     }
 }
 
-pub(super) fn describe_standby(instance: &Instance, best: Priority) -> String {
+fn describe_standby(instance: &Instance, best: Priority) -> String {
     format!(
         "it has priority {}, and instances with priority {best} are available",
         instance.service.priority
@@ -181,7 +239,7 @@ pub(super) fn explain_instances_with_filter(
         InstanceReportDraft { report, records }
     };
     let is_listed = |instance: &&Arc<Instance>| {
-        is_visible(instance, viewer) && answer_context.matches_instance_label(instance)
+        instance.is_visible_to(viewer) && answer_context.matches_instance_label(instance)
     };
     service.instances.values().filter(is_listed).map(draft).collect()
 }
@@ -273,41 +331,18 @@ fn cname_conflict_verdict(instance: &Instance) -> (InstanceVerdict, String) {
     (InstanceVerdict::AliasBesideAddresses, reason)
 }
 
-pub(super) fn acl_denied_reason() -> String {
-    "the agent's token may not read its node or its service".to_owned()
-}
-
-fn describe_why_eligible(instance: &Instance) -> String {
-    // Add a caveat if the node was restored from a snapshot or imported from Consul. No agent in
-    // this cluster runs the checks of such a node, so its health may be out of date.
+/// Returns a caveat if the node was restored from a snapshot or imported from Consul. No agent in
+/// this cluster runs the checks of such a node, so its health may be out of date.
+fn stale_health_caveat(instance: &Instance) -> String {
     let mut checks = instance.node_checks.iter();
     let caveat = checks.find(|check| {
         check.is_restored_node_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID
     });
-    describe_why_healthy(instance)
-        + &caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
-}
-
-fn describe_why_healthy(instance: &Instance) -> String {
-    match (instance.status(), instance.checks().count()) {
-        (_, 0) => "it has no checks".to_owned(),
-        (HealthStatus::Passing, 1) => "its check passes".to_owned(),
-        (HealthStatus::Passing, count) => format!("its {count} checks pass"),
-        (HealthStatus::Warning | HealthStatus::Critical, _) => {
-            format!("{}, and `only_passing` is not set", describe_worst_check(instance))
-        }
-    }
-}
-
-fn tag_mismatch_reason(instance: &Instance) -> String {
-    match instance.service.tags.as_slice() {
-        [] => "it has no tags".to_owned(),
-        tags => describe_tags(tags),
-    }
+    caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
 }
 
 /// Lists the tags of an instance, truncating long ones.
-pub(super) fn describe_tags(tags: &[Tag]) -> String {
+fn describe_tags(tags: &[Tag]) -> String {
     let parts: Vec<_> = tags.iter().map(|tag| shorten_for_display(tag.as_str())).collect();
     format!("its tags are {}", parts.join(", "))
 }
@@ -326,11 +361,6 @@ fn to_printable(character: char) -> char {
         '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
     );
     if is_mark || character.is_control() { ' ' } else { character }
-}
-
-/// Describes the check that determines the health of an instance.
-fn describe_worst_check(instance: &Instance) -> String {
-    describe_check(instance.worst_check())
 }
 
 /// Describes a check by its status, the time of its last status change and the first line of its

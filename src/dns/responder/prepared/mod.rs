@@ -8,9 +8,8 @@ use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::coordinates::{NEAR_CLIENT, NearContext};
-use lictor_state::catalog::prepared::{
-    FilterVerdict, InstanceFilter, QueryOrigin, ResolvedQuery, TemplateError,
-};
+use lictor_state::catalog::prepared::{InstanceFilter, QueryOrigin, ResolvedQuery, TemplateError};
+use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Instance, View};
 
@@ -123,12 +122,7 @@ fn resolve_in_failover_datacenters<'k>(
 
 /// Returns whether an instance matches the query's filter and is readable with `acl`.
 fn passes_filter_and_acl(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -> bool {
-    filter.evaluate(instance) == FilterVerdict::Included && is_visible(instance, acl)
-}
-
-/// Returns whether `acl` may read both the node and the service of an instance.
-pub(super) fn is_visible(instance: &Instance, acl: &Authorizer) -> bool {
-    acl.can_read_instance(&instance.node.name, &instance.service.name)
+    filter.exclusion(instance).is_none() && instance.is_visible_to(acl)
 }
 
 /// Returns NXDOMAIN, or NODATA if the name is an empty non-terminal (RFC 4592 §2.2.2), such as
@@ -171,14 +165,13 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
             is_denied_by_acl(acl, || ServiceName::new(name), Authorizer::can_read_service);
         return if is_hidden { NxDomainReason::Hidden } else { NxDomainReason::UnknownService };
     };
-    let visible = service.instances.values().filter(|instance| is_visible(instance, acl));
-    let verdicts: Vec<FilterVerdict> =
-        visible.map(|instance| found.filter.evaluate(instance)).collect();
-    let count = |verdict| verdicts.iter().filter(|found| **found == verdict).count();
-    let (critical, warning) = (count(FilterVerdict::Critical), count(FilterVerdict::Warning));
+    let visible = service.instances.values().filter(|instance| instance.is_visible_to(acl));
+    let verdicts: Vec<_> = visible.map(|instance| found.filter.exclusion(instance)).collect();
+    let count = |verdict| verdicts.iter().filter(|found| **found == Some(verdict)).count();
+    let (critical, warning) = (count(Verdict::Critical), count(Verdict::Warning));
     if verdicts.is_empty() {
         NxDomainReason::Hidden
-    } else if 0 < count(FilterVerdict::Mesh) {
+    } else if 0 < count(Verdict::Mesh) {
         NxDomainReason::InvalidName(InvalidNameReason::Mesh)
     } else if critical + warning == 0 {
         NxDomainReason::NoMatchingInstance { instances: verdicts.len() }

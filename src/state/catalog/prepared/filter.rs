@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::check::Check;
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::prepared_query::ServiceQuery;
 
+use crate::catalog::selection::{HealthRule, Verdict};
 use crate::catalog::state::Instance;
 
 /// The conditions that a prepared query places on service instances. Names and tags are lowercased
@@ -29,24 +28,6 @@ pub struct InstanceFilter {
     service_meta: BTreeMap<String, String>,
     /// Whether the query selects service mesh proxies. lictor has none, so no instance matches.
     is_mesh: bool,
-}
-
-/// Indicates whether an instance matches a filter, or why it is excluded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FilterVerdict {
-    Included,
-    /// The instance has a critical check that is not in the query's `IgnoreCheckIDs`.
-    Critical,
-    /// The query sets `OnlyPassing`, and the instance has a check in the warning state that is not
-    /// in `IgnoreCheckIDs`.
-    Warning,
-    /// The node lacks required metadata.
-    NodeMeta,
-    ServiceMeta,
-    /// The instance lacks a required tag or has a forbidden one.
-    Tags,
-    /// The query selects only service mesh proxies.
-    Mesh,
 }
 
 impl InstanceFilter {
@@ -74,45 +55,31 @@ impl InstanceFilter {
         Self { is_mesh: true, ..self }
     }
 
-    /// Returns the first criterion that excludes the instance, or `Included`. Health is evaluated
+    /// Returns the first criterion that excludes the instance, or `None`. Health is evaluated
     /// last.
     #[must_use]
-    pub fn evaluate(&self, instance: &Instance) -> FilterVerdict {
+    pub fn exclusion(&self, instance: &Instance) -> Option<Verdict> {
         if self.is_mesh {
-            return FilterVerdict::Mesh;
+            return Some(Verdict::Mesh);
         }
         let has_meta = |meta: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
             wanted.iter().all(|(key, value)| meta.get(key) == Some(value))
         };
         if !has_meta(&instance.node.meta, &self.node_meta) {
-            return FilterVerdict::NodeMeta;
+            return Some(Verdict::OtherNodeMeta);
         }
         if !has_meta(&instance.service.meta, &self.service_meta) {
-            return FilterVerdict::ServiceMeta;
+            return Some(Verdict::OtherServiceMeta);
         }
         let has = |tag: &String| instance.has_tag(tag);
         if !self.required_tags.iter().all(has) || self.forbidden_tags.iter().any(has) {
-            return FilterVerdict::Tags;
+            return Some(Verdict::OtherTag);
         }
-        match self.status_without_ignored_checks(instance) {
-            HealthStatus::Critical => FilterVerdict::Critical,
-            HealthStatus::Warning if self.only_passing => FilterVerdict::Warning,
-            HealthStatus::Passing | HealthStatus::Warning => FilterVerdict::Included,
-        }
+        self.health().exclusion(instance)
     }
 
-    /// Returns the worst status among the instance's checks, except those that the query ignores.
     #[must_use]
-    pub fn status_without_ignored_checks(&self, instance: &Instance) -> HealthStatus {
-        HealthStatus::worst(
-            instance.checks().filter(|check| self.is_check_included(check)).map(|c| c.status),
-        )
-    }
-
-    /// Returns whether a check counts toward an instance's health, which it does unless the query
-    /// lists it in `IgnoreCheckIDs`.
-    #[must_use]
-    pub fn is_check_included(&self, check: &Check) -> bool {
-        !self.ignored_checks.iter().any(|id| check.id.folded() == id)
+    pub fn health(&self) -> HealthRule<'_> {
+        HealthRule { only_passing: self.only_passing, ignored_checks: &self.ignored_checks }
     }
 }

@@ -29,7 +29,7 @@ mod template;
 
 mod filter;
 
-pub use self::filter::{FilterVerdict, InstanceFilter};
+pub use self::filter::InstanceFilter;
 pub use self::template::TemplateError;
 
 use self::template::CompiledTemplate;
@@ -203,7 +203,7 @@ impl Catalog {
     pub fn matching_instances(&self, filter: &InstanceFilter) -> Vec<&Arc<Instance>> {
         let service = self.service(&filter.service);
         let instances = service.into_iter().flat_map(|service| service.instances.values());
-        instances.filter(|instance| filter.evaluate(instance) == FilterVerdict::Included).collect()
+        instances.filter(|instance| filter.exclusion(instance).is_none()).collect()
     }
 
     /// Sorts instances by estimated round-trip time from `near`, with those on `near` itself first.
