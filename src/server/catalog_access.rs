@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
-use lictor_base::model::member::Member;
+use lictor_base::model::member::{ClusterTag, Member};
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::new_rng;
-use lictor_cluster::leader::{ClusterBinding, ClusterTag};
+use lictor_cluster::leader::ClusterBinding;
 use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_cluster::remote::{CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute};
 use lictor_cluster::rpc::TcpDialer;

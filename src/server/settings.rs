@@ -9,13 +9,12 @@ use axum::http::{HeaderName, HeaderValue};
 use lictor_agent::{AgentOptions, CheckConcurrency, ContainerFeed, FileDefinitions, ScriptPolicy};
 use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::{SEGMENT_META_KEY, VERSION_META_KEY};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::ServerCertNames;
-use lictor_cluster::leader::RAFT_ID_TAG;
 use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
@@ -188,7 +187,7 @@ pub(crate) fn build_lan_member(
             Some(("port", text(sockets.rpc_port().or(config.ports.server)))),
             Some(("wan_join_port", text(sockets.wan_port()))),
             Some(("raft_vsn", "3".to_owned())),
-            Some((RAFT_ID_TAG, id.to_string())),
+            Some((MemberTags::RAFT_ID, id.to_string())),
             is_bootstrap_mode(config).then(|| ("bootstrap", "1".to_owned())),
             expects.then(|| ("expect", config.bootstrap_expect.to_string())),
             config.read_replica.then(|| ("nonvoter", "1".to_owned())),
@@ -199,7 +198,7 @@ pub(crate) fn build_lan_member(
         name: identity.node.clone(),
         address: identity.advertised,
         port: sockets.lan_port().or(config.ports.serf_lan).unwrap_or(0),
-        tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value)).collect()),
+        tags: Arc::new(tags.collect()),
         status: MemberStatus::Alive,
     }
 }

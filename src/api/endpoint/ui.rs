@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::dns_config::DnsSettings;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::severity::ClusterFacts;
 use lictor_state::catalog::View;
@@ -218,10 +218,10 @@ fn collect_cluster_facts(api: &Api, call: &ApiCall, view: &View) -> ClusterFacts
     };
     let members = api.services.backend.members();
     for member in members.iter().filter(|it| it.status == MemberStatus::Alive) {
-        if let Some(expiry) = member.tags.get(Member::RENEWAL_OVERDUE_TAG)
+        if let Some(expiry) = member.tags.overdue_certificate_expiry()
             && call.can_see_node(&member.name)
         {
-            facts.overdue_renewals.insert(member.name.to_string(), expiry.clone());
+            facts.overdue_renewals.insert(member.name.to_string(), expiry.to_owned());
         }
     }
     if 1 < cluster.peers.len() && call.acl.can_read_operator() {

@@ -46,7 +46,7 @@ impl<'a> MemberJson<'a> {
             name: member.name.as_str(),
             addr: AsDisplay(&member.address),
             port: member.port,
-            tags: &member.tags,
+            tags: member.tags.as_map(),
             status: member.status as u8,
             protocol_min: 1,
             protocol_max: 5,

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize, Serializer};
+
 use crate::model::name::NodeName;
 
 /// The liveness of a member. The discriminants are the values used in the API.
@@ -37,8 +39,7 @@ pub struct Member {
     /// The member's gossip address.
     pub address: IpAddr,
     pub port: u16,
-    /// The member's role, datacenter and version, under the same keys as in Consul.
-    pub tags: Arc<BTreeMap<String, String>>,
+    pub tags: Arc<MemberTags>,
     pub status: MemberStatus,
 }
 
@@ -50,21 +51,185 @@ impl Member {
 
     #[must_use]
     pub fn is_server(&self) -> bool {
-        self.tags.get("role").is_some_and(|role| role == "consul")
+        self.tags.is_server()
     }
 
     /// Returns this server as it appears in the WAN pool, with a name like `n1.dc1`. Returns `None`
     /// for a client agent.
     #[must_use]
     pub fn to_wan_member(&self) -> Option<Self> {
-        let tag = |key: &str| self.tags.get(key).map(String::as_str);
         if !self.is_server() {
             return None;
         }
-        let name = NodeName::new(&format!("{}.{}", self.name, tag("dc")?)).ok()?;
-        let port = tag("wan_join_port")?.parse().ok()?;
+        let name = NodeName::new(&format!("{}.{}", self.name, self.tags.datacenter()?)).ok()?;
+        let port = self.tags.wan_port?;
         let mut tags = (*self.tags).clone();
-        tags.remove("wan_join_port");
+        tags.set("wan_join_port", None);
         Some(Self { name, port, tags: Arc::new(tags), ..self.clone() })
+    }
+}
+
+/// A member's gossip tags, under the same keys as in Consul.
+///
+/// Flags and numbers are parsed when the tags are received or changed; an invalid number is treated
+/// as absent. Serialization writes the original strings, including unknown tags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "BTreeMap<String, String>")]
+pub struct MemberTags {
+    entries: BTreeMap<String, String>,
+    is_server: bool,
+    is_non_voter: bool,
+    is_bootstrap: bool,
+    is_starting_over: bool,
+    rpc_port: Option<u16>,
+    wan_port: Option<u16>,
+    raft_id: Option<u64>,
+    cluster: ClusterTag,
+}
+
+impl From<BTreeMap<String, String>> for MemberTags {
+    fn from(entries: BTreeMap<String, String>) -> Self {
+        Self {
+            is_server: entries.get("role").is_some_and(|role| role == "consul"),
+            is_non_voter: entries.contains_key("nonvoter"),
+            is_bootstrap: entries.contains_key("bootstrap"),
+            is_starting_over: entries.contains_key(Self::START_OVER),
+            rpc_port: entries.get("port").and_then(|port| port.parse().ok()),
+            wan_port: entries.get("wan_join_port").and_then(|port| port.parse().ok()),
+            raft_id: entries.get(Self::RAFT_ID).and_then(|id| id.parse().ok()),
+            cluster: match entries.get(ClusterTag::KEY) {
+                None => ClusterTag::Absent,
+                Some(id) => id.parse().map_or(ClusterTag::Empty, ClusterTag::Id),
+            },
+            entries,
+        }
+    }
+}
+
+impl MemberTags {
+    pub const RAFT_ID: &str = "raft_id";
+
+    /// The tag with which a server without Raft data asks the others to bootstrap without waiting
+    /// for an earlier cluster. It is removed once the server has a cluster ID.
+    pub const START_OVER: &str = "start_over";
+
+    /// Sets a tag, or removes it if `value` is `None`.
+    pub fn set(&mut self, key: &str, value: Option<String>) {
+        let mut entries = std::mem::take(&mut self.entries);
+        entries.remove(key);
+        entries.extend(value.map(|value| (key.to_owned(), value)));
+        *self = entries.into();
+    }
+
+    #[must_use]
+    pub fn as_map(&self) -> &BTreeMap<String, String> {
+        &self.entries
+    }
+
+    #[must_use]
+    pub fn is_server(&self) -> bool {
+        self.is_server
+    }
+
+    #[must_use]
+    pub fn is_non_voter(&self) -> bool {
+        self.is_non_voter
+    }
+
+    /// Returns whether the server bootstraps a cluster alone.
+    #[must_use]
+    pub fn is_bootstrap(&self) -> bool {
+        self.is_bootstrap
+    }
+
+    #[must_use]
+    pub fn is_starting_over(&self) -> bool {
+        self.is_starting_over
+    }
+
+    #[must_use]
+    pub fn rpc_port(&self) -> Option<u16> {
+        self.rpc_port
+    }
+
+    #[must_use]
+    pub fn raft_id(&self) -> Option<u64> {
+        self.raft_id
+    }
+
+    #[must_use]
+    pub fn cluster(&self) -> ClusterTag {
+        self.cluster
+    }
+
+    #[must_use]
+    pub fn datacenter(&self) -> Option<&str> {
+        self.get("dc")
+    }
+
+    #[must_use]
+    pub fn node_id(&self) -> Option<&str> {
+        self.get("id")
+    }
+
+    /// Returns `VERSION:BUILD_REVISION`.
+    #[must_use]
+    pub fn build(&self) -> Option<&str> {
+        self.get("build")
+    }
+
+    /// Returns the value unparsed, so that an invalid one is reported as a mismatch.
+    #[must_use]
+    pub fn bootstrap_expect(&self) -> Option<&str> {
+        self.get("expect")
+    }
+
+    /// Returns the value of [`Member::RENEWAL_OVERDUE_TAG`].
+    #[must_use]
+    pub fn overdue_certificate_expiry(&self) -> Option<&str> {
+        self.get(Member::RENEWAL_OVERDUE_TAG)
+    }
+
+    fn get(&self, key: &str) -> Option<&str> {
+        self.entries.get(key).map(String::as_str)
+    }
+}
+
+impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for MemberTags {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(tags: I) -> Self {
+        let entries = tags.into_iter().map(|(key, value)| (key.into(), value.into()));
+        entries.collect::<BTreeMap<_, _>>().into()
+    }
+}
+
+impl Serialize for MemberTags {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.entries.serialize(serializer)
+    }
+}
+
+/// The value of a member's `cluster` gossip tag, which identifies the Raft cluster that the member
+/// belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClusterTag {
+    /// The member has no `cluster` tag: it is a server of lictor 0.1.0, or a client agent that
+    /// currently belongs to no Raft cluster.
+    #[default]
+    Absent,
+    /// The member is a server with an empty data dir, which belongs to no Raft cluster yet.
+    Empty,
+    Id(u64),
+}
+
+impl ClusterTag {
+    pub const KEY: &str = "cluster";
+
+    #[must_use]
+    pub fn to_tag_value(self) -> Option<String> {
+        match self {
+            Self::Absent => None,
+            Self::Empty => Some("none".to_owned()),
+            Self::Id(id) => Some(id.to_string()),
+        }
     }
 }

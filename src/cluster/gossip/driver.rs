@@ -1,7 +1,6 @@
 //! Drives the [`Membership`] state machine: feeds it datagrams and timeouts, and executes the
 //! actions that it returns.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use lictor_base::model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_STREAM_TIMEOUT};
-use lictor_base::model::member::Member;
+use lictor_base::model::member::{Member, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::supervise::{self, in_current_sim_process};
 use tokio::sync::mpsc::error::TrySendError;
@@ -41,7 +40,7 @@ pub(in crate::gossip) enum PoolRequest {
         address: SocketAddr,
         reply: JoinReplySender,
     },
-    SetTags(BTreeMap<String, String>),
+    SetTags(MemberTags),
     ForceLeave {
         name: NodeName,
         is_pruned: bool,

@@ -11,7 +11,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
 use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -221,7 +221,7 @@ impl GossipPool {
     ///
     /// # Errors
     /// Returns [`GossipError::TagsTooLong`] or [`GossipError::Left`].
-    pub async fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), GossipError> {
+    pub async fn set_tags(&self, tags: MemberTags) -> Result<(), GossipError> {
         validate_tags(&tags)?;
         self.requests.send(PoolRequest::SetTags(tags)).await.map_err(|_| GossipError::Left)
     }
@@ -338,7 +338,7 @@ pub(in crate::gossip) fn is_source_allowed(allowed: &[IpNet], source: IpAddr) ->
     allowed.is_empty() || allowed.iter().any(|network| network.contains(&source.to_canonical()))
 }
 
-fn validate_tags(tags: &BTreeMap<String, String>) -> Result<(), GossipError> {
+fn validate_tags(tags: &MemberTags) -> Result<(), GossipError> {
     let bytes = rmp_serde::to_vec(tags).map_or(usize::MAX, |bytes| bytes.len());
     if MEMBER_TAGS_BYTES_MAX < bytes { Err(GossipError::TagsTooLong(bytes)) } else { Ok(()) }
 }

@@ -16,11 +16,11 @@ pub fn admitted_members<'a>(view: &View, members: &'a [Member]) -> Cow<'a, [Memb
         return Cow::Borrowed(members);
     }
     let admitted = members.iter().filter_map(|member| {
-        let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
+        let id = member.tags.node_id().unwrap_or_default();
         let machine = view.pki().machine(&member.name).filter(|it| it.may_use_node_id(id))?;
         let mut member = member.clone();
         if member.is_server() && !machine.is_server {
-            Arc::make_mut(&mut member.tags).insert("role".to_owned(), "node".to_owned());
+            Arc::make_mut(&mut member.tags).set("role", Some("node".to_owned()));
         }
         Some(member)
     });
@@ -38,15 +38,15 @@ mod tests {
     use lictor_state::catalog::{Catalog, Command};
 
     use super::*;
-    use crate::leader::{RAFT_ID_TAG, alive_servers, reconcile};
+    use crate::leader::{alive_servers, reconcile};
 
     fn server_member(name: &str, id: &str) -> Member {
-        let tags = [("role", "consul"), ("id", id), ("port", "8300"), (RAFT_ID_TAG, "1")];
+        let tags = [("role", "consul"), ("id", id), ("port", "8300"), ("raft_id", "1")];
         Member {
             name: NodeName::new(name).unwrap(),
             address: "10.0.0.1".parse().unwrap(),
             port: 8301,
-            tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            tags: Arc::new(tags.into_iter().collect()),
             status: MemberStatus::Alive,
         }
     }

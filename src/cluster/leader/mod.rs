@@ -38,8 +38,8 @@ pub use self::machines::admitted_members;
 pub use self::reconcile::{plan_marking_imports_stale, plan_orphaned_node_removal, reconcile};
 pub use self::replication::{plan_acl_replication, plan_global_token_cleanup};
 pub use self::servers::{
-    AutopilotPlanner, BootstrapReadiness, ClusterBinding, ClusterTag, MissingCluster, RAFT_ID_TAG,
-    alive_servers, check_bootstrap_readiness,
+    AutopilotPlanner, BootstrapReadiness, ClusterBinding, MissingCluster, alive_servers,
+    check_bootstrap_readiness,
 };
 pub use self::sessions::SessionTimers;
 pub use self::staging::StagedRestoreReaper;
@@ -47,5 +47,5 @@ pub use self::tombstones::{SAMPLE_INTERVAL, TombstoneReaper};
 
 /// Returns whether a member belongs to `datacenter`. A member without a `dc` tag is assumed to.
 fn is_in_datacenter(member: &Member, datacenter: &Datacenter) -> bool {
-    member.tags.get("dc").is_none_or(|dc| dc.to_lowercase() == datacenter.folded())
+    member.tags.datacenter().is_none_or(|dc| dc.to_lowercase() == datacenter.folded())
 }

@@ -11,12 +11,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::model::lock::lock;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{ClusterTag, Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
-use lictor_cluster::leader::{
-    BootstrapReadiness, ClusterTag, MissingCluster, check_bootstrap_readiness,
-};
+use lictor_cluster::leader::{BootstrapReadiness, MissingCluster, check_bootstrap_readiness};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, SeedAddress};
 use lictor_state::cluster::RaftPeer;
@@ -134,7 +132,7 @@ impl BootstrapCoordinator {
             let cluster = cluster_id.map_or(ClusterTag::Empty, ClusterTag::Id).to_tag_value();
             let tags = [
                 (ClusterTag::KEY, cluster),
-                (START_OVER_TAG, is_starting_over.then(|| "1".to_owned())),
+                (MemberTags::START_OVER, is_starting_over.then(|| "1".to_owned())),
             ];
             self.pool.set_tags(tags).await;
             if cluster_id.is_some() {
@@ -174,7 +172,7 @@ impl BootstrapCoordinator {
     /// Marks the failed servers of the cluster that this one was recovered from as left. Returns the
     /// members that do not belong to that cluster.
     async fn abandon_recovered_cluster(&self) -> Vec<Member> {
-        let is_old = |member: &Member| Some(ClusterTag::from_member(member)) == self.recovered_from;
+        let is_old = |member: &Member| Some(member.tags.cluster()) == self.recovered_from;
         let (old, others): (Vec<_>, _) = self.pool.members().iter().cloned().partition(is_old);
         for server in old.iter().filter(|it| it.is_server() && it.status == MemberStatus::Failed) {
             if let Err(reason) = self.pool.force_leave(&server.name, false).await {
@@ -253,7 +251,7 @@ impl BootstrapCoordinator {
     async fn reason_to_await_earlier_cluster(&self, servers: &[RaftPeer]) -> Option<String> {
         let members = self.pool.members();
         let requests_start_over =
-            |it: &Member| it.status == MemberStatus::Alive && it.tags.contains_key(START_OVER_TAG);
+            |it: &Member| it.status == MemberStatus::Alive && it.tags.is_starting_over();
         if lock(&self.state).is_starting_over || members.iter().any(requests_start_over) {
             return None;
         }
@@ -283,10 +281,6 @@ fn describe_earlier_cluster_members(missing: &MissingCluster) -> String {
         count => format!("{count} client agents belong to it"),
     }
 }
-
-/// Gossip tag with which a server without Raft data asks the others to bootstrap without waiting
-/// for an earlier cluster. It is removed once the server has a cluster ID.
-const START_OVER_TAG: &str = "start_over";
 
 const ADVERTISE_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -282,7 +282,7 @@ mod tests {
             name: NodeName::new(name).unwrap(),
             address: [10, 0, 0, last_octet].into(),
             port: 8301,
-            tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            tags: Arc::new(tags.into_iter().collect()),
             status: MemberStatus::Alive,
         }
     }

@@ -38,9 +38,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::model::member::ClusterTag;
 use lictor_base::model::principal::Principal;
 use lictor_base::supervise::in_current_sim_process;
-use lictor_cluster::leader::ClusterTag;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{
     self, RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer,
@@ -214,7 +214,7 @@ impl ClusterService {
         );
         let server = settings::build_wan_member(config, identity, &sockets, &member);
         let tag = backend.cluster_tag().to_tag_value().filter(|_| sockets.lan.is_some());
-        Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
+        Arc::make_mut(&mut member.tags).set(ClusterTag::KEY, tag);
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {

@@ -13,7 +13,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::lock::lock;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::gossip::{
     BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
@@ -52,7 +52,7 @@ pub(crate) struct PoolHandle {
     is_removed: Arc<AtomicBool>,
     /// This agent's latest tags. `members` lags behind, so concurrent changes that were based on it
     /// would overwrite each other.
-    own_tags: Arc<tokio::sync::Mutex<BTreeMap<String, String>>>,
+    own_tags: Arc<tokio::sync::Mutex<MemberTags>>,
 }
 
 impl PoolHandle {
@@ -152,7 +152,7 @@ impl PoolHandle {
     /// than one datacenter; until then, a WAN join does not count as successful.
     pub(super) fn is_lan_or_has_remote_member(&self) -> bool {
         let members = self.members.borrow();
-        let mut datacenters = members.iter().map(|member| member.tags.get("dc"));
+        let mut datacenters = members.iter().map(|member| member.tags.datacenter());
         let first = datacenters.next();
         self.kind == PoolKind::Lan || datacenters.any(|other| Some(other) != first)
     }
@@ -275,8 +275,7 @@ impl PoolHandle {
         let mut own_tags = self.own_tags.lock().await;
         let mut tags = own_tags.clone();
         for (key, value) in changes {
-            tags.remove(key);
-            tags.extend(value.map(|value| (key.to_owned(), value)));
+            tags.set(key, value);
         }
         if tags == *own_tags {
             return;
@@ -380,7 +379,7 @@ impl PoolHandle {
 
 fn contains_other_server(members: &[Member], kind: PoolKind) -> bool {
     let Some((own, others)) = members.split_first() else { return false };
-    let is_remote_dc = |other: &Member| other.tags.get("dc") != own.tags.get("dc");
+    let is_remote_dc = |other: &Member| other.tags.datacenter() != own.tags.datacenter();
     others.iter().any(|other| {
         other.status == MemberStatus::Alive
             && other.is_server()

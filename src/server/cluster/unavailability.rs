@@ -3,8 +3,7 @@
 use std::fmt;
 
 use lictor_base::model::enrolment::EnrolmentError;
-use lictor_base::model::member::{Member, MemberStatus};
-use lictor_cluster::leader::ClusterTag;
+use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
 
 use crate::catalog_access::RemoteCatalog;
 use crate::cluster::pool::PoolHandle;
@@ -86,16 +85,14 @@ impl Unavailability {
 
     fn from_awaited_servers(members: &[Member]) -> Option<Self> {
         let servers = members.iter().filter(|member| member.is_server());
-        if !servers
-            .clone()
-            .all(|server| matches!(ClusterTag::from_member(server), ClusterTag::Empty))
-        {
+        if !servers.clone().all(|server| matches!(server.tags.cluster(), ClusterTag::Empty)) {
             return None;
         }
         let alive = servers.filter(|server| server.status == MemberStatus::Alive);
         let known = alive.clone().count();
-        let expected =
-            alive.filter_map(|server| server.tags.get("expect")?.parse::<usize>().ok()).max()?;
+        let expected = alive
+            .filter_map(|server| server.tags.bootstrap_expect()?.parse::<usize>().ok())
+            .max()?;
         (known < expected).then_some(Self::AwaitingServers { known, expected })
     }
 }
@@ -125,7 +122,7 @@ mod tests {
             name: NodeName::new("s").unwrap(),
             address: [10, 0, 0, 1].into(),
             port: 8301,
-            tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            tags: Arc::new(tags.into_iter().collect()),
             status: MemberStatus::Alive,
         }
     }

@@ -171,7 +171,7 @@ fn accept_certificate(credentials: &mut AgentCredentials, certificate: IssuedCer
 fn live_servers(members: &[Member]) -> Vec<ServerAddress> {
     let servers = members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive);
     let address = |server: &Member| {
-        let rpc_port = server.tags.get("port")?.parse().ok()?;
+        let rpc_port = server.tags.rpc_port()?;
         Some(ServerAddress { ip: server.address, rpc_port, gossip_port: server.port })
     };
     let mut addresses: Vec<ServerAddress> = servers.filter_map(address).collect();

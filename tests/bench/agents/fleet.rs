@@ -222,7 +222,7 @@ async fn join_pool(
         name: node_name(node),
         address: address.ip(),
         port: address.port(),
-        tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+        tags: Arc::new(tags.into_iter().collect()),
         status: MemberStatus::Alive,
     };
     let options = PoolOptions {

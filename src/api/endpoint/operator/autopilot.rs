@@ -154,7 +154,7 @@ impl ServerHealthContext<'_> {
         } else {
             cluster.reports.iter().find(|report| report.id == peer.id).cloned()
         };
-        let build = member.and_then(|member| member.tags.get("build"));
+        let build = member.and_then(|member| member.tags.build());
         let report_duration =
             |read: fn(&PeerReport) -> Duration| report.as_ref().map_or(Duration::ZERO, read);
         let unchanged_for = report_duration(|report| report.unchanged_for);

@@ -98,7 +98,7 @@ impl Membership {
             && identity.address != local.address
             && self.local.departed_rival.as_ref() != Some(identity);
         if is_live_rival && (is_superseded || self.local.is_new) {
-            let id = self.local_node_id().filter(|id| node_id_tag(tags) == Some(*id)).cloned();
+            let id = tags.and_then(|tags| self.shared_node_id(tags));
             self.withdraw_from_pool_on_conflict(
                 identity,
                 id.map_or(ConflictKind::Name, ConflictKind::Both),
@@ -135,15 +135,15 @@ impl Membership {
         if !is_other || is_newer || self.local.is_leaving() {
             return;
         }
-        if let Some(id) =
-            self.local_node_id().filter(|id| node_id_tag(Some(tags)) == Some(*id)).cloned()
-        {
+        if let Some(id) = self.shared_node_id(tags) {
             self.withdraw_from_pool_on_conflict(identity, ConflictKind::NodeId(id));
         }
     }
 
-    fn local_node_id(&self) -> Option<&String> {
-        node_id_tag(Some(&self.local.tags))
+    /// Returns this agent's node ID if `tags` have the same one.
+    fn shared_node_id(&self, tags: &VersionedTags) -> Option<String> {
+        let id = self.local.tags.values.node_id()?;
+        (tags.values.node_id() == Some(id)).then(|| id.to_owned())
     }
 
     /// Withdraws from the pool until the conflicting agent is known to be gone.
@@ -337,9 +337,8 @@ impl Membership {
     /// to a client agent whose node ID another agent has. If it discovered the servers, its
     /// anti-entropy would deregister the other agent's services from the catalog.
     pub(super) fn should_hide_members_during_conflict(&self) -> bool {
-        let is_server = self.local.tags.values.get("role").is_some_and(|role| role == "consul");
         let LocalMemberState::Yielding(conflict) = &self.local.state else { return false };
-        !is_server && conflict.kind != ConflictKind::Name
+        !self.local.tags.values.is_server() && conflict.kind != ConflictKind::Name
     }
 
     /// Returns the conflicting agent that keeps this agent out of the pool, if any.
@@ -399,13 +398,6 @@ impl Claimant {
         Self { name: identity.name.clone(), address: identity.address }
     }
 }
-
-fn node_id_tag(tags: Option<&VersionedTags>) -> Option<&String> {
-    tags?.values.get(NODE_ID_TAG)
-}
-
-/// The tag that holds the node ID, as in Consul.
-const NODE_ID_TAG: &str = "id";
 
 /// Interval between checks whether an agent with the same name or node ID is alive, until the
 /// conflict is confirmed. `POLL_PERIOD` applies afterwards.

@@ -2,13 +2,13 @@
 //!
 //! A leaving agent notifies each member directly, and retries until the member acknowledges.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut as _;
 use foca::{Codec as _, Header, Message, Notification, Runtime, State, Timer};
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
@@ -58,7 +58,7 @@ pub(super) enum LocalMemberState {
 pub(super) struct LeaveState(BTreeSet<NodeName>);
 
 impl LocalMember {
-    pub(super) fn new(tags: &BTreeMap<String, String>, generation: u64) -> Self {
+    pub(super) fn new(tags: &MemberTags, generation: u64) -> Self {
         let tags = VersionedTags { version: generation, values: Arc::new(tags.clone()) };
         Self {
             tags,
@@ -133,7 +133,7 @@ impl Membership {
         capture.0
     }
 
-    pub(in crate::gossip) fn set_tags(&mut self, tags: BTreeMap<String, String>, now: Now) {
+    pub(in crate::gossip) fn set_tags(&mut self, tags: MemberTags, now: Now) {
         self.outbox.now = now;
         self.local.tags =
             VersionedTags { version: self.local.tags.version + 1, values: Arc::new(tags) };

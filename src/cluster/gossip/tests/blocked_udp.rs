@@ -1,6 +1,6 @@
 //! Tests simulated pools in which UDP is blocked and TCP is open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::fixture::scaled;
@@ -8,7 +8,7 @@ use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::{
     GOSSIP_FALLBACK_STREAMS_MAX, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
 };
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::member::{MemberStatus, MemberTags};
 use lictor_base::model::name::Datacenter;
 
 use crate::gossip::membership::Membership;
@@ -174,7 +174,7 @@ fn joins_tags_events_and_leaves_propagate() {
             network.join(newcomer, 1);
             expect_within(&mut network, 3, &case("join"), GossipNetwork::is_converged);
 
-            let tags = BTreeMap::from([("role".to_owned(), "node".to_owned())]);
+            let tags = MemberTags::from_iter([("role", "node")]);
             let name = network.agents[1].name.clone();
             network.with_membership(1, |membership, now| membership.set_tags(tags.clone(), now));
             let has_tags =

@@ -1,10 +1,10 @@
 //! Tests pools of hundreds of agents. The cost is quadratic in the pool size, so a thousand agents
 //! would take a minute.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lictor_base::fixture::scaled;
+use lictor_base::model::member::MemberTags;
 
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::wire::{MemberFilter, MemberRecord};
@@ -70,7 +70,7 @@ fn change_reaches_300_agents_within_three_seconds() {
     let idle = rate(&network, before, 3);
 
     let before = network.sent_bytes;
-    let tags = BTreeMap::from([("role".to_owned(), "node".to_owned())]);
+    let tags = MemberTags::from_iter([("role", "node")]);
     let expected = tags.clone();
     network.with_membership(7, |membership, now| membership.set_tags(tags, now));
     let is_updated =

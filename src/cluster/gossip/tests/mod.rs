@@ -24,10 +24,9 @@ mod keys;
 
 mod coordinates;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::member::{MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 
 use crate::gossip::membership::Membership;
@@ -95,7 +94,7 @@ fn missed_tag_change_is_synced_later() {
     for seed in 0..5 {
         let mut network = converged_pool(seed, 5);
         let name = network.agents[1].name.clone();
-        let tags = BTreeMap::from([("role".to_owned(), "node".to_owned())]);
+        let tags = MemberTags::from_iter([("role", "node")]);
         let has_tags = |network: &GossipNetwork| {
             let members = &network.agents[4].members;
             members.get(&name).is_some_and(|member| *member.tags == tags)

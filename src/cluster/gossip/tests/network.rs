@@ -207,7 +207,7 @@ impl GossipNetwork {
                 name: name.clone(),
                 address: address.ip(),
                 port: address.port(),
-                tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+                tags: Arc::new(tags.into_iter().collect()),
                 status: MemberStatus::Alive,
             },
             datacenter: Datacenter::new("dc1").unwrap(),

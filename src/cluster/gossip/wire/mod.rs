@@ -24,10 +24,10 @@ mod event;
 
 mod coordinate;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use foca::{Incarnation, State};
+use lictor_base::model::member::MemberTags;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::identity::MemberIdentity;
@@ -79,7 +79,7 @@ pub(in crate::gossip) struct VersionedTags {
     #[serde(rename = "v")]
     pub(in crate::gossip) version: u64,
     #[serde(rename = "t")]
-    pub(in crate::gossip) values: Arc<BTreeMap<String, String>>,
+    pub(in crate::gossip) values: Arc<MemberTags>,
 }
 
 impl MemberRecord {

@@ -49,7 +49,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
     else {
         return;
     };
-    let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
+    let id = member.tags.node_id().unwrap_or_default();
     let mut node_info = entry.is_none().then(|| node_attributes_from_member(member, id));
     if let Some(entry) = entry
         && !id.is_empty()
@@ -147,16 +147,14 @@ fn node_attributes_from_member(member: &Member, id: &str) -> NodeAttributes {
 /// Builds a server's `consul` service, so that `consul.service.consul` resolves to the servers.
 /// Returns `None` for a client agent.
 fn build_consul_service(member: &Member) -> Option<Service> {
-    let tag = |key: &str| member.tags.get(key).cloned();
+    let tag = |key: &str| member.tags.as_map().get(key).cloned();
     if !member.is_server() {
         return None;
     }
-    let port = tag("port")?.parse().ok()?;
+    let port = member.tags.rpc_port()?;
     let mut meta = BTreeMap::new();
-    let is_non_voter = member.tags.contains_key("nonvoter");
-    meta.insert("non_voter".to_owned(), is_non_voter.to_string());
-    // The `build` tag has the form `VERSION:BUILD_REVISION`.
-    let version = tag("build").and_then(|build| build.split(':').next().map(str::to_owned));
+    meta.insert("non_voter".to_owned(), member.tags.is_non_voter().to_string());
+    let version = member.tags.build().and_then(|build| build.split(':').next().map(str::to_owned));
     let versions = [
         ("version", version),
         ("raft_version", tag("raft_vsn")),

@@ -336,8 +336,8 @@ fn consul_service_follows_server_role() {
     apply_all(&mut catalog, &commands);
     let mut moved = server_member("s", MemberStatus::Alive);
     let tags = Arc::make_mut(&mut moved.tags);
-    tags.insert("port".to_owned(), "9300".to_owned());
-    tags.insert("nonvoter".to_owned(), "1".to_owned());
+    tags.set("port", Some("9300".to_owned()));
+    tags.set("nonvoter", Some("1".to_owned()));
     check_reconcile(
         &mut catalog,
         &[moved],
@@ -346,6 +346,6 @@ fn consul_service_follows_server_role() {
         ]],
     );
     let mut demoted = server_member("s", MemberStatus::Alive);
-    Arc::make_mut(&mut demoted.tags).insert("role".to_owned(), "node".to_owned());
+    Arc::make_mut(&mut demoted.tags).set("role", Some("node".to_owned()));
     check_reconcile(&mut catalog, &[demoted], &expect!["deregister s service consul"]);
 }

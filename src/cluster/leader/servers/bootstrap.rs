@@ -40,19 +40,19 @@ pub fn check_bootstrap_readiness(
     let (mut peers, mut others) = (Vec::new(), Vec::new());
     for member in members.iter().filter(is_alive) {
         let Some(server) = parse_server_tags(member) else { continue };
-        if member.tags.contains_key("bootstrap") || server.cluster_id().is_some() {
+        if member.tags.is_bootstrap() || server.cluster_id().is_some() {
             return BootstrapReadiness::ClusterExists(member.name.clone());
         }
-        match member.tags.get("expect") {
+        match member.tags.bootstrap_expect() {
             // A non-voter without `bootstrap_expect` is left out of the initial cluster. The leader
             // adds it later.
             None if !server.peer.is_voter => {}
             None => others.push(server.peer),
-            Some(expects) if *expects == expect.to_string() => peers.push(server.peer),
+            Some(expects) if expects == expect.to_string() => peers.push(server.peer),
             Some(expects) => {
                 return BootstrapReadiness::ExpectMismatch {
                     node: member.name.clone(),
-                    expects: expects.clone(),
+                    expects: expects.to_owned(),
                 };
             }
         }

@@ -9,45 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterIdentity, RaftPeer};
 
 use crate::leader::servers::{TaggedServer, parse_server_tags};
-
-/// The value of a member's `cluster` gossip tag, which identifies the Raft cluster that the member
-/// belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClusterTag {
-    /// The member has no `cluster` tag: it is a server of lictor 0.1.0, or a client agent that
-    /// currently belongs to no Raft cluster.
-    Absent,
-    /// The member is a server with an empty data dir, which belongs to no Raft cluster yet.
-    Empty,
-    Id(u64),
-}
-
-impl ClusterTag {
-    pub const KEY: &str = "cluster";
-
-    #[must_use]
-    pub fn from_member(member: &Member) -> Self {
-        match member.tags.get(Self::KEY) {
-            None => Self::Absent,
-            Some(value) => value.parse().map_or(Self::Empty, Self::Id),
-        }
-    }
-
-    #[must_use]
-    pub fn to_tag_value(self) -> Option<String> {
-        match self {
-            Self::Absent => None,
-            Self::Empty => Some("none".to_owned()),
-            Self::Id(id) => Some(id.to_string()),
-        }
-    }
-}
 
 /// The gossip members that belong to a cluster whose servers are all down but may come back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,10 +32,10 @@ impl MissingCluster {
     #[must_use]
     pub fn find_among_members(local: Option<u64>, members: &[Member]) -> Option<Self> {
         let running = members.iter().filter(|it| it.is_server() && is_alive(it));
-        let running: Vec<ClusterTag> = running.map(ClusterTag::from_member).collect();
+        let running: Vec<ClusterTag> = running.map(|it| it.tags.cluster()).collect();
         let mut missing = Self::default();
         for member in members {
-            let tag = ClusterTag::from_member(member);
+            let tag = member.tags.cluster();
             if tag == ClusterTag::Empty
                 || running.contains(&tag)
                 || Some(tag) == local.map(ClusterTag::Id)
@@ -235,7 +202,7 @@ impl TaggedServer {
 fn most_advertised_cluster(members: &[Member]) -> Option<u64> {
     let mut counts: BTreeMap<u64, (bool, usize)> = BTreeMap::new();
     for member in members.iter().filter(|it| is_alive(it)) {
-        if let ClusterTag::Id(id) = ClusterTag::from_member(member) {
+        if let ClusterTag::Id(id) = member.tags.cluster() {
             let (is_running, count) = counts.entry(id).or_default();
             *is_running |= member.is_server();
             *count += 1;

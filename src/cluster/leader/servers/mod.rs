@@ -15,14 +15,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lictor_base::model::autopilot::AutopilotConfig;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer};
 
 use crate::leader::is_in_datacenter;
 pub use crate::leader::servers::bootstrap::{BootstrapReadiness, check_bootstrap_readiness};
-pub use crate::leader::servers::identity::{ClusterBinding, ClusterTag, MissingCluster};
+pub use crate::leader::servers::identity::{ClusterBinding, MissingCluster};
 
 /// Plans changes to the set of servers, tracking how long each has been healthy or failed.
 #[derive(Debug, Default)]
@@ -142,20 +142,19 @@ pub fn alive_servers(members: &[Member]) -> Vec<RaftPeer> {
     members.filter_map(parse_server_tags).map(|server| server.peer).collect()
 }
 
-/// Parses a server's gossip tags. Returns `None` for a client agent, or if the Raft ID or RPC port
+/// Describes a server by its tags. Returns `None` for a client agent, or if the Raft ID or RPC port
 /// is missing.
 fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
-    let tag = |key: &str| member.tags.get(key).map(String::as_str);
     if !member.is_server() {
         return None;
     }
     let peer = RaftPeer {
-        id: tag(RAFT_ID_TAG)?.parse().ok()?,
+        id: member.tags.raft_id()?,
         node: member.name.clone(),
-        address: SocketAddr::new(member.address, tag("port")?.parse().ok()?),
-        is_voter: !member.tags.contains_key("nonvoter"),
+        address: SocketAddr::new(member.address, member.tags.rpc_port()?),
+        is_voter: !member.tags.is_non_voter(),
     };
-    Some(TaggedServer { peer, status: member.status, cluster: ClusterTag::from_member(member) })
+    Some(TaggedServer { peer, status: member.status, cluster: member.tags.cluster() })
 }
 
 /// Removes a server that will not return: it has left, or its node has lost its data and now has a
@@ -205,9 +204,6 @@ fn update_first_seen_times(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeS
         since.entry(id).or_insert(now);
     }
 }
-
-/// The gossip tag that holds a server's Raft ID.
-pub const RAFT_ID_TAG: &str = "raft_id";
 
 /// Delay before retrying a server that refused to join this cluster.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);

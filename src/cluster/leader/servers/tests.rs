@@ -222,7 +222,7 @@ fn moved_server_is_updated_and_others_are_ignored() {
         &[Some(PeerChange::Add(added))],
     );
     let mut client = server_member(2, ALIVE, &[]);
-    Arc::make_mut(&mut client.tags).insert("role".to_owned(), "node".to_owned());
+    Arc::make_mut(&mut client.tags).set("role", Some("node".to_owned()));
     let far = server_member(3, ALIVE, &["dc=dc2"]);
     check_peer_changes(
         &cluster_status(&[1], &[]),

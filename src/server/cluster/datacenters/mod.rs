@@ -159,7 +159,7 @@ impl DatacenterRouter {
     ) {
         let mut by_datacenter: BTreeMap<Datacenter, Vec<Member>> = BTreeMap::new();
         for server in servers.iter().filter(|server| server.status != MemberStatus::Left) {
-            let name = server.tags.get("dc").and_then(|name| Datacenter::new(name).ok());
+            let name = server.tags.datacenter().and_then(|name| Datacenter::new(name).ok());
             if let Some(name) = name {
                 by_datacenter.entry(name).or_default().push(server.clone());
             }

@@ -15,7 +15,7 @@ fn wan_member(node: &str, datacenter: &str, last_octet: u8, status: MemberStatus
         name: NodeName::new(&format!("{node}.{datacenter}")).unwrap(),
         address: [10, 0, 0, last_octet].into(),
         port: 8302,
-        tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+        tags: Arc::new(tags.into_iter().collect()),
         status,
     }
 }

@@ -165,7 +165,7 @@ fn schemas_match_the_json_types() {
         name: NodeName::new("n1").unwrap(),
         address: [127, 0, 0, 1].into(),
         port: 8301,
-        tags: Arc::new(BTreeMap::from([("k".to_owned(), "a".to_owned())])),
+        tags: Arc::new([("k", "a")].into_iter().collect()),
         status: MemberStatus::Alive,
     };
     check(FilterSchema::MEMBER, &MemberJson::new(&member));
