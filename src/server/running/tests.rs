@@ -20,7 +20,7 @@ fn raft_panic_exits_with_an_error_and_a_hint() {
         return run_agent_until_raft_panics();
     }
     let (code, log) =
-        run_in_subprocess("server::running::tests::raft_panic_exits_with_an_error_and_a_hint");
+        run_in_subprocess("running::tests::raft_panic_exits_with_an_error_and_a_hint");
     assert_eq!(code, Some(1), "{log}");
     let errors: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
     let [bug, end] = errors[..] else { panic!("{log}") };
