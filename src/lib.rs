@@ -45,7 +45,7 @@
 //! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |
 //! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
 //! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/identity.rs` derives the settings |
-//! | clusters with mixed versions | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |
+//! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |
 //! | remote execution | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
 //! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` a data dir, and `cli/migration` a running cluster |
 //! | session expiry | `cluster/leader/sessions`, `server/leading.rs` |

@@ -166,6 +166,8 @@ pub(crate) struct FakeCluster {
     pub(crate) subscribed_nodes: Mutex<BTreeSet<NodeName>>,
     /// The command level of the oldest server.
     pub(crate) level: Mutex<CommandLevel>,
+    /// The command level that the servers publish.
+    pub(crate) published_level: Mutex<CommandLevel>,
 }
 
 impl FakeCluster {
@@ -182,6 +184,7 @@ impl FakeCluster {
             proposal_count: AtomicUsize::new(0),
             subscribed_nodes: Mutex::default(),
             level: Mutex::new(CommandLevel::CURRENT),
+            published_level: Mutex::new(CommandLevel::CURRENT),
         };
         (Arc::new(cluster), reader)
     }
@@ -248,6 +251,10 @@ impl Proposer for FakeCluster {
     ) -> ProposeFuture<'a, ()> {
         let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
+    }
+
+    fn command_level(&self) -> CommandLevel {
+        *self.published_level.lock().unwrap()
     }
 
     fn subscribe_to_nodes(&self, nodes: &BTreeSet<NodeName>) {

@@ -28,6 +28,7 @@ use crate::local::ExistingChecks;
 use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
+use crate::sync::fields::FieldMask;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
@@ -140,6 +141,7 @@ impl Agent {
             (task.history.clone(), Arc::clone(&task.container_notices));
         let late_checks = Arc::clone(&task.late_checks.published);
         let refused = Arc::new(Mutex::new(RefusedRegistrations::default()));
+        let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
         let mut syncer = CatalogSyncer {
             options,
             local: Arc::clone(&local),
@@ -152,7 +154,7 @@ impl Agent {
             clock,
             baseline: None,
             log: Mutex::default(),
-            dropped_fields: Mutex::default(),
+            field_mask,
             refused: Arc::clone(&refused),
             refused_items: Mutex::default(),
         };

@@ -9,7 +9,7 @@ use crate::tidy::{is_test, quoted, sources};
 fn recipes_name_the_files_of_their_examples() {
     let page = include_str!("../../src/manual/development.md");
     let recipes: Vec<&str> = page.split("\nExample: ").skip(1).collect();
-    assert_eq!(recipes.len(), 4);
+    assert_eq!(recipes.len(), 5);
     let sources = sources("src");
     for recipe in recipes {
         let markers: Vec<&str> = quoted(recipe.lines().next().unwrap()).collect();

@@ -20,7 +20,9 @@ mod repair;
 
 mod deferral;
 
-pub(crate) mod old_servers;
+pub(crate) mod fields;
+
+mod legacy;
 
 mod log;
 
@@ -42,9 +44,11 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
+use lictor_state::catalog::fields::VersionedField;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::maintenance::is_service_maintenance_check;
+use crate::sync::fields::without_ignored_fields;
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -92,11 +96,8 @@ pub(crate) struct SyncScope {
     /// Services that were registered again on this agent and have not been synced successfully
     /// since. Their local tags overwrite those in the catalog even if `enable_tag_override` is set.
     reregistered: BTreeSet<ServiceId>,
-    /// Whether to skip a node, service or check that differs only in the fields that the servers
-    /// dropped. See [`old_servers`].
-    skips_dropped_fields: bool,
-    /// Whether to skip a check that differs only in that the catalog lacks its settings.
-    skips_dropped_settings: bool,
+    /// The fields that the catalog cannot store. Their absence alone causes no write.
+    ignored_fields: BTreeSet<VersionedField>,
 }
 
 impl SyncScope {
@@ -111,9 +112,7 @@ impl SyncScope {
         Self {
             services: services.chain(local.services.keys()).cloned().collect(),
             checks: checks.chain(local.checks.keys()).cloned().collect(),
-            reregistered: BTreeSet::new(),
-            skips_dropped_fields: false,
-            skips_dropped_settings: false,
+            ..Self::default()
         }
     }
 
@@ -238,10 +237,9 @@ pub(crate) fn plan_sync(
         // `service` has the same create and modify revisions as the catalog's entry, so the two
         // structs can be compared as a whole, including any fields that are added later.
         let is_same = before.is_some_and(|before| {
-            before.eq_case_sensitive(&service)
-                || (scope.skips_dropped_fields
-                    && !scope.reregistered.contains(id)
-                    && old_servers::lacks_only_dropped_fields(before, &service))
+            let storable = without_ignored_fields(&service, before, &scope.ignored_fields);
+            let is_reregistered = scope.reregistered.contains(id);
+            before.eq_case_sensitive(if is_reregistered { &service } else { &storable })
         });
         if is_same {
             continue;
@@ -397,12 +395,13 @@ fn build_register_command(
 }
 
 fn has_same_node_info(node: &Node, node_info: &NodeAttributes, scope: &SyncScope) -> bool {
-    let NodeAttributes { id, address, tagged_addresses, meta, locality } = node_info;
+    let storable = without_ignored_fields(node_info, node, &scope.ignored_fields);
+    let NodeAttributes { id, address, tagged_addresses, meta, locality } = &*storable;
     (id.is_empty() || node.id == *id)
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
         && node.meta == *meta
-        && (node.locality == *locality || (scope.skips_dropped_fields && node.locality.is_none()))
+        && node.locality == *locality
 }
 
 /// Converts a local service definition to a catalog `Service` with the given `tags`. The create and
@@ -457,15 +456,15 @@ enum CheckComparison {
 }
 
 fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -> CheckComparison {
+    let after = without_ignored_fields(after, before, &scope.ignored_fields);
     let is_same = before.name == after.name
         && before.status == after.status
         && before.notes == after.notes
         && before.kind == after.kind
         && before.definition == after.definition
-        && (before.settings == after.settings
-            || (scope.skips_dropped_settings && before.settings.is_none()))
+        && before.settings == after.settings
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()
-        && (scope.skips_dropped_fields || !old_servers::lacks_check_history(before, after));
+        && (after.has_passed.is_none() || before.has_passed());
     match (is_same, before.output == after.output) {
         (true, true) => CheckComparison::Same,
         (true, false) => CheckComparison::OutputDiffers,

@@ -12,10 +12,10 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Authorizer, TokenResolver};
+use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
-use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, Proposer};
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
+use crate::sync::fields::FieldMask;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
-use crate::sync::old_servers::{self, DroppedFields};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::repair::RepairSchedule;
@@ -71,7 +71,7 @@ pub(crate) struct CatalogSyncer {
     /// The state at the previous sync. `None` if the node was not in the catalog then.
     pub(crate) baseline: Option<Box<SyncBaseline>>,
     pub(crate) log: Mutex<SyncLog>,
-    pub(crate) dropped_fields: Mutex<DroppedFields>,
+    pub(crate) field_mask: FieldMask,
     pub(crate) refused: Arc<Mutex<RefusedRegistrations>>,
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
     /// retry them.
@@ -97,9 +97,9 @@ pub(crate) async fn run(
     let mut restored = syncer.reader.register_waiter(vec![Topic::Restore]);
     let mut entry = syncer.reader.register_waiter(vec![Topic::Node(syncer.options.node.clone())]);
     loop {
-        let mut is_restored = false;
+        let (mut is_restored, mut is_upgraded) = (false, false);
         // Each incremental sync postpones the timer, so dropped fields need their own deadline.
-        let retry_at = lock(&syncer.dropped_fields).retry_at();
+        let retry_at = syncer.field_mask.retry_at();
         let full_at = retry_at.map_or(timer.next_deadline(), |at| at.min(timer.next_deadline()));
         let deadlines = [Some(full_at), deferred.next_deadline(), repair.next_deadline()];
         let next = deadlines.into_iter().flatten().min();
@@ -120,6 +120,7 @@ pub(crate) async fn run(
                     continue;
                 }
             },
+            () = syncer.field_mask.wait_for_higher_level() => is_upgraded = true,
             // The catalog was replaced, for example by a snapshot restore, so its data about this
             // node may be outdated. Run a full sync.
             () = restored.changed() => is_restored = true,
@@ -139,7 +140,7 @@ pub(crate) async fn run(
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
         let due = deferred.checks_due_for_sync(now);
-        let is_full = is_restored || full_at <= now;
+        let is_full = is_restored || is_upgraded || full_at <= now;
         let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
         let compared = tokio::select! {
             biased;
@@ -288,7 +289,7 @@ impl CatalogSyncer {
             lock(&self.log).set_previous_view(&before.local);
         }
         if extent == SyncExtent::Full {
-            lock(&self.dropped_fields).cancel_retry();
+            self.field_mask.cancel_retry();
         }
         let mut scope = self.select_scope(entry.as_ref(), &local, extent);
         scope.extend(SyncScope::from_checks(due));
@@ -329,9 +330,7 @@ impl CatalogSyncer {
             scope.mark_reregistered_services(&before.local, local);
             scope.extend(before.pending.clone());
         }
-        let dropped = lock(&self.dropped_fields);
-        scope.skips_dropped_fields = dropped.retry_at().is_some();
-        scope.skips_dropped_settings = dropped.should_skip_check_settings(self.clock.now());
+        scope.ignored_fields = self.field_mask.ignored_fields();
         scope
     }
 
@@ -387,7 +386,7 @@ impl CatalogSyncer {
         let subject = describe_command(&command);
         let principal = self.principal_selector().select(&command).await;
         let hint = acl_denial_hint(&principal, &command);
-        match self.propose_with_old_server_fallback(&principal, command).await {
+        match self.field_mask.propose(&principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
@@ -437,34 +436,6 @@ impl CatalogSyncer {
     fn principal_selector(&self) -> PrincipalSelector<'_> {
         let (local, view) = (self.local.load_full(), self.reader.load_full());
         PrincipalSelector { tokens: &*self.tokens, local, view }
-    }
-
-    /// Proposes a command. If a server is too old for the service's priority or named ports,
-    /// registers the service without them, so that it still resolves. If that would erase a
-    /// priority from the catalog, updates only the checks and returns the error.
-    async fn propose_with_old_server_fallback(
-        &self,
-        principal: &Principal,
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        let registration = old_servers::registration_with_new_fields(&command);
-        let mut result = self.proposer.propose(principal, command).await;
-        let Some(registration) = registration else { return result };
-        if result.as_ref().is_err_and(ProposeError::is_unsupported_command) {
-            let has_priority = old_servers::has_stored_priority(&registration, &self.reader.load());
-            if has_priority {
-                if let Some(command) = old_servers::with_only_checks(&registration) {
-                    self.proposer.propose(principal, command).await?;
-                }
-            } else if let Some(command) = old_servers::without_selection_fields(&registration) {
-                result = self.proposer.propose(principal, command).await;
-            }
-        }
-        if matches!(result, Ok(Reply::Done(_))) {
-            let (view, now) = (self.reader.load(), self.clock.now());
-            lock(&self.dropped_fields).verify_write(&registration, &view, now);
-        }
-        result
     }
 
     /// Deregisters the local node, with its services and checks, from the catalog.

@@ -202,27 +202,6 @@ pub struct ExternalCheckDefinition {
     pub output_bytes_max: u64,
 }
 
-impl ExternalCheckDefinition {
-    /// Returns whether the definition sets a field that servers before version 0.6.0 cannot store.
-    #[must_use]
-    pub fn has_extended_fields(&self) -> bool {
-        let base_fields = Self {
-            http: self.http.clone(),
-            tls_skip_verify: self.tls_skip_verify,
-            header: self.header.clone(),
-            method: self.method.clone(),
-            body: self.body.clone(),
-            tcp: self.tcp.clone(),
-            interval: self.interval,
-            timeout: self.timeout,
-            deregister_after: self.deregister_after,
-            status: self.status.clone(),
-            ..Self::default()
-        };
-        *self != base_fields
-    }
-}
-
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

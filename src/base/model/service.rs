@@ -146,20 +146,6 @@ impl Service {
         self.id.folded() == CONSUL_SERVICE && self.meta.contains_key(SERVER_META_KEY)
     }
 
-    /// Returns whether the instance sets a priority, a locality or named ports. DNS selects
-    /// instances and ports by these fields, and servers before version 0.4.0 cannot store them.
-    #[must_use]
-    pub fn has_selection_fields(&self) -> bool {
-        !self.priority.is_default() || self.locality.is_some() || !self.ports.is_empty()
-    }
-
-    /// Resets the priority, the locality and the named ports. `port` keeps the default port.
-    pub fn clear_selection_fields(&mut self) {
-        self.priority = Priority::default();
-        self.locality = None;
-        self.ports = NamedPorts::default();
-    }
-
     /// Returns whether two instances are equal, including the case of the ID and name.
     #[must_use]
     pub fn eq_case_sensitive(&self, other: &Self) -> bool {

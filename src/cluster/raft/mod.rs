@@ -63,6 +63,8 @@ mod node;
 
 mod types;
 
+mod legacy;
+
 mod runtime;
 
 mod config;

@@ -133,10 +133,7 @@ impl EncodedCommand {
         let CommandHeader { op, min_level } = rmp_serde::from_slice(&bytes)?;
         let is_newer = Some(CommandLevel::CURRENT) < min_level;
         let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
-        // lictor 0.1.0 wrote commands from client agents that it did not recognize to the Raft log
-        // with the op `unknown`. Every server skipped those entries, so skipping them is safe and
-        // they count as supported.
-        let is_supported = command != Command::Unknown || op == "unknown";
+        let is_supported = command != Command::Unknown || op == super::legacy::SKIPPED_OP;
         Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported })
     }
 

@@ -20,7 +20,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::acl::stored::SecretHash;
-use lictor_state::catalog::{Excerpt, ExcerptKey};
+use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
 use tokio::sync::{Notify, OnceCell};
@@ -129,6 +129,7 @@ impl CatalogCache {
             pinned: pinned.iter().cloned().collect(),
             publisher,
             contact,
+            command_level: CommandLevel::CURRENT,
             prefetcher,
             cluster,
             switch: ClusterSwitch::None,
@@ -411,6 +412,7 @@ impl CatalogCache {
         if state.switch == ClusterSwitch::None {
             state.contact.record_response(answer.age);
         }
+        state.command_level = answer.level.unwrap_or(CommandLevel::CURRENT);
         if let Some(prefetch) = &request.prefetch {
             let change = state.prefetcher.apply_prefetch_response(prefetch, answer.prefetch);
             state.queue_prefetch_change_for_file(change, &self.shared);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::number::Revision;
-use lictor_state::catalog::ExcerptKey;
+use lictor_state::catalog::{CommandLevel, ExcerptKey};
 use lictor_state::cluster::RpcError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,10 @@ pub(super) struct SubscribeRequest {
     /// answer queries for them while no server is reachable. Older servers ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchRequest>,
+    /// The cluster's command level as the agent knows it. If set, the server also responds when its
+    /// own value differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) level: Option<CommandLevel>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -55,6 +59,9 @@ pub(super) struct SubscribeResponse {
     /// identifies an older server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchPage>,
+    /// The highest command level that all servers support. Older servers omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) level: Option<CommandLevel>,
 }
 
 /// Serializes the body of an RPC request or response.
@@ -99,7 +106,7 @@ mod tests {
         ];
         let wait = Duration::from_secs(2);
         assert_encoding(
-            SubscribeRequest { known, at_least: Revision(8), wait, prefetch: None },
+            SubscribeRequest { known, at_least: Revision(8), wait, prefetch: None, level: None },
             expect![[
                 r#"\x83\xa5known\x92\x92\x81\xa7service\xa3web\x07\x92\x81\xa4node\xa2n1\x00\xa8at_least\x08\xa8patience\x82\xa4secs\x02\xa5nanos\x00"#
             ]],
@@ -113,6 +120,7 @@ mod tests {
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,
+                level: None,
             },
             expect![[
                 r#"\x84\xa7changed\x91\x92\x81\xa7service\xa3web\xc4.\x84\xa8revision\t\xa5nodes\x90\xa9unchanged\x91\xa2n1\xacis_too_large\xc2\xa9is_behind\xc2\xa8revision\n\xa3age\x82\xa4secs\x02\xa5nanos\x00"#

@@ -183,7 +183,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::remote::{SubscriberKind, handle_subscription};
+    use crate::remote::{PublisherStatus, SubscriberKind, handle_subscription};
 
     struct FakePrimary {
         reader: ViewReader,
@@ -194,12 +194,11 @@ mod tests {
         fn call(&self, _: std::net::SocketAddr, call: RpcCall) -> RpcFuture<'_> {
             Box::pin(async move {
                 if self.is_old {
-                    let age = || Duration::ZERO;
                     return handle_subscription(
                         &self.reader,
                         SubscriberKind::RemoteDc,
                         &call.body,
-                        age,
+                        PublisherStatus::default,
                     )
                     .await;
                 }

@@ -28,6 +28,8 @@ pub(super) struct CatalogCacheState {
     pub(super) pinned: BTreeSet<ExcerptKey>,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
+    /// The level in the latest response of a server, or `CURRENT` if it had none.
+    pub(super) command_level: CommandLevel,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
     /// The progress of a switch to a new cluster, during which the cache serves the old data.

@@ -12,7 +12,7 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Excerpt, ExcerptKey, View};
+use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey, View};
 use lictor_state::cluster::RpcError;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -29,8 +29,16 @@ pub enum SubscriberKind {
     RemoteDc,
 }
 
-/// Handles an `RpcMethod::Subscribe` call from this server's catalog. `age` returns the time since
-/// the last contact with the leader.
+/// The state of a server that its subscribers receive along with the catalog data.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PublisherStatus {
+    /// The time since the last contact with the leader.
+    pub age: Duration,
+    /// The highest command level that all servers support, or `None` to publish none.
+    pub level: Option<CommandLevel>,
+}
+
+/// Handles an `RpcMethod::Subscribe` call from this server's catalog.
 ///
 /// The call may block for minutes. Drop the future to cancel it.
 ///
@@ -40,7 +48,7 @@ pub async fn handle_subscription(
     reader: &ViewReader,
     subscriber: SubscriberKind,
     body: &[u8],
-    age: impl Fn() -> Duration + Send,
+    status: impl Fn() -> PublisherStatus + Send,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
     // An agent can briefly exceed its limit on cached services, nodes and tokens before it evicts
@@ -71,10 +79,11 @@ pub async fn handle_subscription(
     let mut waiter = reader.register_waiter(topics);
     loop {
         let now = Instant::now();
-        let age = age();
+        let PublisherStatus { age, level } = status();
         let stale_at = now + STALE_AGE_MIN.saturating_sub(age);
         let age = Some(age).filter(|age| STALE_AGE_MIN <= *age);
-        let must_respond = age.is_some() || deadline <= now;
+        let has_new_level = request.level.zip(level).is_some_and(|(known, level)| known != level);
+        let must_respond = age.is_some() || has_new_level || deadline <= now;
         if let Some(response) = build_response_if_changed(
             &reader.load(),
             subscriber,
@@ -82,11 +91,15 @@ pub async fn handle_subscription(
             prefetch,
             must_respond,
         ) {
-            return Ok(encode_message(&SubscribeResponse { age, ..response }));
+            return Ok(encode_message(&SubscribeResponse { age, level, ..response }));
         }
         // Wake up when the catalog would become stale without further contact with the leader. As
         // long as this call is pending, the agent assumes that its cache is current.
-        let _ = timeout_at(deadline.min(stale_at), waiter.changed()).await;
+        let mut wake_at = deadline.min(stale_at);
+        if level.is_some_and(|level| level < CommandLevel::CURRENT) {
+            wake_at = wake_at.min(now + LEVEL_POLL_INTERVAL);
+        }
+        let _ = timeout_at(wake_at, waiter.changed()).await;
     }
 }
 
@@ -203,3 +216,6 @@ fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
 }
 
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A change of the level wakes no waiter, and agents omit fields until they learn that it has risen.
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_secs(1);

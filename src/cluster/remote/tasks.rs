@@ -108,7 +108,8 @@ impl CatalogCache {
         let at_least = prefetch
             .as_ref()
             .map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
-        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch }
+        let level = Some(state.command_level);
+        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level }
     }
 
     fn restart_prefetch(&self) {

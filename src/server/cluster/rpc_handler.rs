@@ -63,7 +63,10 @@ impl ServerRpcHandler {
         subscriber: SubscriberKind,
         body: Bytes,
     ) -> Result<Bytes, RpcError> {
-        let age = || self.raft.leader_contact().last_contact;
+        let status = || remote::PublisherStatus {
+            age: self.raft.leader_contact().last_contact,
+            level: Some(self.raft.command_level()),
+        };
         let mut shedding = self.shedding.clone();
         tokio::select! {
             biased;
@@ -71,7 +74,9 @@ impl ServerRpcHandler {
                 Err(RpcError::Refused("this agent is about to stop".to_owned()))
             }
             Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(disk_unavailable_error()),
-            response = remote::handle_subscription(&self.reader, subscriber, &body, age) => response,
+            response = remote::handle_subscription(&self.reader, subscriber, &body, status) => {
+                response
+            }
         }
     }
 

@@ -121,10 +121,4 @@ impl BindingKind {
             Self::Unknown => "unknown",
         }
     }
-
-    /// Returns whether servers before version 0.6.0 would store this kind as `Unknown`.
-    #[must_use]
-    pub const fn is_extended(self) -> bool {
-        matches!(self, Self::Policy | Self::TemplatedPolicy)
-    }
 }

@@ -2,7 +2,8 @@
 //!
 //! Payloads are stored in the Raft log as MessagePack with field names, so no serialized name may
 //! change. A new variant, or a new field with a default, needs a new
-//! [`CommandLevel`](crate::catalog::CommandLevel).
+//! [`CommandLevel`](crate::catalog::CommandLevel). A new field of a registration also needs a row
+//! in [`fields`](crate::catalog::fields).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,25 +45,6 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Returns whether the registration sets a priority, a locality or named ports.
-    #[must_use]
-    pub fn has_selection_fields(&self) -> bool {
-        self.node_info.as_ref().is_some_and(|node| node.locality.is_some())
-            || self.service.as_ref().is_some_and(Service::has_selection_fields)
-    }
-
-    /// Returns whether the registration has a service with a socket path.
-    #[must_use]
-    pub fn has_socket_path(&self) -> bool {
-        self.service.as_ref().is_some_and(|service| !service.socket_path.is_empty())
-    }
-
-    /// Returns whether any check has an interval, a timeout or an exposed port.
-    #[must_use]
-    pub fn has_check_settings(&self) -> bool {
-        self.checks.iter().any(|check| check.settings.is_some())
-    }
-
     pub(in crate::catalog) fn describe(&self) -> String {
         match &self.service {
             Some(service) => format!("register service `{}` on node `{}`", service.id, self.node),
@@ -109,10 +91,9 @@ pub struct CheckRegistration {
     pub definition: Option<Box<ExternalCheckDefinition>>,
     /// Whether the sender knows that this critical check was passing or warning earlier. With
     /// `Some(false)`, the check's previous status in the catalog decides. With `None`, the catalog
-    /// records nothing, like a server before version 0.4.0. See [`Command::track_check_history`].
+    /// records nothing. See [`Command::track_check_history`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_passed: Option<bool>,
-    /// Dropped while a server is older than version 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Arc<CheckSettings>>,
 }

@@ -5,14 +5,13 @@
 //! `CommandLevel`. The leader proposes a command only if every server supports the level that the
 //! command requires.
 
-use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::Command;
 use crate::catalog::command::{CommitRestore, Registration};
+use crate::catalog::fields::{FieldFallback, VersionedField};
 use crate::catalog::operation::TxnOperation;
+use crate::catalog::{Command, legacy};
 
 /// The version of the command set. A server supports the commands of its own level and of all lower
 /// levels.
@@ -20,20 +19,19 @@ use crate::catalog::operation::TxnOperation;
 pub struct CommandLevel(pub u32);
 
 impl CommandLevel {
-    /// The original command set, which every build of version 0.1.0 that can form a cluster
-    /// supports.
+    /// The original command set.
     pub const BASE: Self = Self(1);
-    /// Adds dynamic zones. Supported since the last build of version 0.1.0.
+    /// Adds dynamic zones.
     pub const ZONES: Self = Self(2);
-    /// Preserves the letter case of names in dynamic records. Supported since version 0.2.0.
+    /// Preserves the letter case of names in dynamic records.
     pub const RECORD_CASE: Self = Self(3);
     /// Adds the fields by which DNS selects instances: priority, locality, named ports, and whether
-    /// a critical check has passed before. Supported since version 0.4.0.
+    /// a critical check has passed before.
     pub const SELECTION: Self = Self(4);
-    /// Adds the cluster CA, join tokens and machines. Supported since version 0.6.0.
+    /// Adds the cluster CA, join tokens and machines.
     pub const ENROLMENT: Self = Self(5);
     /// Adds the fields of Consul 1.9 and later in checks, services, prepared queries and ACLs, and
-    /// session checks. Supported since version 0.6.0.
+    /// session checks.
     pub const EXTENDED_FIELDS: Self = Self(6);
     /// The highest command set version that this build supports.
     pub const CURRENT: Self = Self::EXTENDED_FIELDS;
@@ -44,16 +42,8 @@ impl Command {
     /// correctly.
     #[must_use]
     pub fn required_command_set_version(&self) -> CommandLevel {
-        let mut checks = self.registrations().flat_map(|registration| &registration.checks);
-        let has_check_history = checks.any(|check| check.has_passed.is_some())
-            || matches!(self, Self::Restore(restore) if restore.keeps_check_history);
-        let has_check_settings = self.registrations().any(Registration::has_check_settings)
-            || matches!(self, Self::Restore(restore) if restore.keeps_check_settings);
-        let level = self.log_entry_level();
-        if has_check_settings {
-            return level.max(CommandLevel::EXTENDED_FIELDS);
-        }
-        if has_check_history { level.max(CommandLevel::SELECTION) } else { level }
+        let level = self.log_entry_level().max(legacy::restored_checks_level(self));
+        self.versioned_fields().map(|field| field.level).fold(level, Ord::max)
     }
 
     /// Returns whether the command changes the cluster CA, join tokens or machines.
@@ -82,16 +72,13 @@ impl Command {
     /// command has a different result.
     #[must_use]
     pub fn log_entry_level(&self) -> CommandLevel {
-        if self.has_extended_registration_fields()
-            || self.has_extended_session_or_query_fields()
-            || self.has_extended_acl_fields()
-        {
-            return CommandLevel::EXTENDED_FIELDS;
-        }
-        if self.registrations().any(Registration::has_selection_fields) {
-            return CommandLevel::SELECTION;
-        }
+        let fields = self.versioned_fields().filter(|it| it.fallback != FieldFallback::Ignore);
+        fields.map(|field| field.level).fold(self.level_without_registrations(), Ord::max)
+    }
+
+    fn level_without_registrations(&self) -> CommandLevel {
         match self {
+            _ if legacy::is_extended_command(self) => CommandLevel::EXTENDED_FIELDS,
             Self::AuthoritySet(_)
             | Self::JoinTokenCreate(_)
             | Self::JoinTokenRevoke(_)
@@ -99,7 +86,7 @@ impl Command {
             | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
             Self::Restore(CommitRestore { level: Some(level), .. }) => *level,
             Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
-            Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
+            Self::ZoneUpdate(update) if legacy::has_record_case(update) => {
                 CommandLevel::RECORD_CASE
             }
             // `StagePart` and `Restore` require `ZONES` too, because the backup that they restore
@@ -142,54 +129,16 @@ impl Command {
         }
     }
 
-    fn has_extended_registration_fields(&self) -> bool {
-        let checks = self.registrations().flat_map(|registration| &registration.checks);
-        let mut definitions = checks.filter_map(|check| check.definition.as_deref());
-        definitions.any(ExternalCheckDefinition::has_extended_fields)
-            || self.registrations().any(Registration::has_socket_path)
-    }
-
-    /// Session commands never qualify: only the registration of a session check needs the level.
-    fn has_extended_session_or_query_fields(&self) -> bool {
-        matches!(self, Self::PreparedQueryCreate(query) | Self::PreparedQueryUpdate(query)
-            if query.service.has_extended_fields())
-    }
-
-    fn has_extended_acl_fields(&self) -> bool {
-        match self {
-            Self::AclTokenSet(token) => !token.name.is_empty(),
-            Self::AclLogin(login) => !login.token.name.is_empty(),
-            Self::AuthMethodSet(method) => !method.token_name_format.is_empty(),
-            Self::BindingRuleSet(rule) => rule.kind.is_extended(),
-            _ => false,
-        }
-    }
-
     /// Rewrites the command for servers that only support command set version `level`, by dropping
-    /// newer optional fields. Returns `None` if that version lacks the command. This keeps writes
-    /// working during a rolling upgrade.
-    ///
-    /// A priority and named ports are never dropped, because a standby would silently become a
-    /// primary. Neither is a field of a check definition, because an external monitor would run a
-    /// different check. A locality, a socket path and check settings are dropped, since older
-    /// versions accept and ignore them.
+    /// newer optional fields. Returns `None` if that version lacks the command or an essential
+    /// field. This keeps writes working during a rolling upgrade.
     #[must_use]
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
-        if let Self::ZoneUpdate(update) = &mut command
-            && level < CommandLevel::RECORD_CASE
-        {
-            let added = update.changes.iter_mut().filter_map(|(_, change)| match change {
-                ZoneChange::Add(record) => Some(record),
-                ZoneChange::DeleteSets(_) | ZoneChange::DeleteRecord(..) => None,
-            });
-            added.chain(&mut update.seed).for_each(|record| record.spelling = None);
-        }
-        if level < CommandLevel::SELECTION {
-            command.drop_locality_and_check_history();
-        }
-        if level < CommandLevel::EXTENDED_FIELDS {
-            command.drop_socket_path_and_check_settings();
+        legacy::downgrade(&mut command, level);
+        for registration in command.registrations_mut() {
+            registration
+                .clear_fields(|it| level < it.level && it.fallback != FieldFallback::Refuse);
         }
         (command.required_command_set_version() <= level).then_some(command)
     }
@@ -206,35 +155,8 @@ impl Command {
         }
     }
 
-    fn drop_locality_and_check_history(&mut self) {
-        if let Self::Restore(restore) = self {
-            restore.keeps_check_history = false;
-        }
-        for registration in self.registrations_mut() {
-            if let Some(node) = &mut registration.node_info {
-                node.locality = None;
-            }
-            if let Some(service) = &mut registration.service {
-                service.locality = None;
-            }
-            for check in &mut registration.checks {
-                check.has_passed = None;
-            }
-        }
-    }
-
-    fn drop_socket_path_and_check_settings(&mut self) {
-        if let Self::Restore(restore) = self {
-            restore.keeps_check_settings = false;
-        }
-        for registration in self.registrations_mut() {
-            if let Some(service) = &mut registration.service {
-                service.socket_path.clear();
-            }
-            for check in &mut registration.checks {
-                check.settings = None;
-            }
-        }
+    fn versioned_fields(&self) -> impl Iterator<Item = VersionedField> {
+        self.registrations().flat_map(Registration::versioned_fields)
     }
 
     /// Returns the command's own registration, or those of its transaction.
@@ -261,14 +183,6 @@ impl Command {
             _ => None,
         }))
     }
-}
-
-fn added_records(update: &ZoneUpdate) -> impl Iterator<Item = &ZoneRecord> {
-    let added = update.changes.iter().filter_map(|(_, change)| match change {
-        ZoneChange::Add(record) => Some(record),
-        ZoneChange::DeleteSets(_) | ZoneChange::DeleteRecord(..) => None,
-    });
-    added.chain(&update.seed)
 }
 
 #[cfg(test)]

@@ -56,7 +56,11 @@ pub mod selection;
 
 pub mod severity;
 
+pub mod fields;
+
 mod level;
+
+mod legacy;
 
 mod acl;
 

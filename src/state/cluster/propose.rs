@@ -9,7 +9,7 @@ use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Denial;
-use crate::catalog::{Command, Reply};
+use crate::catalog::{Command, CommandLevel, Reply};
 use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
 
 /// The future that a `Proposer` method returns, which completes when the servers have handled the
@@ -60,6 +60,13 @@ pub trait Proposer: Send + Sync + 'static {
     /// Returns whether a leader is known and how long ago this agent last heard from it. Every read
     /// request calls this, so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
+
+    /// Returns the highest level that all servers are known to support, or
+    /// [`CommandLevel::CURRENT`] if no server has published one. It may lag behind the level that
+    /// the leader enforces.
+    fn command_level(&self) -> CommandLevel {
+        CommandLevel::CURRENT
+    }
 
     /// Keeps `nodes` current in a client agent's view, whether or not they exist, until the next
     /// call. `Topic::Node` is woken when the view can first answer for one of them. Does nothing on

@@ -68,8 +68,8 @@ pub struct PeerReport {
     /// Whether the server rejects writes because its disk is full.
     #[serde(default)]
     pub is_disk_full: bool,
-    /// The highest version of the Raft command set that the server can apply. `None` if it runs
-    /// lictor 0.1.0, which does not report one.
+    /// The highest version of the Raft command set that the server can apply. `None` if it is
+    /// too old to report one.
     #[serde(default)]
     pub level: Option<CommandLevel>,
     /// The levels that the other servers last reported to this server, by Raft ID. A new server

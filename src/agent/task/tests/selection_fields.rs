@@ -10,6 +10,7 @@ use lictor_base::model::locality::Locality;
 use lictor_base::model::number::Priority;
 use lictor_base::model::service::Service;
 use lictor_state::catalog::CommandLevel;
+use lictor_state::catalog::fields::VersionedRow as _;
 
 use super::seconds;
 use crate::fixture::{
@@ -30,7 +31,7 @@ async fn fields_reach_the_catalog_after_the_last_server_is_upgraded() {
     let checks = vec![ttl_check("c", 999)];
     let standby = ServiceDefinition { priority: Priority(2), ..service("db", checks) };
     harness.agent.register_service(standby, false).await.unwrap();
-    assert!(!stored_service(&harness).has_selection_fields());
+    assert_eq!(stored_service(&harness).versioned_fields().next(), None);
     // Changes of the output cause incremental syncs, but no writes of their own.
     let change_output_for_two_minutes = async || {
         for number in 0..120 {
@@ -172,17 +173,70 @@ async fn transient_refusal_does_not_register_a_standby_as_a_primary() {
 
 #[tokio::test(start_paused = true)]
 async fn old_server_does_not_erase_a_stored_priority() {
+    for published in [CommandLevel::CURRENT, CommandLevel::RECORD_CASE] {
+        check_stored_priority_is_retained(published).await;
+    }
+}
+
+async fn check_stored_priority_is_retained(published: CommandLevel) {
     let harness = AgentHarness::start(HarnessOptions::default());
     let checks = vec![ttl_check("c", 999)];
     let standby = ServiceDefinition { priority: Priority(2), ..service("db", checks) };
     harness.agent.register_service(standby.clone(), false).await.unwrap();
     *harness.cluster.level.lock().unwrap() = CommandLevel::RECORD_CASE;
+    *harness.cluster.published_level.lock().unwrap() = published;
     let moved = ServiceDefinition { port: 5433, ..standby };
     harness.agent.register_service(moved, false).await.unwrap();
     harness.agent.update_ttl(&check_id("c"), HealthStatus::Passing, String::new()).await.unwrap();
     harness.wait_until("the check passes", |it| stored_check(it).has_passed()).await;
     assert_eq!(stored_service(&harness).priority, Priority(2));
-    *harness.cluster.level.lock().unwrap() = CommandLevel::CURRENT;
+    publish_level(&harness, CommandLevel::CURRENT);
     harness.wait_until("the port is stored", |it| stored_service(it).port == 5433).await;
+    harness.shutdown().await;
+}
+
+fn publish_level(harness: &AgentHarness, level: CommandLevel) {
+    *harness.cluster.level.lock().unwrap() = level;
+    *harness.cluster.published_level.lock().unwrap() = level;
+}
+
+#[tokio::test(start_paused = true)]
+async fn fields_above_the_published_level_are_omitted_until_it_rises() {
+    let locality = Locality::new("eu", "a").unwrap();
+    let options = HarnessOptions { locality: locality.clone(), ..HarnessOptions::default() };
+    let harness = AgentHarness::start(options);
+    publish_level(&harness, CommandLevel::RECORD_CASE);
+    let (socket_path, priority) = ("/run/db".to_owned(), Priority(2));
+    let checks = vec![ttl_check("c", 99_999), interval_check("i", 10)];
+    let standby = ServiceDefinition { priority, socket_path, ..service("db", checks) };
+    harness.agent.register_service(standby, false).await.unwrap();
+    pass_and_fail_check(&harness).await;
+    let proposal_count = || harness.cluster.proposal_count.load(Ordering::SeqCst);
+    // Whether the catalog has the fields of `SELECTION`, and those of `EXTENDED_FIELDS`.
+    for (level, has_selection, has_extended) in [
+        (CommandLevel::RECORD_CASE, false, false),
+        (CommandLevel::SELECTION, true, false),
+        (CommandLevel::CURRENT, true, true),
+    ] {
+        publish_level(&harness, level);
+        advance_time(seconds(2)).await;
+        let (view, stored) = (harness.reader.load_full(), stored_service(&harness));
+        let entry = view.node("n1").unwrap();
+        let selection = [
+            stored.priority == priority,
+            stored.locality == locality,
+            entry.node.locality == locality,
+            stored_check(&harness).has_passed(),
+        ];
+        assert_eq!(selection, [has_selection; 4], "{level:?}");
+        let settings = &entry.checks.get("i").unwrap().settings;
+        assert_eq!([!stored.socket_path.is_empty(), settings.is_some()], [has_extended; 2]);
+        // Let the interval check report its first result.
+        advance_time(seconds(30)).await;
+        let before = proposal_count();
+        advance_time(seconds(1_200)).await;
+        assert_eq!(proposal_count(), before, "writes at rest with {level:?}");
+    }
+    assert_eq!(proposal_count(), harness.cluster.applied_count(), "a write was refused");
     harness.shutdown().await;
 }

@@ -281,14 +281,6 @@ impl ServiceQuery {
         matches!(self.unsupported_scope(), None | Some(UnsupportedScope::Peer))
     }
 
-    /// Returns whether the query has a field that lictor 0.5.0 would drop.
-    #[must_use]
-    pub fn has_extended_fields(&self) -> bool {
-        let own = [&self.peer, &self.sameness_group, &self.namespace, &self.partition];
-        let targets = self.failover.targets.iter().flat_map(|it| [&it.namespace, &it.partition]);
-        own.into_iter().chain(targets).any(|field| !field.is_empty())
-    }
-
     /// Calls `visit` on each string that a template renders, along with the field path for error
     /// messages.
     ///

@@ -1,21 +1,18 @@
 //! Keeps a command out of the Raft log unless every server's version of lictor can apply it.
 //!
-//! The leader performs this check. The server that receives the write performs it too, because a
-//! leader that runs lictor 0.1.0 does not.
+//! The leader performs this check. The server that receives the write performs it too, because an
+//! older leader may not.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
-use lictor_state::cluster::{ProposeError, RpcError, RpcMethod};
+use lictor_state::cluster::ProposeError;
 
 use crate::raft::data_dir::write_file_atomic;
-use crate::raft::network::PeerNetwork;
 use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
 
 /// The version of the command set (`CommandLevel`) that each peer last reported.
@@ -114,6 +111,14 @@ impl PeerCommandLevels {
         direct.or_else(|| lock(&self.relayed).values().filter_map(|it| it.get(&id).copied()).min())
     }
 
+    /// Returns the highest level that this server and all of `peers` support. A peer that has not
+    /// been queried yet is left out, because the next write that depends on its level queries it.
+    pub(super) fn common_level(&self, peers: impl Iterator<Item = u64>) -> CommandLevel {
+        let queried = peers.filter(|id| self.was_command_version_requested(*id));
+        let levels = queried.map(|id| self.level_of(id).unwrap_or(UNREACHED_LEVEL));
+        levels.fold(CommandLevel::CURRENT, Ord::min)
+    }
+
     /// Converts the command, if necessary, to an older form that all of `servers` can apply.
     pub(super) fn downgrade_command_for_servers<'a>(
         &self,
@@ -124,22 +129,6 @@ impl PeerCommandLevels {
             encoded,
             servers.map(|(id, peer)| (&peer.name, self.level_of(*id))),
         )
-    }
-}
-
-/// Infers which commands a lictor 0.1.0 server can apply, since it does not report that. Its build
-/// supports the commands for dynamic DNS zones if and only if it knows the `Diagnostics` RPC
-/// method, so this calls that method.
-pub(super) async fn probe_command_set_version(
-    network: &PeerNetwork,
-    server: (u64, SocketAddr),
-) -> Option<CommandLevel> {
-    match network.call(server, (RpcMethod::Diagnostics, PROBE_TIMEOUT), ()).await {
-        Err(RpcError::Refused(reason)) if reason.contains("knows no method") => {
-            Some(CommandLevel::BASE)
-        }
-        Ok(()) | Err(RpcError::Refused(_)) => Some(CommandLevel::ZONES),
-        Err(RpcError::Unsent { .. } | RpcError::Unanswered { .. }) => None,
     }
 }
 
@@ -176,8 +165,6 @@ fn downgrade_for_oldest_server<'a>(
 const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
 const LEVELS_FILE: &str = "peer-levels";
-
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
@@ -247,6 +234,21 @@ mod tests {
         levels.record_command_set_version(3, Some(old), &members);
         assert_eq!(levels.level_of(3), Some(old));
         assert_eq!(levels.direct_levels(), BTreeMap::from([(3, old)]));
+    }
+
+    #[test]
+    fn common_level_is_that_of_the_oldest_queried_peer() {
+        let (levels, members) = (PeerCommandLevels::open(None), StoredMembership::default());
+        let common_level = || levels.common_level([2, 3].into_iter());
+        assert_eq!(common_level(), CommandLevel::CURRENT);
+        for (reported, expected) in [
+            (None, UNREACHED_LEVEL),
+            (Some(CommandLevel::SELECTION), CommandLevel::SELECTION),
+            (Some(CommandLevel(u32::MAX)), CommandLevel::CURRENT),
+        ] {
+            levels.record_command_set_version(3, reported, &members);
+            assert_eq!(common_level(), expected);
+        }
     }
 
     #[test]

@@ -59,7 +59,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::acl::TokenResolver;
-use lictor_state::catalog::{Command, Reply};
+use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, PeerReport, ProposeError, ProposeFuture, Proposer,
     RaftPeer, ReadConsistency, RpcTransport, SessionRenewals,
@@ -420,6 +420,10 @@ impl Proposer for RaftNode {
 
     fn leader_contact(&self) -> LeaderContact {
         self.inner.leader_contact_status()
+    }
+
+    fn command_level(&self) -> CommandLevel {
+        self.inner.monitor.command_level(&self.inner.consensus.load())
     }
 }
 

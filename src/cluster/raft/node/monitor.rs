@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -14,13 +14,15 @@ use lictor_base::model::name::NodeName;
 use lictor_base::supervise::spawn_blocking;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::raft::config::RaftTiming;
+use crate::raft::legacy::probe_command_set_version;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::levels::{PeerCommandLevels, probe_command_set_version};
+use crate::raft::node::levels::PeerCommandLevels;
 use crate::raft::node::timing::TimingEstimator;
 use crate::raft::types::EncodedCommand;
 
@@ -110,6 +112,13 @@ impl PeerMonitor {
     /// Returns the level that each peer last reported to this server.
     pub(super) fn peer_levels(&self) -> BTreeMap<u64, CommandLevel> {
         self.levels.direct_levels()
+    }
+
+    /// Returns the highest level that all servers support.
+    pub(super) fn command_level(&self, consensus: &Consensus) -> CommandLevel {
+        let members = Arc::clone(&consensus.metrics_rx.borrow_watched().membership_config);
+        let ids = members.nodes().map(|(id, _)| *id);
+        self.levels.common_level(ids.filter(|id| *id != self.network.local_id))
     }
 
     /// Returns the heartbeat and election timeouts that this server's network and disk latency

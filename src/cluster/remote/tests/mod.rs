@@ -30,7 +30,7 @@ use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::backup;
 use lictor_state::catalog::command::{CommitRestore, StageRestorePart};
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
+use lictor_state::catalog::{Catalog, Command, CommandLevel, ExcerptKey, Reply, View};
 use lictor_state::cluster::{
     ProposeError, Proposer as _, RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport,
 };
@@ -49,6 +49,8 @@ struct FakeCluster {
     calls: AtomicUsize,
     /// The time since the servers' last contact with the leader.
     age: Mutex<Duration>,
+    /// The command level that the servers publish.
+    level: Mutex<Option<CommandLevel>>,
     /// The error with which each server rejects writes, if any.
     write_errors: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
     /// Whether the servers simulate a version without prefetch support.
@@ -93,6 +95,7 @@ impl FakeCluster {
             servers,
             calls: AtomicUsize::new(0),
             age: Mutex::default(),
+            level: Mutex::default(),
             write_errors: Mutex::default(),
             ignores_prefetch: AtomicBool::new(false),
             response_bytes: AtomicUsize::new(0),
@@ -195,7 +198,10 @@ impl RpcTransport for FakeTransport {
         };
         self.0.calls.fetch_add(1, Ordering::Relaxed);
         let server = &self.0.servers[&to];
-        let age = || *self.0.age.lock().unwrap();
+        let status = || PublisherStatus {
+            age: *self.0.age.lock().unwrap(),
+            level: *self.0.level.lock().unwrap(),
+        };
         let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
         let body = encode_message(&request);
@@ -208,7 +214,7 @@ impl RpcTransport for FakeTransport {
                     let reason = "it is gone".to_owned();
                     Err(RpcError::Unanswered { to, reason })
                 }
-                answer = handle_subscription(&server.reader, subscriber, &body, age) => {
+                answer = handle_subscription(&server.reader, subscriber, &body, status) => {
                     let bytes = answer.as_ref().map_or(0, Bytes::len);
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -108,9 +108,12 @@ impl Calls for LoopbackTransport {
         let answer = async move {
             match call.method {
                 RpcMethod::Subscribe => {
-                    handle_subscription(&server.reader, SubscriberKind::LocalDc, &call.body, || {
-                        Duration::ZERO
-                    })
+                    handle_subscription(
+                        &server.reader,
+                        SubscriberKind::LocalDc,
+                        &call.body,
+                        Default::default,
+                    )
                     .await
                 }
                 RpcMethod::Resolve => server.responder.answer_forwarded_query(&call.body).await,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use imbl::OrdMap;
-use lictor_base::model::check::{Check, ExternalCheckDefinition};
+use lictor_base::model::check::Check;
 use lictor_base::model::limits::RESTORE_CHUNK_BYTES;
 use lictor_base::model::number::Revision;
 
@@ -20,7 +20,7 @@ use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
-use crate::catalog::{Command, CommandLevel};
+use crate::catalog::{Command, CommandLevel, legacy};
 
 /// Buffers one chunk of the backup that is being restored. Chunk 0 starts a new restore and
 /// discards the chunks of any earlier one.
@@ -170,21 +170,12 @@ impl Catalog {
             restore: id.to_owned(),
             parts: number,
             grace,
-            has_selection_fields: self.has_selection_fields(),
+            has_selection_fields: legacy::has_selection_fields(self),
             level: self.backup_level(),
             keeps_check_history: true,
             keeps_check_settings: true,
         }));
         Ok(commands)
-    }
-
-    /// Returns whether any node or service has a priority, a locality or named ports.
-    #[must_use]
-    pub fn has_selection_fields(&self) -> bool {
-        self.nodes.values().any(|entry| {
-            entry.node.locality.is_some()
-                || entry.services.values().any(|service| service.has_selection_fields())
-        })
     }
 
     /// Returns whether any check has an interval, a timeout or an exposed port.
@@ -197,31 +188,10 @@ impl Catalog {
     /// than [`CommandLevel::SELECTION`].
     #[must_use]
     pub fn backup_level(&self) -> Option<CommandLevel> {
-        if self.has_extended_registration_fields()
-            || self.has_extended_query_fields()
-            || self.has_extended_acl_fields()
-        {
-            return Some(CommandLevel::EXTENDED_FIELDS);
-        }
-        (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT)
-    }
-
-    fn has_extended_registration_fields(&self) -> bool {
-        self.nodes.values().any(|entry| {
-            let mut definitions = entry.checks.values().filter_map(|it| it.definition.as_deref());
-            definitions.any(ExternalCheckDefinition::has_extended_fields)
-                || entry.services.values().any(|service| !service.socket_path.is_empty())
-        })
-    }
-
-    fn has_extended_query_fields(&self) -> bool {
-        self.prepared_queries().any(|query| query.service.has_extended_fields())
-    }
-
-    fn has_extended_acl_fields(&self) -> bool {
-        self.acl.tokens.values().any(|token| !token.name.is_empty())
-            || self.auth_methods().any(|method| !method.token_name_format.is_empty())
-            || self.binding_rules().any(|rule| rule.kind.is_extended())
+        let fields = self.nodes.values().flat_map(|entry| entry.field_levels());
+        let extended = legacy::is_extended_catalog(self).then_some(CommandLevel::EXTENDED_FIELDS);
+        let pki = (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT);
+        fields.chain(extended).chain(pki).max().filter(|level| CommandLevel::SELECTION < *level)
     }
 
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of

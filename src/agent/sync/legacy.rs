@@ -1,0 +1,125 @@
+//! Keeps the sync working with servers up to version 0.7.0, which publish no command level.
+//!
+//! The agent sends such a server all fields, and reads the catalog back to find those that were
+//! dropped. It then rewrites the affected entries only once per `RETRY_INTERVAL`. Almost every
+//! check has settings, so they have the longer `SETTINGS_RETRY_INTERVAL`.
+//!
+//! This also applies if a server has published a higher level than the leader enforces.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::command::Registration;
+use lictor_state::catalog::fields::{VersionedField, VersionedRow as _};
+use lictor_state::catalog::{Command, CommandLevel, Reply, View};
+use lictor_state::cluster::{ProposeError, Proposer};
+
+/// Tracks the fields that the servers dropped from this agent's registrations.
+#[derive(Debug, Default)]
+pub(super) struct DroppedFields {
+    /// The dropped fields other than check settings.
+    fields: BTreeSet<VersionedField>,
+    /// The time of the next full sync that sends `fields` again. `None` if there are none.
+    retry_at: Option<Now>,
+    /// The check settings, and the time after which a periodic full sync sends them again.
+    settings: Option<(VersionedField, Now)>,
+}
+
+impl DroppedFields {
+    pub(super) fn retry_at(&self) -> Option<Now> {
+        self.retry_at
+    }
+
+    pub(super) fn cancel_retry(&mut self) {
+        self.fields.clear();
+        self.retry_at = None;
+    }
+
+    /// Returns the dropped fields whose retry is not due yet.
+    pub(super) fn fields(&self, now: Now) -> impl Iterator<Item = VersionedField> {
+        let settings = self.settings.filter(|(_, retry_at)| now < *retry_at);
+        self.fields.iter().copied().chain(settings.map(|(field, _)| field))
+    }
+
+    /// Returns the fields of a successful registration that `view` lacks, and schedules a retry.
+    pub(super) fn read_back(
+        &mut self,
+        written: &Registration,
+        view: &View,
+        now: Now,
+    ) -> Vec<VersionedField> {
+        let Some(entry) = view.node(written.node.folded()) else { return Vec::new() };
+        let node = written.node_info.iter().map(|it| it.missing_fields(&entry.node));
+        let service = written.service.iter();
+        let service = service.filter_map(|it| Some(it.missing_fields(entry.services.get(&it.id)?)));
+        let checks = written.checks.iter();
+        let checks = checks.filter_map(|it| Some(it.missing_fields(entry.checks.get(&it.id)?)));
+        let missing: Vec<_> = node.chain(service).chain(checks).flatten().collect();
+        for &field in &missing {
+            if field.name != "settings" {
+                self.fields.insert(field);
+                self.retry_at.get_or_insert(now.after(RETRY_INTERVAL));
+            } else if self.settings.is_none_or(|(_, retry_at)| retry_at <= now) {
+                // In a new cluster, a server's version may just not be known yet.
+                let is_first = self.settings.is_none();
+                let delay = if is_first { RETRY_INTERVAL } else { SETTINGS_RETRY_INTERVAL };
+                self.settings = Some((field, now.after(delay)));
+            }
+        }
+        missing
+    }
+}
+
+/// Proposes a registration. If a server is too old for the service's priority or named ports,
+/// registers the service without them, so that it still resolves. With `keeps_priority`, updates
+/// only the checks instead, and returns the error.
+pub(super) async fn propose(
+    proposer: &dyn Proposer,
+    principal: &Principal,
+    registration: &Registration,
+    keeps_priority: bool,
+) -> Result<Reply, ProposeError> {
+    let register = |it| proposer.propose(principal, Command::Register(Box::new(it)));
+    let result = register(registration.clone()).await;
+    if !result.as_ref().is_err_and(ProposeError::is_unsupported_command) {
+        return result;
+    }
+    let mut reduced = registration.clone();
+    if keeps_priority {
+        if !reduced.checks.is_empty() {
+            register(Registration { service: None, ..reduced }).await?;
+        }
+        return result;
+    }
+    let Some(service) = &mut reduced.service else { return result };
+    service.clear_fields(|field| field.level == CommandLevel::SELECTION);
+    register(reduced).await
+}
+
+/// Returns whether the service has a priority both in the registration and in the catalog.
+pub(super) fn has_stored_priority(registration: &Registration, view: &View) -> bool {
+    let Some(service) = &registration.service else { return false };
+    let stored = view.node(registration.node.folded()).and_then(|it| it.services.get(&service.id));
+    !service.priority.is_default() && stored.is_some_and(|stored| !stored.priority.is_default())
+}
+
+/// Returns the warning for a field that the catalog cannot store, if version 0.6.0 has the field.
+pub(super) fn describe_missing_field(field: VersionedField) -> Option<&'static str> {
+    match field.level {
+        CommandLevel::SELECTION => Some(
+            "the catalog cannot store `priority`, `locality` and `ports` until every server is \
+             known to run lictor 0.4.0 or newer; until then, DNS treats a standby as a primary",
+        ),
+        CommandLevel::EXTENDED_FIELDS => Some(
+            "the catalog cannot store `socket_path` until every server is known to run lictor \
+             0.6.0 or newer; the service is registered without it",
+        ),
+        _ => None,
+    }
+}
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(900);
