@@ -26,7 +26,7 @@ macro_rules! field {
             },
             is_set: $is_set,
             is_stored: $is_stored,
-            clear: |it| drop(std::mem::take(&mut it.$name)),
+            clear: |it| _ = std::mem::take(&mut it.$name),
         }
     };
 }
