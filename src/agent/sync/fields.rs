@@ -98,7 +98,7 @@ impl FieldMask {
             }
             tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }
 
