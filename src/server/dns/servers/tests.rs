@@ -109,9 +109,12 @@ impl Calls for LoopbackTransport {
         let answer = async move {
             match call.method {
                 RpcMethod::Subscribe => {
-                    handle_subscription(&server.reader, SubscriberKind::LocalDc, &call.body, || {
-                        Duration::ZERO
-                    })
+                    handle_subscription(
+                        &server.reader,
+                        SubscriberKind::LocalDc,
+                        &call.body,
+                        Default::default,
+                    )
                     .await
                 }
                 RpcMethod::Resolve => server.handler.answer_forwarded_query(&call.body).await,
