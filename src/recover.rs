@@ -7,6 +7,7 @@ use lictor_base::model::name::NodeName;
 use lictor_cli::{CliError, Output, RecoverFlags, read_snapshot, render_with_header, row};
 use lictor_cluster::raft::{LostEntry, StoppedServer};
 use lictor_server::{RecoveredMachine, ServerError, recover_from_snapshot};
+use lictor_state::catalog::archive::RecoverySettings;
 
 use crate::to_cli_error;
 
@@ -34,7 +35,7 @@ fn recover_from_file(
         output.print_diagnostic(&format!("Left out: {skipped}"));
     }
     let time = archive.meta.time().map(|time| format!(" of {time}")).unwrap_or_default();
-    let has_cluster_id = archive.meta.recovery.is_some();
+    let settings = archive.meta.recovery.clone();
     let machine = recover_from_snapshot(archive, node, data_dir).map_err(to_cli_error)?;
     let dir = data_dir.display();
     let mut lines = vec![format!("Created `{dir}` from the snapshot{time}.")];
@@ -42,16 +43,23 @@ fn recover_from_file(
         Some(machine) => lines.extend(describe_next_steps(&machine, data_dir)),
         None => lines.extend([
             "Tokens that were deleted since then are valid again.".to_owned(),
+            describe_required_settings(settings.as_ref()),
             "Start this server, then the others with empty data dirs.".to_owned(),
         ]),
     }
-    if !has_cluster_id {
-        lines.push(
-            "If client agents wait for the old servers, run `lictor operator start-over`."
-                .to_owned(),
-        );
-    }
+    let hint =
+        "If client agents keep waiting for the old servers, run `lictor operator start-over`.";
+    lines.push(hint.to_owned());
     output.print_lines(&lines)
+}
+
+/// Without join tokens, the configuration provides the datacenter and enables gossip encryption.
+fn describe_required_settings(settings: Option<&RecoverySettings>) -> String {
+    let details = settings.map(|RecoverySettings { datacenter, gossip_keys, .. }| {
+        let encrypt = if gossip_keys.is_empty() { "" } else { " and `encrypt`" };
+        format!(", with `datacenter = \"{datacenter}\"`{encrypt}")
+    });
+    format!("Configure this server like the old ones{}.", details.unwrap_or_default())
 }
 
 fn describe_next_steps(machine: &RecoveredMachine, data_dir: &Path) -> Vec<String> {
@@ -59,7 +67,8 @@ fn describe_next_steps(machine: &RecoveredMachine, data_dir: &Path) -> Vec<Strin
     let mut lines = vec![
         "Tokens that were revoked and machines that were removed since then are valid again."
             .to_owned(),
-        "Machines that were enrolled since then must enrol again.".to_owned(),
+        "Machines that were enrolled since then need an empty data dir and a new join token."
+            .to_owned(),
         format!("Start this server. Its name is {node}."),
     ];
     if !lost_servers.is_empty() {

@@ -159,6 +159,7 @@ async fn run_agent(
     let config = &loaded.config;
     let config_watcher =
         config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone(), &config.tls));
+    config.data_dir.as_deref().map(recovery::reject_unfinished_recovery).transpose()?;
     let starting = async {
         if let Some(identity) = enrolment::enrol_at_first_start(&loaded.config, host).await? {
             loaded = loaded.with_identity(&identity)?;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use fs_err as fs;
 use lictor_base::durable;
+use lictor_base::model::enrolment::CREDENTIALS_FILE;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::service::CONSUL_SERVICE;
@@ -37,8 +38,7 @@ pub struct RecoveredMachine {
 }
 
 /// Creates the data directory `path` from `archive`. In a cluster with join tokens, the server takes
-/// the place of the machine `node`. An interruption leaves a directory that no agent can start on,
-/// or one without any of the snapshot's data.
+/// the place of the machine `node`. No agent starts on the directory after an interruption.
 ///
 /// # Errors
 /// Fails if `path` is in use, or the snapshot lacks what its machines need.
@@ -70,6 +70,17 @@ pub fn recover_from_snapshot(
     install_files(&staging, path, meta.recovery.as_ref(), identity.as_ref())
         .map_err(ServerError::File)?;
     Ok(identity.map(|identity| identity.machine))
+}
+
+/// Fails if a recovery into `data_dir` was interrupted. A server would start an empty cluster.
+pub(crate) fn reject_unfinished_recovery(data_dir: &Path) -> Result<(), ServerError> {
+    if !data_dir.join(STAGING_DIR).exists() {
+        return Ok(());
+    }
+    Err(ServerError::Recovery(format!(
+        "`lictor operator recover` did not finish; empty {}, and run it again",
+        data_dir.display()
+    )))
 }
 
 /// Returns the ID of the cluster whose backup this data directory was created from.
@@ -118,19 +129,16 @@ async fn apply_commands(
     Ok(raft.shutdown().await?)
 }
 
-/// Moves the Raft state from `staging` to `data_dir`, and adds the other files. The watermark comes
-/// first and the log last, because an agent refuses to start with only the watermark.
+/// Moves the Raft state from `staging` to `data_dir`, and adds the other files.
 fn install_files(
     staging: &Path,
     data_dir: &Path,
     settings: Option<&RecoverySettings>,
     identity: Option<&RecoveredIdentity>,
 ) -> io::Result<()> {
-    let install = |name| {
+    for name in RAFT_ENTRIES {
         fs::rename(staging.join(name), data_dir.join(name))?;
-        fs::File::open(data_dir)?.sync_all()
-    };
-    ["watermark", "cluster", "state"].into_iter().try_for_each(install)?;
+    }
     if let Some(RecoverySettings { cluster_id, gossip_keys, .. }) = settings {
         let id = cluster_id.to_string();
         durable::write_atomically(&data_dir.join(RECOVERED_FILE), id.as_bytes())?;
@@ -139,26 +147,34 @@ fn install_files(
         }
     }
     identity.map(|identity| identity.save(data_dir)).transpose()?;
-    install("raft")?;
-    fs::remove_dir_all(staging)?;
     // root usually runs this command, and the agent runs as the directory's owner.
     if nix::unistd::geteuid().is_root() {
         let directory = fs::metadata(data_dir)?;
-        change_owner_of_contents(data_dir, directory.uid(), directory.gid())?;
+        let created = RAFT_ENTRIES.iter().chain(&OTHER_ENTRIES).map(|name| data_dir.join(name));
+        for path in created.filter(|path| path.exists()) {
+            change_owner_recursively(&path, directory.uid(), directory.gid())?;
+        }
     }
-    Ok(())
+    let directory = fs::File::open(data_dir)?;
+    directory.sync_all()?;
+    fs::remove_dir_all(staging)?;
+    directory.sync_all()
 }
 
-fn change_owner_of_contents(directory: &Path, user: u32, group: u32) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            change_owner_of_contents(&entry.path(), user, group)?;
+fn change_owner_recursively(path: &Path, user: u32, group: u32) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        for entry in fs::read_dir(path)? {
+            change_owner_recursively(&entry?.path(), user, group)?;
         }
-        lchown(entry.path(), Some(user), Some(group))?;
     }
-    Ok(())
+    lchown(path, Some(user), Some(group))
 }
+
+const RAFT_ENTRIES: [&str; 4] = ["raft", "state", "watermark", "cluster"];
+
+/// The other files and directories that a recovery may create.
+const OTHER_ENTRIES: [&str; 7] =
+    ["LOCK", "format", RECOVERED_FILE, "serf", "node-id", "management.token", CREDENTIALS_FILE];
 
 /// The file that holds the ID of the cluster that made the backup.
 const RECOVERED_FILE: &str = "recovered-from";

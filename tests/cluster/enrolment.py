@@ -496,6 +496,17 @@ class Recovery(ClusterTest):
         self.assertEqual([host.certificate()["generation"] for host in self.clients], [1, 1])
         until(lambda: new.run("lictor status -check", self.token).returncode == 0, "a healthy status")
 
+    def test_machine_that_the_backup_lacks_reports_that(self):
+        self.init()
+        self.admin("snapshot backup backups")
+        self.enrol_clients()
+        self.erase(self.first)
+        self.first.output(f"lictor operator recover -snapshot backups/* {DATA_DIR}")
+        self.first.start()
+        for client in self.clients:
+            until(lambda c=client: "do not know this machine" in c.log(), f"the cause in the log of {client.name}")
+            self.assertNotEqual(client.run("lictor status -check", self.token).returncode, 0)
+
     def test_saved_identity_recovers_the_cluster(self):
         self.create_cluster()
         self.first.output(f"tar -C {DATA_DIR} -cf identity.tar identity.json node-id")

@@ -84,11 +84,18 @@ fn client_agent_follows_a_server_recovered_from_a_backup() {
 
     let (is_success, refusal) = recover(&old_dir);
     assert!(!is_success && refusal.contains("contains an agent's data"), "{refusal}");
+    fs_err::create_dir(new_dir.path().join("recovering")).unwrap();
+    let (_, refusal) = TestAgent::server(new_dir.path()).expect_start_failure();
+    assert!(refusal.contains("`lictor operator recover` did not finish"), "{refusal}");
     let (is_success, output) = recover(&new_dir);
     assert!(is_success && output.contains("valid again"), "{output}");
     let new = TestAgent::server(new_dir.path()).args(settings).args(["-node", "n9"]).start();
     assert_eq!(new.http_ok("GET", "/v1/kv/saved?raw", ""), "1");
     assert!(!new.http_ok("GET", "/v1/catalog/nodes", "").contains("\"n1\""));
+    wait_until("a warning about the absent client agent", || {
+        let (is_ok, status) = run_cli(&new, &["status", "-check"]);
+        !is_ok && status.contains("its agent has not joined yet")
+    });
     new.http_ok("PUT", &format!("/v1/agent/join/127.0.0.1:{}", local_member(&client)["Port"]), "");
     client.wait_for_line("the servers have formed a new cluster");
     wait_until("a write through the client agent", || {

@@ -124,7 +124,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         "cli",
         &["model", "platform", "signer", "acl", "catalog", "responder", "forward", "tls", "config"],
     ),
-    ("recover", &["model", "raft", "server", "cli"]),
+    ("recover", &["model", "catalog", "raft", "server", "cli"]),
 ];
 
 /// Pairs of a module and the only submodule that it may import from another module.

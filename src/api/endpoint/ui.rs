@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::severity::AWAITED_AGENT_WARNING;
 use lictor_base::model::severity::ClusterFacts;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
@@ -222,6 +224,13 @@ fn collect_cluster_facts(api: &Api, call: &ApiCall, view: &View) -> ClusterFacts
             && call.can_see_node(&member.name)
         {
             facts.overdue_renewals.insert(member.name.to_string(), expiry.to_owned());
+        }
+    }
+    for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
+        if entry.checks.get(SERF_HEALTH).is_some_and(|it| it.is_restored_node_awaiting_agent()) {
+            facts
+                .node_warnings
+                .push((entry.node.name.to_string(), AWAITED_AGENT_WARNING.to_owned()));
         }
     }
     if 1 < cluster.peers.len() && call.acl.can_read_operator() {

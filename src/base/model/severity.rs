@@ -132,6 +132,8 @@ pub struct ClusterFacts {
     pub flapping: Vec<String>,
     /// The live agents that fail to renew their certificates: each node name, with the expiry.
     pub overdue_renewals: BTreeMap<String, String>,
+    /// Warnings that no check reports, each with the name of its node.
+    pub node_warnings: Vec<(String, String)>,
 }
 
 /// A check that is not passing.
@@ -378,12 +380,13 @@ impl ClusterFacts {
             output: text.clone(),
             ..Problem::default()
         }));
-        problems.extend(self.overdue_renewals.iter().map(|(node, expiry)| Problem {
+        let overdue = self.overdue_renewals.iter().map(|(node, expiry)| {
+            (node.clone(), format!("certificate renewal is overdue; expiry: {expiry}"))
+        });
+        problems.extend(overdue.chain(self.node_warnings.clone()).map(|(node, text)| Problem {
             kind: ProblemKind::Warning,
-            node: node.clone(),
-            output: redacted_first_line(&format!(
-                "certificate renewal is overdue; expiry: {expiry}"
-            )),
+            node,
+            output: redacted_first_line(&text),
             ..Problem::default()
         }));
         problems
@@ -392,6 +395,10 @@ impl ClusterFacts {
 
 /// The key in `Stats.notices` that reports [`ProblemKind::DuplicateCluster`].
 pub const DUPLICATE_CLUSTER_NOTICE: &str = "duplicate_cluster";
+
+/// The warning for a restored node whose checks keep the status that they had in the snapshot.
+pub const AWAITED_AGENT_WARNING: &str =
+    "restored from a snapshot, and its agent has not joined yet";
 
 const DUPLICATE_OUTPUT: &str =
     "an earlier cluster exists; `lictor operator start-over` keeps this one";

@@ -22,8 +22,8 @@ pub(crate) struct AgentSelf {
 }
 
 impl AgentSelf {
-    pub(crate) fn has_notice(&self, key: &str) -> bool {
-        self.stats.get("notices").is_some_and(|notices| notices.contains_key(key))
+    pub(crate) fn notice(&self, key: &str) -> Option<&str> {
+        self.stats.get("notices")?.get(key).map(String::as_str)
     }
 
     pub(crate) fn into_messages_for_operator(mut self) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use fs_err as fs;
@@ -92,12 +92,20 @@ fn list_older_files(directory: &Path, saved: &Path, meta: &ArchiveMeta) -> io::R
                     files.foreign_count += 1;
                 }
             }
-            Some(suffix) if suffix.starts_with(UNVERIFIED_SUFFIX) => files.partial.push(path),
+            Some(suffix) if suffix.starts_with(UNVERIFIED_SUFFIX) && is_abandoned(&path) => {
+                files.partial.push(path);
+            }
             Some(_) | None => {}
         }
     }
     files.own.sort();
     Ok(files)
+}
+
+/// Returns whether a download is too old to belong to a concurrent save.
+fn is_abandoned(path: &Path) -> bool {
+    let modified = fs::metadata(path).and_then(|it| it.modified());
+    modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| DOWNLOAD_IDLE_MAX < age))
 }
 
 /// Returns what follows a name such as `lictor-20260131T030512Z.snap`.
@@ -118,6 +126,8 @@ fn is_superseded(old: &ArchiveMeta, new: &ArchiveMeta) -> bool {
     };
     is_same_cluster && old.index <= new.index
 }
+
+const DOWNLOAD_IDLE_MAX: Duration = Duration::from_secs(3_600);
 
 #[cfg(test)]
 mod tests {

@@ -98,10 +98,12 @@ fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliEr
     let is_pretty = flags.format == OutputFormat::Pretty;
     let agent = client.block_on(fetch_agent_self(&client))?;
     let only_passing = agent.debug_config.only_passing;
-    let is_duplicate = agent.has_notice(DUPLICATE_CLUSTER_NOTICE);
+    let is_duplicate = agent.notice(DUPLICATE_CLUSTER_NOTICE).is_some();
+    let agent_warning = agent.notice("catalog").or(agent.notice("cluster"));
+    let agent_warning = agent_warning.map(|text| (agent.config.node_name.clone(), text.to_owned()));
     let notices = agent.into_messages_for_operator();
     let data = client.block_on(fetch_status_data(&client, flags, notices.clone(), only_passing));
-    let report = match data.map(|data| StatusData { is_duplicate, ..data }) {
+    let report = match data.map(|data| StatusData { is_duplicate, agent_warning, ..data }) {
         Ok(data) if is_pretty => StatusReport::from_data(data).with_summarized_checks(),
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
@@ -176,6 +178,7 @@ async fn fetch_status_data(
         overdue_renewals,
         only_passing,
         is_duplicate: false,
+        agent_warning: None,
     })
 }
 

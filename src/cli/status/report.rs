@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::severity::AWAITED_AGENT_WARNING;
 use lictor_base::model::severity::{
     ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState, rank_problems,
 };
@@ -25,6 +27,8 @@ pub(super) struct StatusData {
     pub(super) notices: Vec<String>,
     /// Whether the agent reports that its cluster may duplicate an earlier one.
     pub(super) is_duplicate: bool,
+    /// The queried agent's name and notice, if it is not a working part of the cluster.
+    pub(super) agent_warning: Option<(String, String)>,
     pub(super) failing_open: Vec<FailOpenReport>,
     /// A description of each flapping check.
     pub(super) flapping: Vec<String>,
@@ -101,6 +105,11 @@ pub(super) struct InstanceStatusReport {
     pub(super) container_name: String,
 }
 
+fn is_awaiting_agent(node: &NodeInfo) -> bool {
+    let mut checks = node.checks.iter().flatten();
+    checks.any(|it| it.id == SERF_HEALTH && it.output.starts_with(AWAITING_AGENT_PREFIX))
+}
+
 impl StatusData {
     /// Returns the leader's node name from the server health report, or else of the node with the
     /// leader's IP address. If several nodes have that address, picks the one whose service
@@ -125,6 +134,9 @@ impl StatusReport {
     pub(super) fn from_data(data: StatusData) -> Self {
         let leader_node = data.leader_node().unwrap_or_default().to_owned();
         let mut nodes = Vec::new();
+        let awaited = data.nodes.iter().filter(|node| is_awaiting_agent(node));
+        let awaited = awaited.map(|it| (it.node.clone(), AWAITED_AGENT_WARNING.to_owned()));
+        let node_warnings = data.agent_warning.into_iter().chain(awaited).collect();
         // Group by lowercase service name, as the catalog does.
         let mut by_name: HashMap<String, (String, Vec<InstanceStatusReport>)> = HashMap::new();
         for NodeInfo { node, address: node_address, services, checks, not_in_dns } in data.nodes {
@@ -189,6 +201,7 @@ impl StatusReport {
             healthy_voters: voters().filter(|server| server.healthy).count(),
             flapping: data.flapping,
             overdue_renewals: data.overdue_renewals,
+            node_warnings,
         };
         let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
         let failing_nodes: Vec<_> =

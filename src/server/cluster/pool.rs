@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -26,6 +25,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::seeds::{ResolvedSeed, resolve_seeds};
+use crate::cluster::unavailability::MachineRejection;
 use crate::start::spawn_with_restart_on_panic;
 use crate::{ServerError, clock};
 
@@ -48,8 +48,7 @@ pub(crate) struct PoolHandle {
     seed_ports: Arc<[u16]>,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<String>>>,
-    /// Whether a server has reported that this machine was removed from the cluster.
-    is_removed: Arc<AtomicBool>,
+    rejection: Arc<Mutex<Option<MachineRejection>>>,
     /// This agent's latest tags. `members` lags behind, so concurrent changes that were based on it
     /// would overwrite each other.
     own_tags: Arc<tokio::sync::Mutex<MemberTags>>,
@@ -77,7 +76,7 @@ impl PoolHandle {
                 started,
                 seed_ports,
                 join_error,
-                is_removed: Arc::default(),
+                rejection: Arc::default(),
                 own_tags,
             });
         };
@@ -114,7 +113,7 @@ impl PoolHandle {
             started: clock::monotonic(),
             seed_ports,
             join_error,
-            is_removed: Arc::default(),
+            rejection: Arc::default(),
             own_tags,
         })
     }
@@ -216,13 +215,13 @@ impl PoolHandle {
         lock(&self.join_error).clone()
     }
 
-    /// Records whether the servers refuse this machine's key. Returns the previous value.
-    pub(crate) fn set_removed(&self, is_removed: bool) -> bool {
-        self.is_removed.swap(is_removed, Ordering::Relaxed)
+    /// Records why the servers refuse this machine's key. Returns whether that has changed.
+    pub(crate) fn set_rejection(&self, rejection: Option<MachineRejection>) -> bool {
+        std::mem::replace(&mut *lock(&self.rejection), rejection) != rejection
     }
 
-    pub(super) fn is_removed(&self) -> bool {
-        self.is_removed.load(Ordering::Relaxed)
+    pub(super) fn rejection(&self) -> Option<MachineRejection> {
+        *lock(&self.rejection)
     }
 
     /// Joins the seed addresses that do not belong to a live member of the pool. `known` collects

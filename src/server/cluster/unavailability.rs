@@ -11,10 +11,12 @@ use crate::cluster::pool::PoolHandle;
 /// A known reason why this agent cannot use the catalog. `Display` includes the underlying error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Unavailability {
-    /// An operator has removed or replaced this machine.
-    Removed,
+    Rejected(MachineRejection),
     /// Fewer servers than `bootstrap_expect` have joined.
-    AwaitingServers { known: usize, expected: usize },
+    AwaitingServers {
+        known: usize,
+        expected: usize,
+    },
     /// This client agent ignores the live servers, because it belongs to another cluster.
     OtherCluster,
     /// This client agent cannot join the gossip pool. Contains the error.
@@ -23,11 +25,25 @@ pub(crate) enum Unavailability {
     RpcFailed(String),
 }
 
+/// The reason why the servers do not renew this machine's certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MachineRejection {
+    /// An operator has removed or replaced this machine.
+    #[error("{}", EnrolmentError::Removed)]
+    Removed,
+    /// The servers have lost their data, or have that of an earlier backup.
+    #[error(
+        "the servers do not know this machine; unless a snapshot with it is about to be restored, \
+         start it with an empty data directory and a new join token"
+    )]
+    Unknown,
+}
+
 impl Unavailability {
     /// Returns the current reason, if there is one. `remote` is `None` on a server.
     pub(crate) fn diagnose(pool: &PoolHandle, remote: Option<&RemoteCatalog>) -> Option<Self> {
-        if pool.is_removed() {
-            return Some(Self::Removed);
+        if let Some(rejection) = pool.rejection() {
+            return Some(Self::Rejected(rejection));
         }
         if remote.and_then(RemoteCatalog::notice).is_some() {
             return Some(Self::OtherCluster);
@@ -51,7 +67,7 @@ impl Unavailability {
                      joined (`bootstrap_expect`); start the others and join them"
                 );
             }
-            Self::Removed => return EnrolmentError::Removed.to_string(),
+            Self::Rejected(rejection) => return rejection.to_string(),
             Self::OtherCluster => "this agent belongs to another cluster than the live servers",
             // These errors arrive as strings, some of them from the other agent.
             Self::JoinFailed(error) if error.contains("`encrypt`") => {
@@ -102,7 +118,7 @@ impl fmt::Display for Unavailability {
         formatter.write_str(&self.summary())?;
         match self {
             Self::JoinFailed(error) | Self::RpcFailed(error) => write!(formatter, " ({error})"),
-            Self::Removed | Self::AwaitingServers { .. } | Self::OtherCluster => Ok(()),
+            Self::Rejected(_) | Self::AwaitingServers { .. } | Self::OtherCluster => Ok(()),
         }
     }
 }

@@ -11,8 +11,7 @@ use lictor_base::model::invitation::Invitation;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::network::Network;
-use lictor_base::tls::AgentTls;
-use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
+use lictor_base::tls::{AgentTls, authority};
 use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, JoinTokenSource, SeedAddress};
@@ -22,7 +21,8 @@ use crate::enrolment::earlier_cluster::{check_for_earlier_cluster, forget_earlie
 use crate::enrolment::token_check::check_token_matches_identity;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, accept_certificate,
-    generate_secret, request_certificate, save_credentials, write_keyrings, write_management_token,
+    generate_secret, issue_own_certificate, request_certificate, save_credentials, write_keyrings,
+    write_management_token,
 };
 use crate::host::Host;
 use crate::{ServerError, clock, identity, settings};
@@ -136,13 +136,9 @@ fn create_cluster(
     address: ServerAddress,
     credentials: &mut AgentCredentials,
 ) -> Result<CertificateGrant, ServerError> {
-    let now = clock::now();
-    let authority = authority::create_authority(now)?;
-    let key = RequestedKey::from_signing_request(&authority::signing_request(&credentials.key)?)?;
+    let authority = authority::create_authority(clock::now())?;
     let (names, lifetime) = (settings::server_cert_names(config), config.enrolment.certificate_ttl);
-    let role = AgentRole::Server;
-    let order = CertificateOrder { key: &key, node: &node, role, names: &names, now, lifetime };
-    let certificate = authority::issue_certificate(&authority, order)?;
+    let certificate = issue_own_certificate(&authority, &credentials.key, &node, &names, lifetime)?;
     let gossip_key = GossipKey::from_bytes(&rand::random::<[u8; 32]>())
         .map_err(|error| ServerError::Enrolment(error.to_string()))?;
     credentials.founding = Some(Founding { authority, management_token: generate_secret() });

@@ -30,11 +30,12 @@ mod tests;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
 use lictor_base::durable;
 use lictor_base::model::enrolment::{
-    AgentCredentials, CREDENTIALS_FILE, EnrolmentError, IssuedCertificate, Membership,
-    ServerAddress,
+    AgentCredentials, Authority, CREDENTIALS_FILE, EnrolmentError, IssuedCertificate, Membership,
+    PrivateKeyPem, ServerAddress,
 };
 use lictor_base::model::gossip_key::GossipKey;
 use lictor_base::model::invitation::JoinSecret;
@@ -42,6 +43,8 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
+use lictor_base::tls::{ServerCertNames, TlsError};
 use lictor_cluster::rpc::{EnrolmentCallError, ServerTrust, TcpDialer, call_enrolment};
 use lictor_state::acl::stored::{AclIdentities, AclToken, NodeIdentity};
 use serde::{Deserialize, Serialize};
@@ -53,6 +56,7 @@ pub(crate) use self::issuer::CertificateIssuer;
 pub(crate) use self::recovered::RecoveredIdentity;
 pub(crate) use self::renewal::{CertificateRenewer, load_certificate};
 use crate::clock;
+use crate::cluster::unavailability::MachineRejection;
 
 /// The JSON request on the enrolment lane.
 #[derive(Serialize, Deserialize)]
@@ -107,14 +111,18 @@ enum CertificateError {
     OtherCluster,
 }
 
-// The protocol has no error codes, and released servers send these messages.
 impl CertificateError {
-    fn is_removed_machine(&self) -> bool {
-        matches!(self, Self::Refused(reason) if *reason == EnrolmentError::Removed.to_string())
-    }
-
-    fn is_unknown_machine(&self) -> bool {
-        matches!(self, Self::Unavailable(reason) if reason == UNKNOWN_MACHINE)
+    /// Recognizes a rejection by its message, because released servers send no error codes.
+    fn rejection(&self) -> Option<MachineRejection> {
+        match self {
+            Self::Refused(reason) if *reason == EnrolmentError::Removed.to_string() => {
+                Some(MachineRejection::Removed)
+            }
+            Self::Unavailable(reason) if reason == UNKNOWN_MACHINE => {
+                Some(MachineRejection::Unknown)
+            }
+            Self::Refused(_) | Self::Unavailable(_) | Self::OtherCluster => None,
+        }
     }
 }
 
@@ -139,6 +147,19 @@ async fn request_certificate(
 fn save_credentials(data_dir: &Path, credentials: &AgentCredentials) -> io::Result<()> {
     durable::write_atomically(&data_dir.join(CREDENTIALS_FILE), &serde_json::to_vec(credentials)?)?;
     fs_err::File::open(data_dir)?.sync_all()
+}
+
+/// Issues the certificate of a server that has no running cluster yet.
+fn issue_own_certificate(
+    ca: &Authority,
+    key: &PrivateKeyPem,
+    node: &NodeName,
+    names: &ServerCertNames,
+    lifetime: Duration,
+) -> Result<IssuedCertificate, TlsError> {
+    let key = &RequestedKey::from_signing_request(&authority::signing_request(key)?)?;
+    let (role, now) = (AgentRole::Server, clock::now());
+    authority::issue_certificate(ca, CertificateOrder { key, node, role, names, now, lifetime })
 }
 
 /// Writes the keyring of the LAN pool and, for a server, that of the WAN pool.

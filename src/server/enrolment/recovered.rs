@@ -1,21 +1,21 @@
 //! Creates the identity of a server that is recovered from a backup.
 //!
-//! The backup lacks the server's private key, so its machine gets a new one. At its first start, the
-//! server issues its own certificate with the CA in the catalog.
+//! The backup lacks the server's private key, so its machine gets a new one.
 
 use std::io;
 use std::path::Path;
 
 use lictor_base::durable;
 use lictor_base::model::enrolment::{AgentCredentials, Machine, Membership};
+use lictor_base::model::limits::CERTIFICATE_TTL_DEFAULT;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
-use lictor_base::tls::authority;
+use lictor_base::tls::{ServerCertNames, authority};
 use lictor_state::catalog::Catalog;
 use lictor_state::catalog::archive::RecoverySettings;
 
-use crate::enrolment::{save_credentials, write_management_token};
+use crate::enrolment::{issue_own_certificate, save_credentials, write_management_token};
 use crate::recovery::RecoveredMachine;
 use crate::{ServerError, clock, identity};
 
@@ -51,6 +51,13 @@ impl RecoveredIdentity {
         let management_token = management.map(|token| token.secret.clone());
         let key = authority::generate_key()?;
         catalog.replace_machine_key(&own.node, authority::key_digest(&key)?, clock::now());
+        let names = ServerCertNames {
+            datacenter: settings.datacenter.clone(),
+            domain: settings.domain.clone(),
+        };
+        let ca = catalog.pki().authority().ok_or_else(|| refuse("it has no CA"))?;
+        let certificate =
+            issue_own_certificate(ca, &key, &own.node, &names, CERTIFICATE_TTL_DEFAULT)?;
         let membership = Membership {
             node: own.node.clone(),
             is_server: true,
@@ -69,7 +76,8 @@ impl RecoveredIdentity {
             node_id: own.node_id,
             credentials: AgentCredentials {
                 key,
-                certificate: None,
+                certificate: Some(certificate),
+                // The first start renews it with the configured lifetime.
                 renew_at: Now::default(),
                 membership: Some(membership),
                 founding: None,

@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
+use crate::cluster::unavailability::MachineRejection;
 use crate::enrolment::first_start::load_or_create_key;
 use crate::enrolment::{
     CertificateIssuer, CertificateRequest, RequestProof, accept_certificate, build_agent_token,
@@ -264,6 +265,7 @@ impl CertificateRenewer {
             let grant = issuer.decide(self.build_request()?).await.map_err(|it| it.to_string());
             result = grant.and_then(|grant| self.install(grant.certificate));
             if result.is_ok() && !is_cut_off {
+                self.members.set_rejection(None);
                 return result;
             }
         }
@@ -282,25 +284,38 @@ impl CertificateRenewer {
                 (server, request_certificate(server, dialer, trust, request).await)
             });
         }
+        let (server_count, mut unknown_count) = (responses.len(), 0);
         while let Some((server, response)) = responses.next().await {
             match response {
                 Ok(grant)
                     if grant.is_from_leader || generation_min <= grant.certificate.generation =>
                 {
                     // Recovery from an older backup undoes a removal.
-                    self.members.set_removed(false);
+                    self.members.set_rejection(None);
                     return self.install(grant.certificate);
                 }
                 Ok(_) => result = result.or(Err(format!("{server} has an outdated CA"))),
                 Err(error) => {
-                    if error.is_removed_machine() && !self.members.set_removed(true) {
-                        tracing::error!("{error}");
+                    match error.rejection() {
+                        Some(MachineRejection::Removed) => self.report(MachineRejection::Removed),
+                        Some(MachineRejection::Unknown) => unknown_count += 1,
+                        None => {}
                     }
                     result = result.or(Err(error.to_string()));
                 }
             }
         }
+        // A single server may just lag behind the enrolment.
+        if result.is_err() && server_count / 2 < unknown_count {
+            self.report(MachineRejection::Unknown);
+        }
         result
+    }
+
+    fn report(&self, rejection: MachineRejection) {
+        if self.members.set_rejection(Some(rejection)) {
+            tracing::error!("{rejection}");
+        }
     }
 
     fn build_request(&self) -> Result<CertificateRequest, String> {

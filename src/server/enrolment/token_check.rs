@@ -17,6 +17,7 @@ use rustls::pki_types::pem::PemObject as _;
 use tokio::time::{Instant, timeout_at};
 
 use crate::ServerError;
+use crate::cluster::unavailability::MachineRejection;
 use crate::enrolment::{CertificateError, CertificateRequest, RequestProof, request_certificate};
 
 /// Fails if the token's servers prove its CA, and do not know this machine. The request is a
@@ -44,7 +45,7 @@ pub(super) async fn check_token_matches_identity(
         match response {
             // Only this machine's own cluster can refuse it as removed.
             Ok(_) | Err(CertificateError::Refused(_)) => return Ok(()),
-            Err(error) => is_unknown |= error.is_unknown_machine(),
+            Err(error) => is_unknown |= error.rejection() == Some(MachineRejection::Unknown),
         }
     }
     if is_unknown {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use lictor_base::fixture::scaled;
+use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::cluster::Proposer as _;
@@ -129,18 +130,16 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
         Some(Ok(()))
     );
     await_binding(&servers, &agents).await;
-}
 
-#[tokio::test(start_paused = true)]
-async fn start_over_applies_to_servers_that_gossip_reports_later() {
-    let (servers, agents) = start_cluster().await;
-    start_replacement_servers(&servers, &agents).await;
-    let server = servers.server(4).unwrap();
-    let warning = servers.wait_for("the wait", || server.agent.role().operator_warning()).await;
-    assert!(!warning.contains("n1, n2, n3"), "{warning}");
-    let abandoned = server.run_in_process(server.agent.role().abandon_earlier_cluster()).await;
-    assert_eq!(abandoned, Some(Ok(())));
-    await_binding(&servers, &agents).await;
+    // The decision also applies to an old server that gossip reports only afterwards.
+    let has_status = |status| {
+        let is_match = |it: &Member| it.name.as_str() == "n1" && it.status == status;
+        server.agent.members().iter().any(is_match).then_some(())
+    };
+    servers.start(1).await;
+    servers.wait_for("the old server to join", || has_status(MemberStatus::Alive)).await;
+    servers.kill(1);
+    servers.wait_for("the old server to be removed", || has_status(MemberStatus::Left)).await;
 }
 
 #[tokio::test(start_paused = true)]
