@@ -60,6 +60,7 @@
 //! |---|---|---|
 //! | [base](lictor_base) | `model` | shared types: names, numbers, time, limits, nodes, services, checks |
 //! | | `supervise` | catches panics and restarts the task that panicked |
+//! | | `problems` | the agent's current problems, which components raise and end |
 //! | | `accept` | accepts connections and limits them per client |
 //! | | `network` | opens TCP connections on the system's network or the simulator's |
 //! | | `durable` | replaces small files atomically |

@@ -358,6 +358,7 @@ impl AgentHarness {
             script_policy: setup.script_policy.unwrap_or(ScriptPolicy::Never),
             docker_host: String::new(),
             containers: setup.containers,
+            problems: lictor_base::problems::ProblemList::default(),
             tls: lictor_base::tls::AgentTls::default(),
             network: lictor_base::network::Network::System,
             check_output_bytes_max: 4096,

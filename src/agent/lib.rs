@@ -140,6 +140,7 @@ pub struct AgentOptions {
     pub docker_host: String,
     /// The containers whose services this agent registers.
     pub containers: ContainerFeed,
+    pub problems: lictor_base::problems::ProblemList,
     /// The agent's certificates, which checks use if `enable_agent_tls_for_checks` is set.
     pub tls: lictor_base::tls::AgentTls,
     /// The network on which checks open TCP connections.

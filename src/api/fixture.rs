@@ -429,6 +429,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         script_policy: ScriptPolicy::Never,
         docker_host: String::new(),
         containers: lictor_agent::ContainerFeed::default(),
+        problems: lictor_base::problems::ProblemList::default(),
         tls: lictor_base::tls::AgentTls::default(),
         network: lictor_base::network::Network::System,
         check_output_bytes_max: 4096,

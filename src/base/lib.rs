@@ -7,6 +7,8 @@ pub mod model;
 
 pub mod supervise;
 
+pub mod problems;
+
 pub mod accept;
 
 pub mod network;

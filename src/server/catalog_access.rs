@@ -9,6 +9,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
 use lictor_base::model::member::{ClusterTag, Member};
 use lictor_base::model::name::NodeName;
+use lictor_base::problems::ProblemList;
 use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::ClusterBinding;
 use lictor_cluster::raft::{DataDir, RaftNode};
@@ -50,6 +51,7 @@ pub(crate) struct CatalogAccess {
     /// Resolves the tokens of requests.
     pub(crate) resolver: Arc<dyn TokenResolver>,
     pub(crate) diagnostics: Arc<ClusterDiagnostics>,
+    pub(crate) problems: ProblemList,
     /// Opens connections to servers.
     pub(crate) dialer: TcpDialer,
 }
@@ -122,6 +124,7 @@ impl CatalogAccess {
             tokens,
             resolver,
             diagnostics,
+            problems: ProblemList::default(),
             dialer,
         })
     }
@@ -194,6 +197,7 @@ impl CatalogAccess {
             tokens,
             resolver,
             diagnostics,
+            problems: ProblemList::default(),
             dialer,
         }
     }

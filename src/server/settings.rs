@@ -16,13 +16,13 @@ use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::ServerCertNames;
 use lictor_cluster::raft::{DataDir, RaftOptions};
-use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::acl::DefaultPolicy;
 use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::command::NodeAttributes;
 
+use crate::catalog_access::CatalogAccess;
 use crate::clock;
 use crate::cluster::RpcEndpoint;
 use crate::cluster::sockets::ClusterSockets;
@@ -78,7 +78,7 @@ pub(crate) fn build_agent_options(
     config: &Config,
     identity: &AgentIdentity,
     checks_running: CheckConcurrency,
-    dialer: &TcpDialer,
+    CatalogAccess { dialer, problems, .. }: &CatalogAccess,
     seed: u64,
 ) -> AgentOptions {
     let scripts =
@@ -95,6 +95,7 @@ pub(crate) fn build_agent_options(
         script_policy: scripts,
         docker_host: std::env::var("DOCKER_HOST").unwrap_or_default(),
         containers: ContainerFeed::default(),
+        problems: problems.clone(),
         tls: dialer.tls.clone(),
         network: dialer.network.clone(),
         check_output_bytes_max: config.check_output_max_size,

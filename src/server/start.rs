@@ -102,21 +102,12 @@ async fn start_components(
         CatalogAccess::open(&config, &identity, data_dir, &rpc, host, &shutdown.http).await?;
     let backend = catalog.backend.clone();
     let identity = recover_node_id(identity, &config, &catalog.reader)?;
-    let tokens = Arc::clone(&catalog.resolver);
-    let dns = DnsServer::start(
-        sockets.dns,
-        &config,
-        &identity.node,
-        catalog.dns_catalog(),
-        &tokens,
-        &files,
-        &mut rng,
-    )
-    .await?;
+    let dns =
+        DnsServer::start(sockets.dns, &config, &identity.node, &catalog, &files, &mut rng).await?;
     let guard =
         DuplicateGuard::new(&config, &identity.node, &catalog.reader, &dns.handler.responder);
     let options =
-        settings::build_agent_options(&config, &identity, files.checks, &rpc.dialer, rng.u64(..));
+        settings::build_agent_options(&config, &identity, files.checks, &catalog, rng.u64(..));
     let agent = start_agent(options, &config, &catalog, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =

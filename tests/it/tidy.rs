@@ -20,6 +20,7 @@ const SINGLE_MODULE_CRATES: &[&str] = &["config", "agent", "api", "server", "cli
 const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("supervise", &["model"]),
+    ("problems", &["model", "supervise"]),
     ("accept", &["model", "supervise"]),
     ("network", &[]),
     ("durable", &[]),
@@ -36,7 +37,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("gossip", &["model", "supervise", "durable", "accept", "outbound"]),
     ("signer", &["model", "zone", "catalog"]),
     ("responder", &["model", "acl", "zone", "catalog"]),
-    ("forward", &["model", "supervise", "zone", "responder"]),
+    ("forward", &["model", "supervise", "problems", "zone", "responder"]),
     ("raft", &["model", "supervise", "platform", "acl", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
@@ -45,6 +46,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         &[
             "model",
             "supervise",
+            "problems",
             "network",
             "durable",
             "acl",
@@ -62,6 +64,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         &[
             "model",
             "supervise",
+            "problems",
             "acl",
             "catalog",
             "publish",
@@ -77,6 +80,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         &[
             "model",
             "supervise",
+            "problems",
             "accept",
             "network",
             "durable",

@@ -34,6 +34,8 @@ pub mod health;
 
 pub mod severity;
 
+pub mod agent_problem;
+
 pub mod container_config;
 
 pub mod locality;

@@ -49,12 +49,12 @@ use lictor_base::supervise::spawn_blocking;
 use lictor_cluster::remote::CatalogCache;
 use lictor_config::Config;
 use lictor_dns::forward::{self, Forwarder};
-use lictor_state::acl::TokenResolver;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::net::TcpListener;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+use crate::catalog_access::CatalogAccess;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::dns::handler::DnsHandler;
 use crate::dns::responder::DnsResponder;
@@ -121,8 +121,7 @@ impl DnsServer {
         sockets: DnsSockets,
         config: &Config,
         node: &NodeName,
-        catalog: impl Into<DnsCatalog>,
-        tokens: &Arc<dyn TokenResolver>,
+        catalog: &CatalogAccess,
         files: &OpenFileBudget,
         rng: &mut fastrand::Rng,
     ) -> Result<Self, ServerError> {
@@ -137,9 +136,8 @@ impl DnsServer {
         let forwarder = Arc::new(forwarder);
         let zone_files = ZoneFiles::load(config, clock::now()).await;
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
-        let tokens = Arc::clone(tokens);
-        let responder =
-            DnsResponder::new(catalog.into(), tokens, dns, zones, Arc::clone(&forwarder), rng);
+        let (catalog, tokens) = (catalog.dns_catalog(), Arc::clone(&catalog.resolver));
+        let responder = DnsResponder::new(catalog, tokens, dns, zones, Arc::clone(&forwarder), rng);
         let handler = DnsHandler::new(responder, rng);
         let stream = stream::start_listeners(
             sockets.tcp,

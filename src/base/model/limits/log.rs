@@ -33,3 +33,6 @@ pub const LOCKS_LISTED_MAX: usize = 8;
 /// Maximum number of entries in a change history. An agent has one history for checks, one for
 /// members and, on a server, one for the catalog.
 pub const HISTORY_ENTRIES_MAX: usize = 1_000;
+
+/// Maximum length of a problem's subject, cause and next step.
+pub const PROBLEM_TEXT_CHARS_MAX: usize = 500;
