@@ -29,7 +29,6 @@ use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
 use crate::sync::fields::FieldMask;
-use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
 use crate::{AgentError, AgentOptions, FileDefinitions, LocalView, sync};
@@ -49,7 +48,6 @@ pub struct Agent {
     progress: watch::Receiver<SyncProgress>,
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
-    refused: Arc<Mutex<RefusedRegistrations>>,
     container_notices: Arc<ArcSwap<Vec<String>>>,
     late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
@@ -140,7 +138,6 @@ impl Agent {
         let (history, container_notices) =
             (task.history.clone(), Arc::clone(&task.container_notices));
         let late_checks = Arc::clone(&task.late_checks.published);
-        let refused = Arc::new(Mutex::new(RefusedRegistrations::default()));
         let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
         let mut syncer = CatalogSyncer {
             options,
@@ -155,7 +152,7 @@ impl Agent {
             baseline: None,
             log: Mutex::default(),
             field_mask,
-            refused: Arc::clone(&refused),
+            refused: Mutex::default(),
             refused_items: Mutex::default(),
         };
         let (stop_sync, mut component) =
@@ -182,7 +179,6 @@ impl Agent {
             generation,
             progress,
             leave,
-            refused,
             container_notices,
             late_checks,
             history,
@@ -197,13 +193,6 @@ impl Agent {
     #[must_use]
     pub fn on_behalf_of(&self, acl: &Authorizer) -> Self {
         Self { acl: acl.clone(), ..self.clone() }
-    }
-
-    /// Returns a bounded list of messages about the registrations that the servers currently
-    /// refuse.
-    #[must_use]
-    pub fn refused_registrations(&self) -> Vec<String> {
-        lock(&self.refused).messages()
     }
 
     /// Returns a bounded list of messages about an unreachable container engine, skipped containers

@@ -50,6 +50,8 @@ pub mod relay;
 
 mod json;
 
+mod summary;
+
 mod page;
 
 mod error;
@@ -103,6 +105,7 @@ use lictor_agent::Agent;
 pub use self::router::Router;
 pub use self::routes::router;
 pub use self::serve::HttpRules;
+pub use self::summary::{AgentReport, ClusterSummary};
 
 /// The result of an [`AgentBackend`] operation. The error is a human-readable message.
 pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
@@ -187,6 +190,14 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn dns_settings(&self) -> DnsSettings;
     /// Returns the recent changes to checks, services, nodes and members.
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog>;
+    /// Returns the part of that history that this agent has without asking a server.
+    fn own_change_history(&self) -> HistoryLog {
+        HistoryLog::default()
+    }
+    /// Returns the reports of the live agents that have problems or cannot report them.
+    fn agent_reports(&self) -> Vec<AgentReport> {
+        Vec::new()
+    }
     /// Collects, from this agent and all servers, the ACL rules that requests needed but their
     /// tokens lacked. `client` identifies the API caller, so that each server can check its
     /// permissions.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::watch;
 
-use crate::model::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
+use crate::model::agent_problem::{AgentProblem, ProblemReport, ProblemSeverity, to_safe_line};
 use crate::supervise::process::wall_time;
 
 /// The problems of one agent. Clones share the list.
@@ -19,10 +19,39 @@ type BySubject = BTreeMap<String, AgentProblem>;
 /// The component that raises a problem, and ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProblemSource {
+    /// The agent has no usable server or leader.
+    Catalog,
+    /// The agent waits for an earlier cluster, or its Raft storage has failed.
+    Cluster,
+    Zones,
     Recursors,
     ContainerEngine,
     Containers,
-    Zones,
+    RefusedRegistrations,
+    LateChecks,
+    CertificateFiles,
+    CertificateRenewal,
+    Reload,
+    AclReplication,
+}
+
+impl ProblemSource {
+    /// Returns the prefix of the source's keys in `Stats.notices`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Catalog => "catalog",
+            Self::Cluster => "cluster",
+            Self::Zones => "zones",
+            Self::Recursors => "recursors",
+            Self::ContainerEngine | Self::Containers => "containers",
+            Self::RefusedRegistrations => "refused",
+            Self::LateChecks => "late_checks",
+            Self::CertificateFiles | Self::CertificateRenewal => "certificates",
+            Self::Reload => "reload",
+            Self::AclReplication => "acl_replication",
+        }
+    }
 }
 
 impl ProblemList {
@@ -48,6 +77,26 @@ impl ProblemList {
         self.0.borrow().get(&source).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
+    /// Returns all problems, ordered by source and subject.
+    #[must_use]
+    pub fn all(&self) -> Vec<(ProblemSource, AgentProblem)> {
+        let sources = self.0.borrow();
+        let lists =
+            sources.iter().map(|(source, list)| list.values().map(|it| (*source, it.clone())));
+        lists.flatten().collect()
+    }
+
+    #[must_use]
+    pub fn to_report(&self) -> ProblemReport {
+        ProblemReport::new(self.all().into_iter().map(|(_, problem)| problem).collect())
+    }
+
+    /// Returns a receiver that is notified of every change.
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<impl Send + Sync + use<>> {
+        self.0.subscribe()
+    }
+
     fn update(&self, source: ProblemSource, change: impl FnOnce(&mut BySubject)) {
         self.0.send_if_modified(|sources| {
             let problems = sources.entry(source).or_default();
@@ -67,5 +116,34 @@ impl ProblemList {
             }
             *problems != before
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::supervise::process::SimProcess;
+
+    #[tokio::test(start_paused = true)]
+    async fn problem_keeps_its_start_and_only_changes_notify() {
+        let process = SimProcess::new("n1", 1, tokio::time::Instant::now());
+        let test = async {
+            let (list, zones) = (ProblemList::default(), ProblemSource::Zones);
+            let problem = |cause| AgentProblem::warning("zone a", cause, "");
+            list.raise(zones, problem("first"));
+            let (since, changes) = (wall_time(), list.subscribe());
+            tokio::time::sleep(Duration::from_secs(9)).await;
+            list.set(zones, [problem("first")]);
+            list.set(ProblemSource::Reload, []);
+            assert!(!changes.has_changed().unwrap());
+            list.set(zones, [problem("second")]);
+            assert!(changes.has_changed().unwrap());
+            assert_eq!(list.of_source(zones), [AgentProblem { since, ..problem("second") }]);
+            list.clear(zones, "zone a");
+            assert_eq!(list.all(), []);
+        };
+        process.run(test).await;
     }
 }

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use lictor_agent::Agent;
 use lictor_api::relay::{DatacenterDirectory, Relay};
 use lictor_api::{
-    AgentBackend, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
+    AgentBackend, AgentReport, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
     KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
 };
 use lictor_base::model::coordinate::Coordinate;
@@ -38,6 +38,7 @@ use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::Unavailability;
 use crate::diagnostics::ClusterDiagnostics;
+use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::explain::explain_query;
 use crate::dns::handler::DnsHandler;
 use crate::enrolment::DuplicateGuard;
@@ -81,6 +82,7 @@ pub(crate) struct RunningAgentHandle {
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) agent: Agent,
     pub(crate) diagnostics: Arc<ClusterDiagnostics>,
+    pub(crate) problems: Arc<ProblemExchange>,
     pub(crate) tokens: Arc<dyn TokenResolver>,
     /// Clients that stream the log over HTTP.
     pub(crate) monitors: LogMonitors,
@@ -306,6 +308,14 @@ impl AgentBackend for RunningAgentHandle {
 
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {
         Box::pin(self.diagnostics.collect_cluster_history(&self.identity.node, &self.agent.history))
+    }
+
+    fn own_change_history(&self) -> HistoryLog {
+        self.diagnostics.own_history(&self.identity.node, &self.agent.history)
+    }
+
+    fn agent_reports(&self) -> Vec<AgentReport> {
+        self.problems.reports()
     }
 
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {

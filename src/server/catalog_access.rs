@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::member::{ClusterTag, Member};
 use lictor_base::model::name::NodeName;
 use lictor_base::problems::ProblemList;
@@ -76,10 +77,10 @@ pub(crate) struct RemoteCatalog {
     primary_route: ServerRoute,
     /// The servers that RPCs may be sent to.
     peers: Arc<ArcSwap<Vec<RaftPeer>>>,
-    /// A warning for the operator. It is set while this agent waits for the servers of the cluster
+    /// Set while this agent waits for the servers of the cluster
     /// that it belongs to, and ignores live servers in the gossip pool that are not part of that
     /// cluster.
-    notice: Arc<ArcSwapOption<String>>,
+    foreign_servers: Arc<ArcSwapOption<AgentProblem>>,
     /// Keeps the data directory locked while the agent runs.
     _data_dir_lock: Option<DataDir>,
 }
@@ -183,7 +184,7 @@ impl CatalogAccess {
             route,
             primary_route,
             peers,
-            notice: Arc::default(),
+            foreign_servers: Arc::default(),
             _data_dir_lock: data_dir,
         });
         let proposer = Arc::new(servers);
@@ -296,13 +297,13 @@ impl RemoteCatalog {
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
-    /// Returns a warning for the operator while this agent waits for the servers of the cluster
+    /// Returns a problem while this agent waits for the servers of the cluster
     /// that it belongs to, and ignores live servers that are not part of that cluster.
-    pub(crate) fn notice(&self) -> Option<String> {
-        self.notice.load().as_deref().cloned()
+    pub(crate) fn foreign_servers_problem(&self) -> Option<AgentProblem> {
+        self.foreign_servers.load().as_deref().cloned()
     }
 
-    /// Routes RPCs to the servers of the cluster that this agent belongs to, and warns if other
+    /// Routes RPCs to the servers of the cluster that this agent belongs to, and records whether other
     /// servers in the gossip pool are ignored.
     fn update_server_list(&self, binding: &ClusterBinding, members: &[Member]) {
         if let Some(peers) = binding.select_servers_for_rpc(members) {
@@ -314,20 +315,19 @@ impl RemoteCatalog {
         let Some(identity) = binding.identity() else { return };
         self.cache.set_cluster(identity);
         let ignored = binding.ignored_foreign_servers(members);
-        let notice = (!ignored.is_empty()).then(|| {
+        let problem = (!ignored.is_empty()).then(|| {
             let bound_servers: Vec<&str> = identity.servers.keys().map(NodeName::as_str).collect();
             let ignored: Vec<&str> = ignored.iter().map(NodeName::as_str).collect();
-            format!(
-                "This agent waits for the servers of its cluster ({}), and ignores {}. To give up that cluster's data, \
-                 run `lictor operator start-over` on a new server.",
+            let cause = format!(
+                "This agent waits for the servers of its cluster ({}), and ignores {}",
                 bound_servers.join(", "),
                 ignored.join(", ")
-            )
+            );
+            let next_step =
+                "to give up that cluster's data, run `lictor operator start-over` on a new server";
+            AgentProblem::warning("cluster", &cause, next_step)
         });
-        if let Some(notice) = notice.as_ref().filter(|_| self.notice.load().is_none()) {
-            tracing::warn!("{notice}");
-        }
-        self.notice.store(notice.map(Arc::new));
+        self.foreign_servers.store(problem.map(Arc::new));
     }
 
     async fn keep_server_list_updated(self, mut members: PoolHandle, stop: CancellationToken) {

@@ -32,6 +32,7 @@ use crate::banner::Banner;
 use crate::catalog_access::{CatalogBackend, RemoteCatalog};
 use crate::cluster::ClusterRole;
 use crate::cluster::sockets::{ClusterSockets, RpcListener};
+use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::DnsSockets;
 use crate::host::{Host, ProcessResources};
 use crate::http::HttpListener;
@@ -169,6 +170,10 @@ impl FixtureAgent {
     /// Returns the members of the LAN pool, with this agent first.
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
         self.handle.members.members()
+    }
+
+    pub(crate) fn problems(&self) -> &ProblemExchange {
+        &self.handle.problems
     }
 
     pub(crate) fn role(&self) -> &ClusterRole {

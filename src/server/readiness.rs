@@ -8,6 +8,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
+use lictor_base::problems::ProblemSource;
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::acl::stored::SecretHash;
@@ -71,7 +72,9 @@ pub(crate) async fn wait_until_ready(
         reason.or_else(|| Unavailability::diagnose(members, remote).map(|it| it.to_string()))
     {
         tracing::warn!(%reason, "this agent's services are not in the catalog yet; the agent keeps trying");
-    } else if let Some(reason) = agent.refused_registrations().first() {
+    } else if let Some(reason) =
+        catalog.problems.of_source(ProblemSource::RefusedRegistrations).first()
+    {
         tracing::warn!(%reason, "not all of this agent's registrations are in the catalog; the agent keeps trying");
     } else if config.server && has_peers {
         tracing::warn!(

@@ -9,6 +9,7 @@ use axum::http::{HeaderName, HeaderValue};
 use lictor_agent::{AgentOptions, CheckConcurrency, ContainerFeed, FileDefinitions, ScriptPolicy};
 use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
+use lictor_base::model::agent_problem::ProblemReport;
 use lictor_base::model::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::{SEGMENT_META_KEY, VERSION_META_KEY};
@@ -176,6 +177,7 @@ pub(crate) fn build_lan_member(
         ("id", identity.id.clone()),
         ("build", format!("{CONSUL_VERSION}:{BUILD_REVISION}")),
         ("acls", u8::from(config.acl.enabled).to_string()),
+        (MemberTags::PROBLEMS, ProblemReport::EMPTY_TAG.to_owned()),
         ("segment", String::new()),
         ("vsn", "2".to_owned()),
         ("vsn_min", "2".to_owned()),

@@ -27,6 +27,7 @@ use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::coordinates::CoordinateReporter;
+use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::DnsServer;
 use crate::dns::prefetch::PrefetchSelector;
 use crate::dns::secondaries::SecondaryNotifier;
@@ -149,6 +150,7 @@ async fn start_components(
         http_limiter,
         dns,
         tls,
+        problems: catalog.problems,
         agent,
         backend,
         cluster,
@@ -183,6 +185,12 @@ fn build_agent_handle(
         proposer: Arc::clone(&catalog.proposer),
         agent: agent.clone(),
         diagnostics: Arc::clone(&catalog.diagnostics),
+        problems: ProblemExchange::new(
+            catalog.problems.clone(),
+            identity.node.clone(),
+            cluster.lan_pool.clone(),
+            cluster.role.clone(),
+        ),
         monitors: log.monitors.clone(),
         tokens: Arc::clone(&catalog.resolver),
         duplicate_guard,
@@ -191,8 +199,8 @@ fn build_agent_handle(
     })
 }
 
-/// Spawns the background tasks for metrics, user events, member history, duplicate clusters and
-/// certificate expiry.
+/// Spawns the background tasks for metrics, user events, member history, duplicate clusters,
+/// problems and certificate expiry.
 fn spawn_maintenance_tasks(
     handle: &RunningAgentHandle,
     backend: &CatalogBackend,
@@ -214,8 +222,12 @@ fn spawn_maintenance_tasks(
     spawn_with_restart_on_panic("duplicate cluster", stop, &mut tasks, move |stop| {
         Arc::clone(&guard).run(members.clone(), stop)
     });
+    let (exchange, problems) = (Arc::clone(&handle.problems), handle.problems.own.clone());
+    spawn_with_restart_on_panic("problems", stop, &mut tasks, move |stop| {
+        Arc::clone(&exchange).run(stop)
+    });
     spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
-        certificates::monitor_certificate_expiry(tls.clone(), stop)
+        certificates::monitor_certificate_expiry(tls.clone(), problems.clone(), stop)
     });
     tasks
 }

@@ -65,6 +65,8 @@ mod cluster;
 
 mod start_over;
 
+mod problems;
+
 mod formats;
 
 mod http_server;

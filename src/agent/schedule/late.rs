@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::{GoDuration, Now};
 
@@ -56,9 +57,19 @@ impl CheckSchedule {
     }
 }
 
-impl fmt::Display for LateChecks {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { count, running, .. } = self;
+impl LateChecks {
+    /// Omits the figures, which change with every scan. The log has them once a minute.
+    pub(crate) fn to_problem(&self) -> AgentProblem {
+        let subject = self.subject();
+        let cause = format!("{subject} run late, because slow checks hold all of their slots");
+        AgentProblem::warning(
+            &subject,
+            &cause,
+            "lower the timeouts of the slow checks that the log names",
+        )
+    }
+
+    fn subject(&self) -> String {
         let kind = match self.lane {
             ProbeLane::Script => "Script",
             ProbeLane::Socket => "Network",
@@ -68,11 +79,19 @@ impl fmt::Display for LateChecks {
             DefinitionSource::Http => "the API",
             DefinitionSource::Container => "containers",
         };
+        format!("{kind} checks from {source}")
+    }
+}
+
+impl fmt::Display for LateChecks {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { count, running, .. } = self;
         let seconds = |time: Duration| GoDuration(Duration::from_secs(time.as_secs()));
         write!(
             out,
-            "{kind} checks from {source} run up to {} late ({count} waiting), because slow checks \
+            "{} run up to {} late ({count} waiting), because slow checks \
              hold all {running} slots available to them",
+            self.subject(),
             seconds(self.longest_delay)
         )?;
         match &self.oldest_run {

@@ -1,70 +1,28 @@
-//! Tracks the registrations that the servers refused, for the agent's notices.
+//! Reports the registrations that the servers refused as problems of the agent.
 
-use std::collections::BTreeMap;
+use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::problems::{ProblemList, ProblemSource};
 
-/// The registrations that the latest sync could not write.
+/// The registrations that the sync in progress could not write.
 ///
-/// Every sync retries the writes that failed in the previous one. A registration therefore leaves
-/// the list as soon as the servers accept it or the agent no longer has it.
+/// Every sync retries the writes that failed in the previous one. A problem therefore ends as soon
+/// as the servers accept the registration or the agent no longer has it.
 #[derive(Debug, Default)]
-pub(crate) struct RefusedRegistrations {
-    /// The reasons by subject, such as `service web`, for the sync in progress.
-    reasons: BTreeMap<String, String>,
-    /// The number of refusals of the sync in progress that exceed `LISTED_MAX`.
-    omitted: usize,
-    /// The messages of the latest completed sync.
-    messages: Vec<String>,
-}
+pub(crate) struct RefusedRegistrations(Vec<AgentProblem>);
 
 impl RefusedRegistrations {
-    pub(crate) fn messages(&self) -> Vec<String> {
-        self.messages.clone()
-    }
-
     /// Records a refusal. An empty `subject` denotes a deregistration, which is only logged.
-    pub(super) fn record(&mut self, subject: String, reason: String) {
+    pub(super) fn record(&mut self, subject: &str, reason: &str) {
         if subject.is_empty() {
+            tracing::warn!(reason, "the servers refused a deregistration");
             return;
         }
-        self.reasons.insert(subject, reason);
-        if LISTED_MAX < self.reasons.len() {
-            self.reasons.pop_last();
-            self.omitted += 1;
-        }
+        let cause = format!("The servers refused {subject}: {reason}");
+        self.0.push(AgentProblem::warning(subject, &cause, "see `lictor help troubleshooting`"));
     }
 
-    /// Replaces the messages with the refusals that were recorded since the previous call.
-    pub(super) fn finish_sync(&mut self) {
-        self.messages = std::mem::take(&mut self.reasons)
-            .into_iter()
-            .map(|(subject, reason)| format!("The servers refused {subject}: {reason}"))
-            .collect();
-        let omitted = std::mem::take(&mut self.omitted);
-        if 0 < omitted {
-            self.messages.push(format!("The servers refused {omitted} more; see the agent's log"));
-        }
-    }
-}
-
-/// Maximum number of refusals that are listed individually.
-const LISTED_MAX: usize = 5;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_are_bounded_and_last_for_one_sync() {
-        let mut refused = RefusedRegistrations::default();
-        for number in (0..8).rev() {
-            refused.record(format!("service s{number}"), "denied".to_owned());
-        }
-        refused.finish_sync();
-        let messages = refused.messages();
-        assert_eq!(messages.len(), LISTED_MAX + 1);
-        assert_eq!(messages[0], "The servers refused service s0: denied");
-        assert_eq!(messages[LISTED_MAX], "The servers refused 3 more; see the agent's log");
-        refused.finish_sync();
-        assert_eq!(refused.messages(), Vec::<String>::new());
+    /// Replaces the agent's problems with the refusals that were recorded since the previous call.
+    pub(super) fn finish_sync(&mut self, problems: &ProblemList) {
+        problems.set(ProblemSource::RefusedRegistrations, std::mem::take(&mut self.0));
     }
 }

@@ -72,7 +72,7 @@ pub(crate) struct CatalogSyncer {
     pub(crate) baseline: Option<Box<SyncBaseline>>,
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) field_mask: FieldMask,
-    pub(crate) refused: Arc<Mutex<RefusedRegistrations>>,
+    pub(crate) refused: Mutex<RefusedRegistrations>,
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
     /// retry them.
     pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
@@ -147,7 +147,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => break,
             compared = syncer.sync_once(&due, extent) => compared,
         };
-        lock(&syncer.refused).finish_sync();
+        lock(&syncer.refused).finish_sync(&syncer.options.problems);
         repair.record_sync(syncer.clock.now());
         let local = syncer.local.load();
         let is_failing = |id: &CheckId| {
@@ -393,8 +393,7 @@ impl CatalogSyncer {
                 // neither.
                 Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
-                    tracing::warn!(error = %reject, "the catalog rejected an update from this agent");
-                    lock(&self.refused).record(subject, reject.to_string());
+                    lock(&self.refused).record(&subject, &reject.to_string());
                     SyncOutcome::Refused
                 }
             },
@@ -409,13 +408,11 @@ impl CatalogSyncer {
                 | ProposeError::Storage(_),
             ) => SyncOutcome::NoLeader,
             Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
-                tracing::warn!(subject, "{hint}");
-                lock(&self.refused).record(subject, hint.to_owned());
+                lock(&self.refused).record(&subject, hint);
                 SyncOutcome::Refused
             }
             Err(error @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
-                tracing::warn!(subject, error = %error, "cannot sync this agent's state to the catalog");
-                lock(&self.refused).record(subject, error.to_string());
+                lock(&self.refused).record(&subject, &error.to_string());
                 SyncOutcome::Refused
             }
         }

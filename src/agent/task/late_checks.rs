@@ -1,10 +1,11 @@
-//! Reports checks that run late in the log, and publishes them for notices and metrics.
+//! Reports checks that run late as a problem, in the log and for metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::problems::{ProblemList, ProblemSource};
 
 use crate::schedule::{CheckSchedule, LATE_DELAY_MIN, LateChecks};
 
@@ -27,7 +28,12 @@ impl LateCheckReporter {
     }
 
     /// Must be called after the due runs were started, so that the others are waiting for a slot.
-    pub(super) fn scan_if_due(&mut self, schedule: &CheckSchedule, now: Now) {
+    pub(super) fn scan_if_due(
+        &mut self,
+        schedule: &CheckSchedule,
+        problems: &ProblemList,
+        now: Now,
+    ) {
         if self.next_scan.take_if(|due| *due <= now).is_some() {
             let late = schedule.late_checks(now);
             if !late.is_empty() && self.next_slot_warning <= now {
@@ -36,6 +42,7 @@ impl LateCheckReporter {
                     tracing::warn!("{checks}");
                 }
             }
+            problems.set(ProblemSource::LateChecks, late.iter().map(LateChecks::to_problem));
             self.published.store(Arc::new(late));
         }
         // Checks are late only while they are blocked, so the last scan finds none.

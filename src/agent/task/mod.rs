@@ -218,7 +218,11 @@ impl AgentTask {
         let mut is_open = true;
         loop {
             self.spawn_due_check_runs(&sender, stop);
-            self.late_checks.scan_if_due(self.tracker.schedule(), self.clock.now());
+            self.late_checks.scan_if_due(
+                self.tracker.schedule(),
+                &self.options.problems,
+                self.clock.now(),
+            );
             let (next, next_run) = (self.next_deadline(), self.tracker.schedule().next_deadline());
             tokio::select! {
                 biased;

@@ -2,19 +2,18 @@
 //! single response.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::dns_config::DnsSettings;
-use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::ServiceName;
-use lictor_base::model::severity::AWAITED_AGENT_WARNING;
-use lictor_base::model::severity::ClusterFacts;
+use lictor_base::supervise::spawn_blocking;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::severity::HealthEvaluator;
-use lictor_state::catalog::state::NodeEntry;
+use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
@@ -22,17 +21,21 @@ use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
-use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
+use crate::json::ui::{
+    LostInstanceJson, NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson,
+};
 use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_with_blocking_query};
 use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
+use crate::request::params::parse_number;
 use crate::response::{
-    acl_filter_headers, json_response_with_headers, json_response_without_index,
+    QueryMeta, acl_filter_headers, json_response_with_headers, json_response_without_index,
     not_found_response, response_from_json_bytes,
 };
 use crate::router::{Routes, get};
+use crate::summary::{ClusterSummary, find_lost_instances};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -47,21 +50,43 @@ pub(crate) fn routes() -> Routes {
 
 /// Returns catalog totals and the most urgent problems. Consul has no such endpoint.
 async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
-        let settings = api.services.backend.dns_settings();
-        let evaluator = build_evaluator(&call, &settings);
+    let per_kind = call.params.non_empty_value("per-kind").map(parse_number).transpose()?;
+    let per_kind = per_kind.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+    let build_body = move |api: &Api, call: &ApiCall, view: &View| {
+        let (backend, cluster) = (&*api.services.backend, api.services.proposer.cluster_status());
+        let summary =
+            ClusterSummary::collect(backend, &cluster, &api.options.node, view, &call.acl);
+        let settings = backend.dns_settings();
+        let evaluator = build_evaluator(call, &settings);
         let mut overview = OverviewJson::default();
+        if let Some(leader) = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader) {
+            overview.leader = leader.address.to_string();
+            overview
+                .leader_node
+                .extend(call.can_see_node(&leader.node).then(|| leader.node.as_str()));
+        }
         for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
             overview.add_node_health(entry);
         }
         for entry in view.services() {
             let visible = || entry.instances.values().filter(|it| call.can_see_instance(it));
-            let health = evaluator.evaluate(entry, visible().map(AsRef::as_ref));
+            let mut health = evaluator.evaluate(entry, visible().map(AsRef::as_ref));
+            summary.lost.add_to(entry.name.folded(), &mut health);
             overview.add_service_health(health, visible().map(AsRef::as_ref));
         }
-        call.serialize_body(&overview.rank_and_truncate(&collect_cluster_facts(&api, &call, view)))
-    })
-    .await
+        for health in summary.lost.vanished_services(view) {
+            overview.add_service_health(health, std::iter::empty());
+        }
+        call.serialize_body(&overview.rank_and_truncate(&summary, per_kind))
+    };
+    let compare = |view: &View| build_body(&api, &call, view);
+    let (view, index) = wait_for_catalog(&api, &call, TopicScope::Summary, &compare).await?;
+    // Visiting a million instances would hold up the other tasks of this thread.
+    let respond = spawn_blocking(move || {
+        let body = build_body(&api, &call, &view)?;
+        Ok(response_from_json_bytes(index.index_and_leader_headers(&call), body))
+    });
+    respond.await.map_err(|error| ApiError::Internal(error.to_string()))?
 }
 
 /// Lists all nodes with their service and check counts. Consul has no such endpoint.
@@ -69,13 +94,13 @@ async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiErr
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let settings = api.services.backend.dns_settings();
         let evaluator = build_evaluator(&call, &settings);
-        let excluded = excluded_ids_by_node(&call, view, &evaluator);
+        let states = dns_states_by_node(&call, view.services(), &evaluator);
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
         let summaries = nodes.map(|entry| {
             let services = entry.services.values().filter(|it| call.can_see_service(&it.name));
             let checks = entry.checks.values().filter(|check| call.can_see_check(check));
             let services: Vec<_> = services.map(|service| &**service).collect();
-            let not_in_dns = excluded.get(entry.node.name.folded()).map_or(0, Vec::len);
+            let not_in_dns = states.get(entry.node.name.folded()).map_or(0, |it| it.excluded.len());
             NodeSummaryJson::new(entry, &services, not_in_dns, checks)
         });
         call.serialize_body(&summaries.collect::<Vec<_>>())
@@ -83,22 +108,38 @@ async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiErr
     .await
 }
 
-/// Lists all nodes with their services and checks. `?dns` adds the instances that DNS excludes.
+/// Lists all nodes with their services and checks. `?dns` adds the state of the instances in DNS,
+/// and `?service=NAME` omits the other services and the nodes that have no instance.
 async fn list_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::NODE_DUMP)?;
     let scope = if filter.can_exclude_items() { TopicScope::Summary } else { TopicScope::Full };
+    let only = call.params.non_empty_value("service").and_then(|name| ServiceName::new(name).ok());
+    let is_selected =
+        |name: &ServiceName| only.as_ref().is_none_or(|only| only.folded() == name.folded());
     respond_from_catalog(&api, &call, scope, |view| {
-        let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
         let settings = api.services.backend.dns_settings();
         let evaluator = build_evaluator(&call, &settings);
-        let excluded =
-            call.params.has("dns").then(|| excluded_ids_by_node(&call, view, &evaluator));
-        let dumps = nodes.map(|entry| {
-            let mut dump = build_node_dump(&call, entry);
-            let node = entry.node.name.folded();
-            dump.not_in_dns =
-                excluded.as_ref().map(|ids| ids.get(node).cloned().unwrap_or_default());
-            dump
+        let has_dns = call.params.has("dns");
+        let services =
+            view.services().filter(|it| (has_dns || only.is_some()) && is_selected(&it.name));
+        let mut states = dns_states_by_node(&call, services, &evaluator);
+        let lost = find_lost_instances(&api.services.backend.agent_reports(), &call.acl);
+        for it in lost.iter().filter(|it| has_dns && is_selected(&it.service)) {
+            let json =
+                LostInstanceJson { id: &it.id, service: it.service.as_str(), output: &it.cause };
+            states.entry(it.node.folded()).or_default().lost.push(json);
+        }
+        let dumps = view.nodes().filter_map(|entry| {
+            let state = states.remove(entry.node.name.folded());
+            if (only.is_some() && state.is_none()) || !call.can_see_node(&entry.node.name) {
+                return None;
+            }
+            let mut dump = build_node_dump(&call, entry, is_selected);
+            if has_dns {
+                let NodeDnsState { excluded, standby, lost } = state.unwrap_or_default();
+                (dump.not_in_dns, dump.standby, dump.lost) = (Some(excluded), standby, lost);
+            }
+            Some(dump)
         });
         call.serialize_body(&filter.retain_matching(dumps)?)
     })
@@ -116,7 +157,7 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
         Some(entry) => {
             // Build the body before the headers, because a header reports whether ACLs filtered
             // anything out of the body.
-            let dump = build_node_dump(&call, entry);
+            let dump = build_node_dump(&call, entry, |_| true);
             json_response_with_headers(
                 call.pretty,
                 StatusCode::OK,
@@ -128,7 +169,8 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
     }
 }
 
-/// Lists all services, each with a summary of its instances and their checks.
+/// Lists all services, each with a summary of its instances and their checks. `?lost` also counts
+/// the instances that were deregistered because they crashed.
 async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
@@ -137,7 +179,12 @@ async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, Api
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let settings = api.services.backend.dns_settings();
         let evaluator = build_evaluator(&call, &settings);
-        let mut summaries = Vec::new();
+        let reports = call.params.has("lost").then(|| api.services.backend.agent_reports());
+        let lost = find_lost_instances(&reports.unwrap_or_default(), &call.acl);
+        let vanished = lost.vanished_services(view);
+        let mut summaries: Vec<_> = vanished
+            .filter_map(|health| ServiceSummaryJson::new(&health, std::iter::empty()))
+            .collect();
         for entry in view.services().filter(|entry| call.can_see_service(&entry.name)) {
             let visible =
                 entry.instances.values().filter(|instance| call.can_see_instance(instance));
@@ -147,7 +194,8 @@ async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, Api
                     matching.push(&**instance);
                 }
             }
-            let health = evaluator.evaluate(entry, matching.iter().copied());
+            let mut health = evaluator.evaluate(entry, matching.iter().copied());
+            lost.add_to(entry.name.folded(), &mut health);
             summaries.extend(ServiceSummaryJson::new(&health, matching.into_iter()));
         }
         call.serialize_body(&summaries)
@@ -177,6 +225,18 @@ async fn respond_from_catalog(
     scope: TopicScope,
     build_body: impl Fn(&View) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
+    let (view, index) = wait_for_catalog(api, call, scope, &build_body).await?;
+    let body = build_body(&view)?;
+    Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
+}
+
+/// Returns the view that a read of nodes, services and checks responds with.
+async fn wait_for_catalog(
+    api: &Api,
+    call: &ApiCall,
+    scope: TopicScope,
+    build_body: &impl Fn(&View) -> Result<Vec<u8>, ApiError>,
+) -> Result<(Arc<View>, QueryMeta), ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let revision_of = |view: &View| {
         let tables = view.table_revisions();
@@ -184,10 +244,7 @@ async fn respond_from_catalog(
     };
     let topics = vec![Topic::Nodes, Topic::Services, Topic::Checks];
     let read_topics = BlockingQuery { topics, revision_of, scope };
-    let (view, index) =
-        read_view_with_blocking_query(api, options, read_topics, &build_body).await?;
-    let body = build_body(&view)?;
-    Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
+    read_view_with_blocking_query(api, options, read_topics, build_body).await
 }
 
 /// Evaluates services under the selection policy of the agent that was asked.
@@ -195,59 +252,46 @@ fn build_evaluator<'a>(call: &'a ApiCall, settings: &'a DnsSettings) -> HealthEv
     HealthEvaluator::new(selection_policy(call, settings), is_only_passing(call, settings))
 }
 
-/// Returns the IDs of the readable instances that SRV answers exclude, by case-folded node name.
-fn excluded_ids_by_node<'a>(
+/// The instances of one node that are not simply in DNS.
+#[derive(Default)]
+struct NodeDnsState<'a> {
+    excluded: Vec<&'a str>,
+    standby: Vec<&'a str>,
+    lost: Vec<LostInstanceJson<'a>>,
+}
+
+/// Returns an entry for each node with a readable instance of `services`, by case-folded name.
+fn dns_states_by_node<'a>(
     call: &ApiCall,
-    view: &'a View,
+    services: impl Iterator<Item = &'a Arc<ServiceEntry>>,
     evaluator: &'a HealthEvaluator<'a>,
-) -> BTreeMap<&'a str, Vec<&'a str>> {
-    let mut ids: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for instance in view.services().flat_map(|entry| evaluator.excluded_instances(entry)) {
-        if call.acl.can_read_instance(&instance.node.name, &instance.service.name) {
-            ids.entry(instance.node.name.folded()).or_default().push(instance.service.id.as_str());
+) -> BTreeMap<&'a str, NodeDnsState<'a>> {
+    let mut states: BTreeMap<_, NodeDnsState<'_>> = BTreeMap::new();
+    for (instance, verdict) in services.flat_map(|entry| evaluator.verdicts(entry)) {
+        if call.can_see_instance(instance) {
+            let (state, id) = (
+                states.entry(instance.node.name.folded()).or_default(),
+                instance.service.id.as_str(),
+            );
+            state.excluded.extend((!verdict.is_available()).then_some(id));
+            state.standby.extend((verdict == Verdict::Standby).then_some(id));
         }
     }
-    ids
+    states
 }
 
-/// Returns the state of the Raft cluster. The health of the servers requires `operator:read`.
-fn collect_cluster_facts(api: &Api, call: &ApiCall, view: &View) -> ClusterFacts {
-    let cluster = api.services.proposer.cluster_status();
-    let mut facts = ClusterFacts {
-        has_leader: cluster.leader.is_some(),
-        is_duplicate: api.services.backend.duplicate_cluster_warning().is_some(),
-        ..Default::default()
-    };
-    let members = api.services.backend.members();
-    for member in members.iter().filter(|it| it.status == MemberStatus::Alive) {
-        if let Some(expiry) = member.tags.overdue_certificate_expiry()
-            && call.can_see_node(&member.name)
-        {
-            facts.overdue_renewals.insert(member.name.to_string(), expiry.to_owned());
-        }
-    }
-    for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
-        if entry.checks.get(SERF_HEALTH).is_some_and(|it| it.is_restored_node_awaiting_agent()) {
-            facts
-                .node_warnings
-                .push((entry.node.name.to_string(), AWAITED_AGENT_WARNING.to_owned()));
-        }
-    }
-    if 1 < cluster.peers.len() && call.acl.can_read_operator() {
-        let settings = view.autopilot_settings();
-        let health = cluster.compute_server_health(&api.options.node, &members, &settings);
-        for (_, is_healthy) in cluster.peers.iter().zip(health.peers).filter(|(it, _)| it.is_voter)
-        {
-            facts.voters += 1;
-            facts.healthy_voters += usize::from(is_healthy);
-        }
-    }
-    facts
-}
-
-/// Builds the JSON for a node with those of its services and checks that the caller may read.
-fn build_node_dump<'a>(call: &ApiCall, entry: &'a NodeEntry) -> NodeDumpJson<'a> {
-    let services = entry.services.values().filter(|service| call.can_see_service(&service.name));
-    let checks = entry.checks.values().filter(|check| call.can_see_check(check));
+/// Builds the JSON for a node with the selected services, and the checks, that the caller may read.
+fn build_node_dump<'a>(
+    call: &ApiCall,
+    entry: &'a NodeEntry,
+    is_selected: impl Fn(&ServiceName) -> bool,
+) -> NodeDumpJson<'a> {
+    let services = entry
+        .services
+        .values()
+        .filter(|it| is_selected(&it.name) && call.can_see_service(&it.name));
+    let checks = entry.checks.values().filter(|check| {
+        check.service.as_ref().is_none_or(|it| is_selected(&it.name)) && call.can_see_check(check)
+    });
     NodeDumpJson::new(&entry.node, services.map(|s| &**s), checks.map(|c| &**c))
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::member::Member;
+use lictor_base::model::member::{Member, MemberTags};
 use lictor_base::model::node::Meta;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use serde::Serialize;
@@ -22,7 +22,7 @@ pub(crate) struct MemberJson<'a> {
     addr: AsDisplay<'a, std::net::IpAddr>,
     port: u16,
     /// Gossip tags, such as role, datacenter and version.
-    tags: &'a BTreeMap<String, String>,
+    tags: BTreeMap<&'a String, &'a String>,
     /// The numeric code of the member's status (alive, failed, etc.).
     status: u8,
     /// Oldest supported gossip protocol version.
@@ -46,7 +46,13 @@ impl<'a> MemberJson<'a> {
             name: member.name.as_str(),
             addr: AsDisplay(&member.address),
             port: member.port,
-            tags: member.tags.as_map(),
+            // Only servers can interpret the tag for problems.
+            tags: member
+                .tags
+                .as_map()
+                .iter()
+                .filter(|(key, _)| *key != MemberTags::PROBLEMS)
+                .collect(),
             status: member.status as u8,
             protocol_min: 1,
             protocol_max: 5,

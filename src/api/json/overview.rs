@@ -6,7 +6,7 @@ use std::sync::Arc;
 use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::severity::{
-    ClusterFacts, FailingCheck, Problem, ProblemKind, ServiceHealth, ServiceState, rank_problems,
+    FailingCheck, InstanceStates, Problem, ProblemKind, ServiceHealth, ServiceState, rank_problems,
 };
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Instance;
@@ -14,6 +14,7 @@ use lictor_state::catalog::state::NodeEntry;
 use serde::Serialize;
 
 use crate::json::ui::NodeState;
+use crate::summary::ClusterSummary;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -29,10 +30,27 @@ pub(crate) struct OverviewJson<'a> {
     node_states: NodeStateCounts,
     problem_count: usize,
     problems: Vec<Problem>,
+    /// The leader's address; empty if there is none.
+    pub(crate) leader: String,
+    pub(crate) leader_node: String,
+    full_disks: Vec<String>,
+    /// The number of nodes and of instances by the status of their worst check.
+    node_statuses: InstanceStates,
+    instance_statuses: InstanceStates,
+    /// The first services whose instances all pass.
+    passing_services: Vec<PassingServiceJson<'a>>,
+    unchecked: Vec<String>,
     #[serde(skip)]
     failing_nodes: Vec<FailingCheck<'a>>,
     #[serde(skip)]
     failing_services: Vec<ServiceHealth<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct PassingServiceJson<'a> {
+    service: &'a str,
+    instances: usize,
 }
 
 #[derive(Default, Serialize)]
@@ -87,6 +105,7 @@ impl<'a> OverviewJson<'a> {
     pub(crate) fn add_node_health(&mut self, entry: &'a NodeEntry) {
         self.nodes.total += 1;
         let failing = entry.most_severe_node_check();
+        self.node_statuses.add(failing.map_or(HealthSeverity::Passing, |it| it.severity), 1);
         let has_failed = failing.is_some_and(|it| it.severity == HealthSeverity::Critical);
         match if has_failed { NodeState::Failed } else { NodeState::from_entry(entry).0 } {
             NodeState::Failed => self.node_states.failed += 1,
@@ -100,6 +119,7 @@ impl<'a> OverviewJson<'a> {
         }
     }
 
+    /// Adds a service. `instances` are those of `health` that are still in the catalog.
     pub(crate) fn add_service_health(
         &mut self,
         health: ServiceHealth<'a>,
@@ -115,37 +135,62 @@ impl<'a> OverviewJson<'a> {
             ServiceState::Maintenance => self.service_states.maintenance += 1,
             ServiceState::Healthy => self.service_states.healthy += 1,
         }
-        let (mut total, mut failing) = (0, Vec::new());
+        let (total, passing) = (health.instances(), health.states.passing);
+        self.services.total += 1;
+        self.instances.total += total;
+        self.instances.failing += total - passing;
+        self.instance_statuses.passing += passing;
+        if passing == total {
+            if self.passing_services.len() < PASSING_SERVICES_MAX {
+                self.passing_services
+                    .push(PassingServiceJson { service: health.name, instances: total });
+            }
+            return;
+        }
+        let mut failing = Vec::new();
         for instance in instances {
-            total += 1;
             // Put service checks first, so that a service check is reported rather than an equally
             // severe node check.
             let checks = instance.service_checks.iter().chain(instance.node_checks.iter());
             failing.extend(most_severe_check(checks).map(|check| (instance, check)));
         }
-        self.services.total += 1;
-        self.instances.total += total;
-        self.instances.failing += failing.len();
+        for (_, check) in &failing {
+            self.instance_statuses.add(severity_of_check(check), 1);
+        }
+        // The other instances that do not pass have crashed.
+        self.instance_statuses.critical += total - passing - failing.len();
+        self.services.failing += 1;
         if let Some((instance, check)) =
             failing.iter().min_by_key(|(_, check)| severity_of_check(check))
         {
-            self.services.failing += 1;
             self.urgent.push(OverviewFailureJson {
                 service: health.name,
                 instances: total,
-                passing: total - failing.len(),
+                passing,
                 service_id: instance.service.id.as_str(),
                 ..OverviewFailureJson::new(check, health.rank())
             });
-            self.failing_services.push(health);
         }
+        self.failing_services.push(health);
     }
 
-    /// Ranks the failures and the problems, and keeps the first `URGENT_MAX` of each.
-    pub(crate) fn rank_and_truncate(mut self, cluster: &ClusterFacts) -> Self {
-        self.problems = rank_problems(cluster, &self.failing_nodes, &self.failing_services);
+    /// Ranks the failures and the problems, and keeps the first `URGENT_MAX` of each, or the first
+    /// `per_kind` problems of each kind.
+    pub(crate) fn rank_and_truncate(
+        mut self,
+        summary: &ClusterSummary,
+        per_kind: Option<usize>,
+    ) -> Self {
+        self.problems = rank_problems(&summary.facts, &self.failing_nodes, &self.failing_services);
         self.problem_count = self.problems.len();
-        self.problems.truncate(URGENT_MAX);
+        if let Some(count) = per_kind {
+            let kinds = self.problems.chunk_by(|one, other| one.kind == other.kind);
+            self.problems =
+                kinds.flat_map(|it| it.iter().take(count.min(PER_KIND_MAX))).cloned().collect();
+        } else {
+            self.problems.truncate(URGENT_MAX);
+        }
+        (self.full_disks, self.unchecked) = (summary.full_disks.clone(), summary.unchecked.clone());
         self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
         self.urgent.sort_by_key(|failure| failure.rank);
         self.urgent.truncate(URGENT_MAX);
@@ -187,3 +232,7 @@ fn severity_of_check(check: &Check) -> HealthSeverity {
 }
 
 const URGENT_MAX: usize = 100;
+
+const PER_KIND_MAX: usize = 10_000;
+
+const PASSING_SERVICES_MAX: usize = 20;

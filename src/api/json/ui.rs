@@ -40,6 +40,21 @@ pub(crate) struct NodeDumpJson<'a> {
     /// The IDs of the services that SRV answers exclude. Present only with `?dns`.
     #[serde(rename = "NotInDNS", skip_serializing_if = "Option::is_none")]
     pub(crate) not_in_dns: Option<Vec<&'a str>>,
+    /// The IDs of the services that only SRV answers include, because of their priority (`?dns`).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) standby: Vec<&'a str>,
+    /// The instances that were deregistered because they crashed (`?dns`).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lost: Vec<LostInstanceJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LostInstanceJson<'a> {
+    #[serde(rename = "ID")]
+    pub(crate) id: &'a str,
+    pub(crate) service: &'a str,
+    pub(crate) output: &'a str,
 }
 
 impl<'a> NodeDumpJson<'a> {
@@ -58,6 +73,8 @@ impl<'a> NodeDumpJson<'a> {
             services: services.map(ServiceJson::new).collect(),
             checks: checks.map(CheckJson::new).collect(),
             not_in_dns: None,
+            standby: Vec::new(),
+            lost: Vec::new(),
         }
     }
 }
@@ -192,10 +209,10 @@ impl<'a> ServiceSummaryJson<'a> {
             checks = instance.checks().fold(checks, CheckCounts::count_check_by_status);
         }
         let non_empty = |set: BTreeSet<&'a str>| (!set.is_empty()).then_some(set);
-        (!nodes.is_empty()).then(|| Self {
+        (0 < health.instances()).then(|| Self {
             name: health.name,
             tags: non_empty(tags),
-            instance_count: nodes.len(),
+            instance_count: health.instances(),
             nodes,
             checks,
             external_sources: non_empty(external_sources),

@@ -113,6 +113,9 @@ impl MemberTags {
     /// for an earlier cluster. It is removed once the server has a cluster ID.
     pub const START_OVER: &str = "start_over";
 
+    /// The tag that identifies the member's current report of problems. Older versions lack it.
+    pub const PROBLEMS: &str = "problems";
+
     /// Sets a tag, or removes it if `value` is `None`.
     pub fn set(&mut self, key: &str, value: Option<String>) {
         let mut entries = std::mem::take(&mut self.entries);
@@ -188,6 +191,12 @@ impl MemberTags {
     #[must_use]
     pub fn overdue_certificate_expiry(&self) -> Option<&str> {
         self.get(Member::RENEWAL_OVERDUE_TAG)
+    }
+
+    /// Returns the value of [`Self::PROBLEMS`].
+    #[must_use]
+    pub fn problems(&self) -> Option<&str> {
+        self.get(Self::PROBLEMS)
     }
 
     fn get(&self, key: &str) -> Option<&str> {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
 use crate::model::check::redacted_first_line;
 use crate::model::health::HealthSeverity;
 use crate::model::time::Now;
@@ -69,11 +70,31 @@ pub enum ProblemKind {
     /// One more server failure would stop writes.
     NoTolerance,
     Down,
+    /// An agent reports a critical problem.
+    Critical,
     FailedNode,
     Degraded,
     Flapping,
     Warning,
     Maintenance,
+}
+
+impl ProblemKind {
+    /// Returns `None` for a kind that needs no attention.
+    #[must_use]
+    pub fn severity(self) -> Option<ProblemSeverity> {
+        match self {
+            Self::NoLeader | Self::DuplicateCluster | Self::Down | Self::Critical => {
+                Some(ProblemSeverity::Critical)
+            }
+            Self::NoTolerance
+            | Self::FailedNode
+            | Self::Degraded
+            | Self::Flapping
+            | Self::Warning => Some(ProblemSeverity::Warning),
+            Self::Maintenance => None,
+        }
+    }
 }
 
 /// One entry of the ranking. The fields that do not apply to its kind are omitted.
@@ -97,9 +118,15 @@ pub struct Problem {
     pub service_id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub check: String,
-    /// The first line of the check's output, or of the maintenance reason.
+    /// The first line of the check's output or of the maintenance reason, or the cause of an agent's
+    /// own problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub output: String,
+    /// What an agent's own problem affects, such as `zone example.test`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subject: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub next_step: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -128,12 +155,8 @@ pub struct ClusterFacts {
     /// The number of voting servers; 0 if it is unknown.
     pub voters: usize,
     pub healthy_voters: usize,
-    /// A description of each flapping check.
-    pub flapping: Vec<String>,
-    /// The live agents that fail to renew their certificates: each node name, with the expiry.
-    pub overdue_renewals: BTreeMap<String, String>,
-    /// Warnings that no check reports, each with the name of its node.
-    pub node_warnings: Vec<(String, String)>,
+    /// The problems that no check's status shows, such as those that agents report.
+    pub others: Vec<Problem>,
 }
 
 /// A check that is not passing.
@@ -181,7 +204,7 @@ pub struct ServiceHealth<'a> {
 }
 
 /// The number of instances in each state. Maintenance takes precedence over failing checks.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InstanceStates {
     pub passing: usize,
@@ -219,12 +242,7 @@ impl<'a> ServiceHealth<'a> {
         };
         let is_critical = check.severity == HealthSeverity::Critical;
         let is_excluded_warning = check.severity == HealthSeverity::Warning && !is_in_dns;
-        match check.severity {
-            HealthSeverity::Critical => self.states.critical += 1,
-            HealthSeverity::Warning => self.states.warning += 1,
-            HealthSeverity::Maintenance => self.states.maintenance += 1,
-            HealthSeverity::Passing => self.states.passing += 1,
-        }
+        self.states.add(check.severity, 1);
         self.lost += usize::from(is_critical || is_excluded_warning);
         if is_critical && check.is_node_check {
             self.failed_nodes.push(check.node);
@@ -243,8 +261,7 @@ impl<'a> ServiceHealth<'a> {
 
     #[must_use]
     pub fn instances(&self) -> usize {
-        let InstanceStates { passing, warning, critical, maintenance } = self.states;
-        passing + warning + critical + maintenance
+        self.states.total()
     }
 
     /// Returns the number of instances that are in DNS because of their health.
@@ -309,6 +326,22 @@ impl<'a> ServiceHealth<'a> {
     }
 }
 
+impl InstanceStates {
+    pub fn add(&mut self, severity: HealthSeverity, count: usize) {
+        match severity {
+            HealthSeverity::Critical => self.critical += count,
+            HealthSeverity::Warning => self.warning += count,
+            HealthSeverity::Maintenance => self.maintenance += count,
+            HealthSeverity::Passing => self.passing += count,
+        }
+    }
+
+    #[must_use]
+    pub fn total(self) -> usize {
+        self.passing + self.warning + self.critical + self.maintenance
+    }
+}
+
 impl ServiceState {
     pub const ALL: [Self; 5] =
         [Self::Down, Self::Degraded, Self::Warning, Self::Maintenance, Self::Healthy];
@@ -346,6 +379,27 @@ impl FailingCheck<'_> {
 }
 
 impl Problem {
+    #[must_use]
+    pub fn node_warning(node: &str, text: &str) -> Self {
+        let (node, output) = (node.to_owned(), to_safe_line(text));
+        Self { kind: ProblemKind::Warning, node, output, ..Self::default() }
+    }
+
+    /// Converts a problem that the agent of `node` has reported.
+    #[must_use]
+    pub fn from_agent(node: &str, problem: &AgentProblem) -> Self {
+        Self {
+            kind: match problem.severity {
+                ProblemSeverity::Critical => ProblemKind::Critical,
+                ProblemSeverity::Warning => ProblemKind::Warning,
+            },
+            subject: to_safe_line(&problem.subject),
+            next_step: to_safe_line(&problem.next_step),
+            since: (problem.since != Now(0)).then(|| problem.since.to_string()),
+            ..Self::node_warning(node, &problem.cause)
+        }
+    }
+
     fn from_check(kind: ProblemKind, check: &FailingCheck<'_>) -> Self {
         Self {
             kind,
@@ -375,20 +429,7 @@ impl ClusterFacts {
             let (kind, output) = (ProblemKind::DuplicateCluster, DUPLICATE_OUTPUT.to_owned());
             problems.push(Problem { kind, output, ..Problem::default() });
         }
-        problems.extend(self.flapping.iter().map(|text| Problem {
-            kind: ProblemKind::Flapping,
-            output: text.clone(),
-            ..Problem::default()
-        }));
-        let overdue = self.overdue_renewals.iter().map(|(node, expiry)| {
-            (node.clone(), format!("certificate renewal is overdue; expiry: {expiry}"))
-        });
-        problems.extend(overdue.chain(self.node_warnings.clone()).map(|(node, text)| Problem {
-            kind: ProblemKind::Warning,
-            node,
-            output: redacted_first_line(&text),
-            ..Problem::default()
-        }));
+        problems.extend_from_slice(&self.others);
         problems
     }
 }
@@ -399,6 +440,12 @@ pub const DUPLICATE_CLUSTER_NOTICE: &str = "duplicate_cluster";
 /// The warning for a restored node whose checks keep the status that they had in the snapshot.
 pub const AWAITED_AGENT_WARNING: &str =
     "restored from a snapshot, and its agent has not joined yet";
+
+/// Describes an overdue renewal of a certificate that expires at `expiry`.
+#[must_use]
+pub fn describe_overdue_renewal(expiry: &str) -> String {
+    format!("certificate renewal is overdue; expiry: {expiry}")
+}
 
 const DUPLICATE_OUTPUT: &str =
     "an earlier cluster exists; `lictor operator start-over` keeps this one";

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use x509_parser::time::ASN1Time;
 
+use crate::model::agent_problem::AgentProblem;
 use crate::model::time::Now;
 use crate::model::tls_config::{TlsConfig, TlsFiles};
 use crate::tls::{AgentTls, TlsError, files};
@@ -57,7 +58,7 @@ impl CertificateExpiry {
         self.not_after.timestamp().saturating_sub(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX))
     }
 
-    fn expiry_warning(&self, now: Now) -> Option<String> {
+    fn to_problem(&self, now: Now) -> Option<AgentProblem> {
         let seconds = self.seconds_until_expiry(now);
         if EXPIRY_WARNING_SECS <= seconds {
             return None;
@@ -68,26 +69,20 @@ impl CertificateExpiry {
         } else {
             "all certificates that it issued expire with it: see `lictor help encryption` for how to replace it"
         };
-        Some(if seconds < 0 {
-            format!("the certificate in {path} expired at {date}: {advice}")
+        let cause = if seconds < 0 {
+            format!("the certificate in {path} expired at {date}")
         } else {
-            let days = seconds / DAY_SECS;
-            format!("the certificate in {path} expires in {days} days, at {date}: {advice}")
-        })
+            format!("the certificate in {path} expires in {} days, at {date}", seconds / DAY_SECS)
+        };
+        Some(AgentProblem::warning(&format!("certificate {path}"), &cause, advice))
     }
 }
 
 impl AgentTls {
-    /// Returns a warning for each file whose certificate has expired or expires within 30 days.
+    /// Returns a problem for each file whose certificate has expired or expires within 30 days.
     #[must_use]
-    pub fn expiry_warnings(&self, now: Now) -> Vec<String> {
-        self.0
-            .contexts
-            .load()
-            .expiries
-            .iter()
-            .filter_map(|expiry| expiry.expiry_warning(now))
-            .collect()
+    pub fn expiry_problems(&self, now: Now) -> Vec<AgentProblem> {
+        self.0.contexts.load().expiries.iter().filter_map(|expiry| expiry.to_problem(now)).collect()
     }
 
     /// Returns the time until the first of the agent's own certificates expires, which is negative

@@ -22,12 +22,9 @@ pub(crate) struct AgentSelf {
 }
 
 impl AgentSelf {
-    pub(crate) fn notice(&self, key: &str) -> Option<&str> {
-        self.stats.get("notices")?.get(key).map(String::as_str)
-    }
-
-    pub(crate) fn into_messages_for_operator(mut self) -> Vec<String> {
-        self.stats.remove("notices").unwrap_or_default().into_values().collect()
+    /// Returns the key and the message of each entry of `Stats.notices`.
+    pub(crate) fn notices(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.stats.get("notices").into_iter().flatten()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Defines the nodes, services and health checks of the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_base::model::health::HealthSeverity;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,21 @@ pub(crate) struct NodeInfo {
     /// The IDs of the services that DNS excludes. Consul and older servers omit the field.
     #[serde(rename = "NotInDNS")]
     pub(crate) not_in_dns: Option<Vec<String>>,
+    /// The IDs of the services that only SRV answers include, because of their priority.
+    #[serde(default)]
+    pub(crate) standby: BTreeSet<String>,
+    #[serde(default)]
+    pub(crate) lost: Vec<LostInstance>,
+}
+
+/// An instance that was deregistered because it crashed.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LostInstance {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) service: String,
+    pub(crate) output: String,
 }
 
 #[derive(Deserialize)]
@@ -66,7 +81,7 @@ pub(crate) struct HealthCheck<S = HealthSeverity> {
     #[serde(rename = "CheckID", default)]
     pub(crate) id: String,
     #[serde(default)]
-    name: String,
+    pub(crate) name: String,
     pub(crate) status: S,
     /// The check's notes. For a maintenance check, they contain the reason for the maintenance.
     #[serde(default)]

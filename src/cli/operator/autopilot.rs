@@ -168,6 +168,8 @@ fn render_state(state: &AutopilotState) -> String {
     text.push_str("Servers:\n");
     for (id, server) in &state.servers {
         let _ = writeln!(text, "   {id}");
+        let contact =
+            if server.last_contact.starts_with('-') { "unknown" } else { &server.last_contact };
         let fields: [(&str, &dyn Display); 10] = [
             ("Name", &server.name),
             ("Address", &server.address),
@@ -176,7 +178,7 @@ fn render_state(state: &AutopilotState) -> String {
             ("Node Type", &server.node_type),
             ("Node Status", &server.node_status),
             ("Healthy", &server.healthy),
-            ("Last Contact", &server.last_contact),
+            ("Last Contact", &contact),
             ("Last Term", &server.last_term),
             ("Last Index", &server.last_index),
         ];

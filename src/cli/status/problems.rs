@@ -1,15 +1,17 @@
 //! Renders the ranked problems, and derives the result of `status -check` from them.
 
+use lictor_base::model::agent_problem::ProblemSeverity;
 use lictor_base::model::severity::{Problem, ProblemKind, ServiceState};
 
 use crate::color::Palette;
 use crate::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};
-use crate::table::render_with_state_column;
+use crate::status::summary::StatusSummary;
+use crate::table::{render_with_state_column, row};
 
 /// Renders problems as a table without a header, until it has `rows_max` rows. Up to half of the
 /// rows are reserved for failed nodes, which often explain the outages above them.
 pub(super) fn render_problems(
-    problems: &[Problem],
+    StatusSummary { problems, problem_count, service_states, .. }: &StatusSummary,
     rows_max: usize,
     width: usize,
     palette: Palette,
@@ -20,16 +22,16 @@ pub(super) fn render_problems(
     let reserved = node_rows.min(rows_max / 2);
     let mut rows: Vec<Vec<String>> = Vec::new();
     let mut shown = 0;
-    let mut omitted_down = 0_usize;
+    let mut omitted_down = service_states.down;
     for problem in problems {
         if problem.kind == ProblemKind::Down && rows_max - reserved <= rows.len() {
-            omitted_down += 1;
             continue;
         }
         if rows_max <= rows.len() {
             break;
         }
         shown += 1;
+        omitted_down = omitted_down.saturating_sub(usize::from(problem.kind == ProblemKind::Down));
         let count = problem.in_dns.zip(problem.instances);
         rows.push(vec![
             truncate(&subject(problem), (width / 3).max(NAME_WIDTH_MIN)),
@@ -37,6 +39,9 @@ pub(super) fn render_problems(
             label(problem.kind).to_owned(),
             reason(problem),
         ]);
+        if !problem.next_step.is_empty() {
+            rows.push(row(&["", "", "", &problem.next_step]));
+        }
         if let Some(count) = problem.affected_count.filter(|count| 0 < *count) {
             let listed = problem.affected.iter().flatten();
             let names: Vec<_> = listed.map(|it| it.service.as_str()).collect();
@@ -48,7 +53,7 @@ pub(super) fn render_problems(
     }
     fit_last_column(&mut rows, width);
     let table = render_with_state_column(&rows, 2, palette);
-    match problems.len() - shown {
+    match problem_count.saturating_sub(shown) {
         0 => table,
         omitted if omitted_down == 0 => format!("{table}\n{omitted} more; `-all` shows them"),
         omitted => format!("{table}\n{omitted} more ({omitted_down} down); `-all` shows them"),
@@ -66,24 +71,28 @@ impl CheckResult {
         Self { exit_code: 2, detail }
     }
 
-    pub(super) fn from_problems(problems: &[Problem]) -> Self {
-        let codes = problems.iter().map(|problem| match problem.kind {
-            ProblemKind::NoLeader | ProblemKind::DuplicateCluster | ProblemKind::Down => 2,
-            ProblemKind::NoTolerance
-            | ProblemKind::FailedNode
-            | ProblemKind::Degraded
-            | ProblemKind::Flapping
-            | ProblemKind::Warning => 1,
-            ProblemKind::Maintenance => 0,
-        });
+    pub(super) fn from_summary(summary: &StatusSummary) -> Self {
+        let StatusSummary { problems, problem_count, unchecked, .. } = summary;
+        if problems.is_empty() && summary.node_statuses.total() == 0 {
+            // A cluster with a leader has a node, so ACLs hide the catalog and any outage in it.
+            return Self::critical("no node is visible; the token needs node:read".to_owned());
+        }
+        let exit_code = match problems.iter().filter_map(|it| it.kind.severity()).min() {
+            Some(ProblemSeverity::Critical) => 2,
+            Some(ProblemSeverity::Warning) => 1,
+            None => 0,
+        };
         let named = problems.iter().take(SUMMARY_PROBLEMS_MAX);
         let mut parts: Vec<_> =
             named.map(|it| format!("{} {}", subject(it), label(it.kind))).collect();
-        if parts.len() < problems.len() {
-            parts.push(format!("{} more", problems.len() - parts.len()));
+        if parts.len() < *problem_count {
+            parts.push(format!("{} more", problem_count - parts.len()));
         }
-        let detail = if parts.is_empty() { "no problems".to_owned() } else { parts.join(", ") };
-        Self { exit_code: codes.max().unwrap_or(0), detail }
+        let mut detail = if parts.is_empty() { "no problems".to_owned() } else { parts.join(", ") };
+        if !unchecked.is_empty() {
+            detail = format!("{detail}; not checked: {}", unchecked.join(", "));
+        }
+        Self { exit_code, detail }
     }
 
     pub(super) fn from_service_state(state: ServiceState, detail: String) -> Self {
@@ -109,6 +118,7 @@ impl CheckResult {
 fn subject(problem: &Problem) -> String {
     match (problem.service.as_str(), problem.node.as_str()) {
         ("", "") if problem.kind == ProblemKind::Flapping => "check".to_owned(),
+        (_, node) if !problem.subject.is_empty() => format!("{} on {node}", problem.subject),
         ("", "") => "cluster".to_owned(),
         ("", node) => format!("node {node}"),
         (service, _) => service.to_owned(),
@@ -121,6 +131,7 @@ fn label(kind: ProblemKind) -> &'static str {
         ProblemKind::DuplicateCluster => "duplicate",
         ProblemKind::NoTolerance => "at risk",
         ProblemKind::Down => "down",
+        ProblemKind::Critical => "critical",
         ProblemKind::FailedNode => "failed",
         ProblemKind::Degraded => "degraded",
         ProblemKind::Flapping => "flapping",

@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::severity::InstanceStates;
 
 use crate::api::catalog::HealthCheck;
 use crate::color::Palette;
@@ -12,70 +13,78 @@ use crate::status::problems::render_problems;
 use crate::status::report::{
     InstanceStatusReport, NodeStatusReport, ServiceStatusReport, StatusReport,
 };
+use crate::status::summary::StatusSummary;
 use crate::table::{render_rows, row};
 
-/// Renders the problems, the summary, and as many passing services as fit on the screen. `width` is
-/// the terminal width, if known. `all` disables the limits and adds every failing instance.
+/// Renders the problems, the totals, and as many passing services as fit on the screen. `width` is
+/// the terminal width, if known. `details` disables the limits and adds every failing instance.
 pub(super) fn render_report(
-    report: &StatusReport,
+    summary: &StatusSummary,
+    details: Option<&StatusReport>,
     width: Option<usize>,
-    all: bool,
     palette: Palette,
 ) -> String {
     let width = width.unwrap_or(usize::MAX);
     let mut sections = Vec::new();
-    if !report.problems.is_empty() {
-        let limit = if all { usize::MAX } else { PROBLEM_ROWS_MAX };
-        sections.push(render_problems(&report.problems, limit, width, palette));
+    if !summary.problems.is_empty() {
+        let limit = if details.is_some() { usize::MAX } else { PROBLEM_ROWS_MAX };
+        sections.push(render_problems(summary, limit, width, palette));
     }
-    sections.push(render_summary(report));
-    let unhealthy = report.nodes.iter().filter(|it| all && it.status != HealthSeverity::Passing);
-    let rows: Vec<_> = unhealthy.map(node_row).collect();
+    sections.push(render_totals(summary));
+    let nodes = details.iter().flat_map(|report| &report.nodes);
+    let rows: Vec<_> =
+        nodes.filter(|it| it.status != HealthSeverity::Passing).map(node_row).collect();
     if !rows.is_empty() {
         sections.push(render_table_within_width(["Node", "Status", "Reason"], rows, width));
     }
-    let limit = if all {
-        usize::MAX
-    } else if report.problems.is_empty() {
-        ROWS_MAX
-    } else {
-        // The table also needs a header and a last row, and the shell a line for its prompt.
-        let used: usize = sections.iter().map(|section| section.lines().count() + 1).sum();
-        SCREEN_LINES.saturating_sub(used + 3)
+    let rows = match details {
+        Some(report) => report.services.iter().flat_map(service_rows).collect(),
+        None if summary.problems.is_empty() => passing_service_rows(summary, ROWS_MAX),
+        None => {
+            // The table also needs a header and a last row, and the shell a line for its prompt.
+            let used: usize = sections.iter().map(|section| section.lines().count() + 1).sum();
+            passing_service_rows(summary, SCREEN_LINES.saturating_sub(used + 3))
+        }
     };
-    let listed: Vec<_> =
-        report.services.iter().filter(|it| all || it.status == HealthSeverity::Passing).collect();
-    let mut rows: Vec<_> = listed.iter().take(limit).flat_map(|it| service_rows(it)).collect();
-    let omitted = listed.len().saturating_sub(limit);
-    if 0 < omitted {
-        let note = "all of their instances pass; `-all` shows them";
-        rows.push(vec![format!("{omitted} more"), String::new(), note.to_owned()]);
-    }
     if !rows.is_empty() {
         sections.push(render_table_within_width(["Service", "Passing", "Reason"], rows, width));
     }
     sections.join("\n\n")
 }
 
-/// Renders the summary of the report: the leader, the agent's messages for the operator,
-/// and the numbers of nodes and services.
-fn render_summary(report: &StatusReport) -> String {
+fn passing_service_rows(summary: &StatusSummary, rows_max: usize) -> Vec<Vec<String>> {
+    let listed = summary.passing_services.iter().take(rows_max);
+    let mut rows: Vec<_> =
+        listed.map(|it| row(&[&it.service, &format!("{0} of {0}", it.instances), ""])).collect();
+    let omitted = summary.services.total.saturating_sub(summary.services.failing + rows.len());
+    if 0 < omitted {
+        rows.push(row(&[
+            &format!("{omitted} more"),
+            "",
+            "all of their instances pass; `-all` shows them",
+        ]));
+    }
+    rows
+}
+
+/// Renders the leader, the notices, what was not checked, and the numbers of nodes and services.
+fn render_totals(report: &StatusSummary) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
         ("", _) => "none: writes fail, and answers may be stale".to_owned(),
         (address, "") => address.to_owned(),
         (address, node) => format!("{node} at {address}"),
     };
-    let nodes = format_status_counts(report.nodes.iter().map(|node| node.status));
-    let instances = report.services.iter().flat_map(|service| &service.instances);
-    let instances = format_status_counts(instances.map(|instance| instance.status));
-    let services = report.services.len();
+    let [nodes, instances] =
+        [report.node_statuses, report.instance_statuses].map(format_status_counts);
+    let services = report.services.total;
     let servers = match report.full_disks.join(", ") {
         names if names.is_empty() => String::new(),
         names => format!("Servers    disk full on {names}\n"),
     };
     let notices = report.notices.iter().map(|notice| format!("Notice     {notice}\n"));
     let failing_open = report.failing_open.iter().map(fail_open_line);
-    let notices = notices.chain(failing_open).collect::<Vec<_>>().concat();
+    let unchecked = report.unchecked.iter().map(|text| format!("Unchecked  {text}\n"));
+    let notices = notices.chain(failing_open).chain(unchecked).collect::<Vec<_>>().concat();
     format!(
         "Leader     {leader}\n{servers}{notices}Nodes      {nodes}\nServices   {services}\nInstances  {instances}"
     )
@@ -90,17 +99,15 @@ fn fail_open_line(report: &FailOpenReport) -> String {
 }
 
 /// Formats a total and its breakdown by status, such as `12: 1 critical, 11 passing`.
-fn format_status_counts(states: impl Iterator<Item = HealthSeverity>) -> String {
-    let states: Vec<HealthSeverity> = states.collect();
-    let mut text = states.len().to_string();
+fn format_status_counts(counts: InstanceStates) -> String {
+    let mut text = counts.total().to_string();
     let mut separator = ": ";
-    for state in [
-        HealthSeverity::Critical,
-        HealthSeverity::Warning,
-        HealthSeverity::Maintenance,
-        HealthSeverity::Passing,
+    for (state, count) in [
+        (HealthSeverity::Critical, counts.critical),
+        (HealthSeverity::Warning, counts.warning),
+        (HealthSeverity::Maintenance, counts.maintenance),
+        (HealthSeverity::Passing, counts.passing),
     ] {
-        let count = states.iter().filter(|item| **item == state).count();
         if 0 < count {
             // Writing to a String cannot fail.
             let _ = write!(text, "{separator}{count} {}", state.as_str());

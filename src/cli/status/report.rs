@@ -1,7 +1,7 @@
-//! Builds the status report from the agent's responses: nodes and services with their failing
-//! checks, most urgent first.
+//! Builds the detailed status report from the agent's responses: nodes and services with their
+//! failing checks, most urgent first.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
 use lictor_base::model::dns_config::FailOpenReport;
@@ -13,7 +13,7 @@ use lictor_base::model::severity::{
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 
-use crate::api::catalog::{AgentService, HealthCheck, NodeInfo};
+use crate::api::catalog::{AgentService, HealthCheck, LostInstance, NodeInfo};
 use crate::api::operator::OperatorServerHealth;
 
 /// The agent's responses from which the report is built.
@@ -24,16 +24,11 @@ pub(super) struct StatusData {
     /// The health of all servers; empty if the agent does not report it.
     pub(super) servers: Vec<OperatorServerHealth>,
     pub(super) nodes: Vec<NodeInfo>,
-    pub(super) notices: Vec<String>,
     /// Whether the agent reports that its cluster may duplicate an earlier one.
     pub(super) is_duplicate: bool,
-    /// The queried agent's name and notice, if it is not a working part of the cluster.
-    pub(super) agent_warning: Option<(String, String)>,
     pub(super) failing_open: Vec<FailOpenReport>,
-    /// A description of each flapping check.
-    pub(super) flapping: Vec<String>,
-    /// The expiry of each certificate whose renewal is overdue, by node name.
-    pub(super) overdue_renewals: BTreeMap<String, String>,
+    /// The problems that no check's status shows.
+    pub(super) other_problems: Vec<Problem>,
     /// The queried agent's `dns_config.only_passing`, if the token may read it.
     pub(super) only_passing: Option<bool>,
 }
@@ -58,6 +53,9 @@ pub(super) struct StatusReport {
     pub(super) nodes: Vec<NodeStatusReport>,
     pub(super) services: Vec<ServiceStatusReport>,
     pub(super) problems: Vec<Problem>,
+    /// What may have problems that the report lacks, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) unchecked: Vec<String>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -97,6 +95,12 @@ pub(super) struct InstanceStatusReport {
     /// Whether SRV answers include the instance.
     #[serde(rename = "InDNS")]
     pub(super) in_dns: bool,
+    /// Whether A and AAAA answers omit the instance, because another has a lower priority number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) standby: bool,
+    /// Whether the instance was deregistered because it crashed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) crashed: bool,
     /// The tool that registered the instance, from the metadata key `external-source`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) external_source: String,
@@ -105,9 +109,41 @@ pub(super) struct InstanceStatusReport {
     pub(super) container_name: String,
 }
 
+/// The name and the instances of each service, by lowercase name, as in the catalog.
+type InstancesByService = HashMap<String, (String, Vec<InstanceStatusReport>)>;
+
 fn is_awaiting_agent(node: &NodeInfo) -> bool {
     let mut checks = node.checks.iter().flatten();
     checks.any(|it| it.id == SERF_HEALTH && it.output.starts_with(AWAITING_AGENT_PREFIX))
+}
+
+impl InstanceStatusReport {
+    fn from_lost(node: &str, LostInstance { id, output, .. }: LostInstance) -> Self {
+        let (status, node) = (HealthSeverity::Critical, node.to_owned());
+        let [check_id, name, notes, address, external_source, container_name] = Default::default();
+        let check = HealthCheck {
+            node: node.clone(),
+            id: check_id,
+            name,
+            status,
+            notes,
+            output,
+            service_id: id.clone(),
+        };
+        Self {
+            id,
+            node,
+            address,
+            port: 0,
+            status,
+            checks: vec![check],
+            in_dns: false,
+            standby: false,
+            crashed: true,
+            external_source,
+            container_name,
+        }
+    }
 }
 
 impl StatusData {
@@ -128,60 +164,62 @@ impl StatusData {
         }
         nodes.first().map(|node| node.node.as_str())
     }
+
+    /// Returns the report of a node, and adds its instances to `by_name`.
+    fn split_node(&self, info: NodeInfo, by_name: &mut InstancesByService) -> NodeStatusReport {
+        let NodeInfo { node, address: node_address, services, checks, not_in_dns, standby, lost } =
+            info;
+        let mut add = |service: String, instance| {
+            by_name.entry(service.to_lowercase()).or_insert((service, Vec::new())).1.push(instance);
+        };
+        let mut failing = group_failing_checks(checks.unwrap_or_default());
+        let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
+        for AgentService { id, service, address, port, meta, .. } in services.unwrap_or_default() {
+            let mut meta = meta.unwrap_or_default();
+            let instance_checks = failing.remove(&id).unwrap_or_default();
+            let (checks, status) =
+                sort_by_severity([instance_checks, node_checks.clone()].concat());
+            let is_failing_open = fails_open(&self.failing_open, &service);
+            let has_only_warnings = status == HealthSeverity::Warning
+                && checks.iter().all(|check| check.status == HealthSeverity::Warning);
+            let in_dns = match (self.only_passing, &not_in_dns) {
+                // A client agent's DNS applies its own `only_passing`, which a server older than
+                // 0.4.0 does not receive.
+                (Some(only_passing), _) if has_only_warnings && !is_failing_open => !only_passing,
+                (_, Some(excluded)) => !excluded.contains(&id),
+                (_, None) => is_in_dns_by_health(&checks, is_failing_open),
+            };
+            let instance = InstanceStatusReport {
+                standby: standby.contains(&id),
+                id,
+                node: node.clone(),
+                address: if address.is_empty() { node_address.clone() } else { address },
+                port,
+                status,
+                checks,
+                in_dns,
+                crashed: false,
+                external_source: meta.remove("external-source").unwrap_or_default(),
+                container_name: meta.remove("container-name").unwrap_or_default(),
+            };
+            add(service, instance);
+        }
+        for instance in lost {
+            add(instance.service.clone(), InstanceStatusReport::from_lost(&node, instance));
+        }
+        NodeStatusReport { node, address: node_address, status, checks: node_checks }
+    }
 }
 
 impl StatusReport {
-    pub(super) fn from_data(data: StatusData) -> Self {
+    pub(super) fn from_data(mut data: StatusData) -> Self {
         let leader_node = data.leader_node().unwrap_or_default().to_owned();
-        let mut nodes = Vec::new();
         let awaited = data.nodes.iter().filter(|node| is_awaiting_agent(node));
-        let awaited = awaited.map(|it| (it.node.clone(), AWAITED_AGENT_WARNING.to_owned()));
-        let node_warnings = data.agent_warning.into_iter().chain(awaited).collect();
-        // Group by lowercase service name, as the catalog does.
-        let mut by_name: HashMap<String, (String, Vec<InstanceStatusReport>)> = HashMap::new();
-        for NodeInfo { node, address: node_address, services, checks, not_in_dns } in data.nodes {
-            let mut failing = group_failing_checks(checks.unwrap_or_default());
-            let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
-            for instance in services.unwrap_or_default() {
-                let AgentService { id, service, address, port, meta, .. } = instance;
-                let mut meta = meta.unwrap_or_default();
-                let instance_checks = failing.remove(&id).unwrap_or_default();
-                let (checks, status) =
-                    sort_by_severity([instance_checks, node_checks.clone()].concat());
-                let is_failing_open = fails_open(&data.failing_open, &service);
-                let has_only_warnings = status == HealthSeverity::Warning
-                    && checks.iter().all(|check| check.status == HealthSeverity::Warning);
-                let in_dns = match (data.only_passing, &not_in_dns) {
-                    // A client agent's DNS applies its own `only_passing`, which a server older
-                    // than 0.4.0 does not receive.
-                    (Some(only_passing), _) if has_only_warnings && !is_failing_open => {
-                        !only_passing
-                    }
-                    (_, Some(excluded)) => !excluded.contains(&id),
-                    (_, None) => is_in_dns_by_health(&checks, is_failing_open),
-                };
-                let address = if address.is_empty() { node_address.clone() } else { address };
-                let (_, lines) =
-                    by_name.entry(service.to_lowercase()).or_insert((service, Vec::new()));
-                lines.push(InstanceStatusReport {
-                    id,
-                    node: node.clone(),
-                    address,
-                    port,
-                    status,
-                    checks,
-                    in_dns,
-                    external_source: meta.remove("external-source").unwrap_or_default(),
-                    container_name: meta.remove("container-name").unwrap_or_default(),
-                });
-            }
-            nodes.push(NodeStatusReport {
-                node,
-                address: node_address,
-                status,
-                checks: node_checks,
-            });
-        }
+        data.other_problems
+            .extend(awaited.map(|it| Problem::node_warning(&it.node, AWAITED_AGENT_WARNING)));
+        let mut by_name = InstancesByService::new();
+        let infos = std::mem::take(&mut data.nodes).into_iter();
+        let mut nodes: Vec<_> = infos.map(|info| data.split_node(info, &mut by_name)).collect();
         nodes.sort_by(|one, other| (one.status, &one.node).cmp(&(other.status, &other.node)));
         let services = by_name.into_values().map(|(service, mut instances)| {
             instances.sort_by(|one, other| {
@@ -199,9 +237,7 @@ impl StatusReport {
             is_duplicate: data.is_duplicate,
             voters: voters().count(),
             healthy_voters: voters().filter(|server| server.healthy).count(),
-            flapping: data.flapping,
-            overdue_renewals: data.overdue_renewals,
-            node_warnings,
+            others: data.other_problems,
         };
         let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
         let failing_nodes: Vec<_> =
@@ -213,8 +249,19 @@ impl StatusReport {
         }
         let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
-        let StatusData { leader, notices, failing_open, .. } = data;
-        Self { leader, leader_node, full_disks, notices, failing_open, nodes, services, problems }
+        let StatusData { leader, failing_open, .. } = data;
+        let [notices, unchecked] = Default::default();
+        Self {
+            leader,
+            leader_node,
+            full_disks,
+            notices,
+            failing_open,
+            nodes,
+            services,
+            problems,
+            unchecked,
+        }
     }
 
     /// Reduces the output and notes of every check to a one-line summary.

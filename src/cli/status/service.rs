@@ -7,24 +7,17 @@ use crate::arguments::suggest_similar_name;
 use crate::color::Palette;
 use crate::error::CliError;
 use crate::status::render::fit_last_column;
-use crate::status::report::{InstanceStatusReport, ServiceStatusReport, StatusReport};
+use crate::status::report::{InstanceStatusReport, ServiceStatusReport};
 use crate::table::{render_with_state_column, row};
 
-/// Finds a service by name, ignoring case.
-///
-/// # Errors
-/// Returns an error that suggests a similar name if the report has no such service.
-pub(super) fn find_service<'a>(
-    report: &'a StatusReport,
+/// Returns the error for a service that does not exist, with the most similar of `names`.
+pub(super) fn unknown_service_error<'a>(
     name: &str,
-) -> Result<&'a ServiceStatusReport, CliError> {
-    let folded = name.to_lowercase();
-    report.services.iter().find(|it| it.service.to_lowercase() == folded).ok_or_else(|| {
-        let names = report.services.iter().map(|it| it.service.as_str());
-        let suggestion = suggest_similar_name(&folded, names);
-        let suggestion = suggestion.map(|similar| format!("; did you mean {similar:?}?"));
-        CliError::Message(format!("Unknown service {name:?}{}", suggestion.unwrap_or_default()))
-    })
+    names: impl Iterator<Item = &'a str>,
+) -> CliError {
+    let suggestion = suggest_similar_name(&name.to_lowercase(), names);
+    let suggestion = suggestion.map(|similar| format!("; did you mean {similar:?}?"));
+    CliError::Message(format!("Unknown service {name:?}{}", suggestion.unwrap_or_default()))
 }
 
 /// Returns a line such as `web degraded: 1 of 2 instances in DNS`.
@@ -65,7 +58,9 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
     let is_node_check = check.is_some_and(|check| check.service_id.is_empty());
     let in_dns = match (instance.in_dns, status) {
         (true, HealthSeverity::Critical) => "yes: fails open",
+        (true, _) if instance.standby => "standby: SRV only",
         (true, _) => "yes",
+        (false, _) if instance.crashed => "no: crashed",
         (false, HealthSeverity::Maintenance) => "no: maintenance",
         (false, HealthSeverity::Warning) => "no: only_passing",
         (false, _) if is_node_check => "no: node failed",

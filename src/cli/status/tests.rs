@@ -5,11 +5,12 @@ use serde_json::{Value, json};
 
 use crate::api::agent::AgentSelf;
 use crate::color::Palette;
+use crate::status::fetch::select_overdue_renewals;
 use crate::status::history::parse_period;
 use crate::status::problems::CheckResult;
 use crate::status::render::render_report;
 use crate::status::report::{StatusData, StatusReport};
-use crate::status::select_overdue_renewals;
+use crate::status::summary::StatusSummary;
 
 #[test]
 fn failures_are_listed_first_with_reasons() {
@@ -94,7 +95,7 @@ fn missing_leader_is_reported() {
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
+    .assert_eq(&render(&StatusReport::from_data(data)));
 }
 
 #[test]
@@ -116,7 +117,7 @@ fn servers_with_full_disks_are_listed() {
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
+    .assert_eq(&render(&StatusReport::from_data(data)));
 }
 
 #[test]
@@ -129,36 +130,36 @@ fn overdue_renewal_of_a_live_agent_is_a_warning() {
     assert!(select(Some("dc2")).is_empty());
     let report = StatusReport::from_data(StatusData {
         leader: "10.0.0.1:8300".to_owned(),
-        overdue_renewals: select(None),
+        other_problems: select(None),
         ..StatusData::default()
     });
-    let result = CheckResult::from_problems(&report.problems);
+    let result = CheckResult::from_summary(&summarize(&report));
     assert_eq!(result.summary_line(), "WARNING: node late warning");
     expect!["node late    warning  certificate renewal is overdue; expiry: 2030-01-02T03:04:05Z"]
-        .assert_eq(render_report(&report, None, false, Palette::Plain).lines().next().unwrap());
+        .assert_eq(render(&report).lines().next().unwrap());
 }
 
 #[test]
-fn agent_notices_are_printed() {
-    let stats = json!({ "Stats": {
+fn notices_are_problems_if_the_server_does_not_collect_them() {
+    let agent = json!({ "Config": { "NodeName": "n1" }, "Stats": {
         "agent": { "checks": "0" },
-        "notices": { "serf_lan_udp": "port 8301 is blocked", "serf_wan_udp": "port 8302 is blocked" },
+        "notices": { "serf_lan_udp": "port 8301 is blocked", "containers_0": "no engine" },
     }});
-    let data = StatusData {
-        leader: "10.0.0.1:8300".to_owned(),
-        servers: vec![],
-        nodes: vec![],
-        notices: serde_json::from_value::<AgentSelf>(stats).unwrap().into_messages_for_operator(),
-        ..StatusData::default()
-    };
+    let data = StatusData { leader: "10.0.0.1:8300".to_owned(), ..StatusData::default() };
+    let mut summary = StatusSummary::from_report(&StatusReport::from_data(data));
+    summary.add_notices(&serde_json::from_value::<AgentSelf>(agent).unwrap());
+    expect!["WARNING: node n1 warning; not checked: the other agents, because the server does not collect their problems"]
+        .assert_eq(&CheckResult::from_summary(&summary).summary_line());
     expect![[r#"
+        node n1    warning  no engine
+
         Leader     10.0.0.1:8300
         Notice     port 8301 is blocked
-        Notice     port 8302 is blocked
+        Unchecked  the other agents, because the server does not collect their problems
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&render_report(&StatusReport::from_data(data), None, false, Palette::Plain));
+    .assert_eq(&render_report(&summary, None, None, Palette::Plain));
 }
 
 #[test]
@@ -196,10 +197,18 @@ fn duplicate_cluster_is_critical_and_names_the_command() {
     let leader = "10.0.0.1:8300".to_owned();
     let report =
         StatusReport::from_data(StatusData { leader, is_duplicate: true, ..StatusData::default() });
-    let result = CheckResult::from_problems(&report.problems);
+    let result = CheckResult::from_summary(&summarize(&report));
     assert_eq!(result.summary_line(), "CRITICAL: cluster duplicate");
-    let text = render_report(&report, None, false, Palette::Plain);
+    let text = render(&report);
     assert!(text.contains("`lictor operator start-over`"), "{text}");
+}
+
+fn summarize(report: &StatusReport) -> StatusSummary {
+    StatusSummary { unchecked: Vec::new(), ..StatusSummary::from_report(report) }
+}
+
+fn render(report: &StatusReport) -> String {
+    render_report(&summarize(report), None, None, Palette::Plain)
 }
 
 fn render_all(services: &[(&str, Value)]) -> String {
@@ -261,7 +270,8 @@ fn render_status(
         nodes: serde_json::from_value(nodes.collect()).unwrap(),
         ..StatusData::default()
     };
-    render_report(&StatusReport::from_data(data), width, all, Palette::Plain)
+    let report = StatusReport::from_data(data);
+    render_report(&summarize(&report), all.then_some(&report), width, Palette::Plain)
 }
 
 fn check_rendered(

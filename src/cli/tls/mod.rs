@@ -253,7 +253,9 @@ pub(super) fn unix_time() -> Duration {
 pub(crate) fn certificate_expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
     let names =
         ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
-    Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(unix_time())))
+    let problems =
+        AgentTls::new(&config.tls, names)?.expiry_problems(Now::default().after(unix_time()));
+    Ok(problems.iter().map(ToString::to_string).collect())
 }
 
 pub(super) fn tls_to_cli_error(error: TlsError) -> CliError {

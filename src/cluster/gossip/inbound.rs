@@ -9,13 +9,15 @@ use lictor_base::accept::{
     ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
     shutdown_and_discard_input,
 };
+use lictor_base::model::agent_problem::ProblemReport;
 use lictor_base::model::limits::{
     GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
 };
+use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 use lictor_base::supervise::in_current_sim_process;
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -29,13 +31,21 @@ use crate::gossip::wire::{
     self, ENCRYPTED_BYTE, FrameError, MemberFilter, StreamFrame, VERSION_BYTE, WireFormatError,
 };
 
+/// The parts of the pool that respond to requests.
+#[derive(Clone)]
+pub(in crate::gossip) struct StreamHandler {
+    pub(in crate::gossip) requests: mpsc::Sender<PoolRequest>,
+    pub(in crate::gossip) keyring: Keyring,
+    pub(in crate::gossip) members: watch::Receiver<Arc<Vec<Member>>>,
+    pub(in crate::gossip) problems: watch::Receiver<ProblemReport>,
+}
+
 /// Serves incoming streams until `stop` is cancelled. Streams over the connection limits are closed
 /// immediately; the peer retries.
 pub(in crate::gossip) async fn serve_incoming_gossip_streams(
     incoming: IncomingStreams,
     allowed: Arc<[IpNet]>,
-    requests: mpsc::Sender<PoolRequest>,
-    keyring: Keyring,
+    handler: StreamHandler,
     stop: CancellationToken,
 ) {
     let limiter = Arc::new(ConnectionLimiter::new(
@@ -49,9 +59,9 @@ pub(in crate::gossip) async fn serve_incoming_gossip_streams(
             return;
         }
         let Some(permit) = limiter.try_acquire(PeerAddress::Ip(source.ip())) else { return };
-        let (requests, keyring, stop) = (requests.clone(), keyring.clone(), stop.clone());
+        let (handler, stop) = (handler.clone(), stop.clone());
         streams.spawn(in_current_sim_process(async move {
-            handle_stream(stream, source, requests, &keyring, stop).await;
+            handle_stream(stream, source, &handler, stop).await;
             drop(permit);
         }));
     };
@@ -61,11 +71,11 @@ pub(in crate::gossip) async fn serve_incoming_gossip_streams(
 async fn handle_stream(
     mut stream: GossipStream,
     source: SocketAddr,
-    requests: mpsc::Sender<PoolRequest>,
-    keyring: &Keyring,
+    handler: &StreamHandler,
     stop: CancellationToken,
 ) {
-    let processing = read_request_and_respond(&mut stream, source, &requests, keyring);
+    let requests = &handler.requests;
+    let processing = read_request_and_respond(&mut stream, source, handler);
     let timed = timeout(GOSSIP_STREAM_TIMEOUT, processing);
     match timed.await {
         Ok(Ok(()) | Err(FrameError::Io(_))) | Err(_) => {}
@@ -101,8 +111,7 @@ async fn handle_stream(
 async fn read_request_and_respond(
     stream: &mut GossipStream,
     source: SocketAddr,
-    requests: &mpsc::Sender<PoolRequest>,
-    keyring: &Keyring,
+    StreamHandler { requests, keyring, members, problems }: &StreamHandler,
 ) -> Result<(), FrameError> {
     loop {
         let frame = wire::read_frame(stream, keyring).await?;
@@ -110,6 +119,17 @@ async fn read_request_and_respond(
             let key_report = Some(keyring.list_or_change_keys(operation));
             let reply =
                 StreamFrame { key_report, ..StreamFrame::new(frame.sender, frame.datacenter) };
+            return wire::write_frame(stream, &reply, keyring).await;
+        }
+        if frame.problems.is_some() {
+            // Reports quote paths and errors, so without encryption only servers may read them.
+            let is_source =
+                |it: &Member| it.is_server() && it.address == source.ip().to_canonical();
+            let is_trusted = keyring.check_plaintext_allowed().is_err()
+                || members.borrow().iter().any(is_source);
+            let problems = is_trusted.then(|| problems.borrow().clone());
+            let reply =
+                StreamFrame { problems, ..StreamFrame::new(frame.sender, frame.datacenter) };
             return wire::write_frame(stream, &reply, keyring).await;
         }
         let (reply, response) = oneshot::channel();

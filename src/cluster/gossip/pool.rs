@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use ipnet::IpNet;
+use lictor_base::model::agent_problem::ProblemReport;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
@@ -65,7 +66,8 @@ pub struct GossipPool {
     events: Arc<Mutex<mpsc::Receiver<WireUserEvent>>>,
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
-    /// The identity and datacenter that this agent sends in keyring requests.
+    problems: watch::Sender<ProblemReport>,
+    /// The identity and datacenter that this agent sends in its requests.
     local: (MemberIdentity, Datacenter),
     tasks: TaskTracker,
 }
@@ -128,20 +130,21 @@ impl GossipPool {
             log: GossipLogger::default(),
             file,
         };
-        let (token, inbound_requests) = (stop.clone(), requests.clone());
+        let token = stop.clone();
         tasks.spawn(in_current_sim_process(async move {
             let mut frame = TaskSupervisor::new("gossip", &token);
             while frame.run_and_back_off_on_panic(task.run(&token)).await {}
             task.save_member_file_on_shutdown().await;
         }));
-        let keyring = options.keyring.clone();
-        let inbound = inbound::serve_incoming_gossip_streams(
-            sockets.incoming,
-            allowed,
-            inbound_requests,
-            keyring,
-            stop,
-        );
+        let problems = watch::Sender::default();
+        let handler = inbound::StreamHandler {
+            requests: requests.clone(),
+            keyring: options.keyring.clone(),
+            members: members.clone(),
+            problems: problems.subscribe(),
+        };
+        let inbound =
+            inbound::serve_incoming_gossip_streams(sockets.incoming, allowed, handler, stop);
         tasks.spawn(in_current_sim_process(inbound));
         tasks.close();
         let events = Arc::new(Mutex::new(events));
@@ -155,6 +158,7 @@ impl GossipPool {
             events,
             keyring,
             dialer,
+            problems,
             local,
             tasks,
         })
@@ -289,12 +293,29 @@ impl GossipPool {
         let keyring_operation = Some(operation.clone());
         let frame = StreamFrame { keyring_operation, ..StreamFrame::new(local, datacenter) };
         let to = SocketAddr::new(member.address, member.port);
-        let report = stream::send_keyring_request(to, frame, &*self.dialer, &self.keyring).await;
+        let response = stream::send_request(to, frame, &*self.dialer, &self.keyring).await;
+        let too_old = "it does not support keyring operations: upgrade it";
+        let report = response
+            .and_then(|it| it.key_report.ok_or_else(|| ExchangeError::Refused(too_old.to_owned())));
         let failed = |error: ExchangeError| {
             let refusal = Some(error.to_string());
             KeyringReport { keys: Vec::new(), refusal }
         };
         MemberKeyringReport { node: member.name, report: report.unwrap_or_else(failed) }
+    }
+
+    /// Replaces the report that servers can fetch from this agent.
+    pub fn set_problems(&self, report: ProblemReport) {
+        self.problems.send_replace(report);
+    }
+
+    /// Fetches the report of a member's problems. Returns `None` if the member does not send it.
+    pub async fn fetch_problems(&self, member: &Member) -> Option<ProblemReport> {
+        let (local, datacenter) = self.local.clone();
+        let problems = Some(ProblemReport::default());
+        let frame = StreamFrame { problems, ..StreamFrame::new(local, datacenter) };
+        let to = SocketAddr::new(member.address, member.port);
+        stream::send_request(to, frame, &*self.dialer, &self.keyring).await.ok()?.problems
     }
 
     /// Leaves the pool: announces the leave, waits up to 3 s for acknowledgements, then stops

@@ -1,10 +1,9 @@
-//! Implements the client side of state exchanges and keyring requests over a stream.
+//! Implements the client side of state exchanges and other requests over a stream.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::gossip_key::KeyringReport;
 use lictor_base::model::limits::{GOSSIP_STREAM_TIMEOUT, MEMBERS_MAX};
 use lictor_base::model::name::Datacenter;
 use tokio::time::timeout;
@@ -72,23 +71,18 @@ pub(in crate::gossip) async fn exchange_member_records(
     }
 }
 
-/// Sends a keyring operation to another agent, and returns its report.
-pub(in crate::gossip) async fn send_keyring_request(
+/// Sends a request of one frame to another agent, and returns its response.
+pub(in crate::gossip) async fn send_request(
     to: SocketAddr,
     frame: StreamFrame,
     dialer: &dyn StreamDialer,
     keyring: &Keyring,
-) -> Result<KeyringReport, ExchangeError> {
+) -> Result<StreamFrame, ExchangeError> {
     let result = timeout(GOSSIP_STREAM_TIMEOUT, async {
         let mut stream = dialer.dial(to).await.map_err(ExchangeError::Connect)?;
         wire::write_frame(&mut stream, &frame, keyring).await?;
-        let StreamFrame { key_report, refusal, .. } =
-            wire::read_frame(&mut stream, keyring).await?;
-        let reason = || {
-            refusal
-                .unwrap_or_else(|| "it does not support keyring operations: upgrade it".to_owned())
-        };
-        key_report.ok_or_else(|| ExchangeError::Refused(reason()))
+        let mut response = wire::read_frame(&mut stream, keyring).await?;
+        response.refusal.take().map_or(Ok(response), |reason| Err(ExchangeError::Refused(reason)))
     });
     result.await.unwrap_or(Err(ExchangeError::TimedOut))
 }

@@ -88,10 +88,7 @@ impl CatalogCache {
                 Some(true) => break,
                 Some(false) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => break,
                 Some(false) => {
-                    if deadline.is_none() {
-                        deadline = Some(Instant::now() + RESTORE_WAIT_MAX);
-                        tracing::warn!("{RESTORE_WAIT_WARNING}");
-                    }
+                    deadline.get_or_insert_with(|| Instant::now() + RESTORE_WAIT_MAX);
                     lock(&self.shared.state).switch = ClusterSwitch::AwaitingTokens;
                     sleep(TOKEN_POLL_INTERVAL).await;
                 }
@@ -126,4 +123,4 @@ const TOKEN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RESTORE_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 const RESTORE_WAIT_WARNING: &str = "The new cluster does not know this agent's tokens, so DNS keeps \
-    the old cluster's answers for up to an hour. Restore a snapshot, or give this agent new tokens.";
+    the old cluster's answers for up to an hour";

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::leader;
 use lictor_cluster::remote::{ReplicationClient, ServerRoute};
 use lictor_config::Config;
@@ -23,6 +25,7 @@ pub(super) struct AclReplicator {
     transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
     initial_management: Option<TokenSecret>,
+    problems: ProblemList,
 }
 
 impl AclReplicator {
@@ -35,6 +38,7 @@ impl AclReplicator {
             transport: datacenters.transport(),
             route: datacenters.route_to_primary_datacenter()?,
             initial_management: config.acl.tokens.initial_management.clone(),
+            problems: catalog.problems.clone(),
         })
     }
 
@@ -47,14 +51,15 @@ impl AclReplicator {
         let (mut wait, mut failures) = (Duration::ZERO, 0_u32);
         loop {
             if !self.proposer.cluster_status().is_leader {
+                failures = 0;
+                self.problems.set(ProblemSource::AclReplication, []);
                 sleep(RETRY_DELAY).await;
                 continue;
             }
             match self.replicate_once(&mut client, wait).await {
                 Ok(has_changed) => {
-                    if FAILURES_BEFORE_WARNING <= std::mem::take(&mut failures) {
-                        tracing::info!("ACL replication from the primary datacenter has resumed");
-                    }
+                    failures = 0;
+                    self.problems.set(ProblemSource::AclReplication, []);
                     // After a change, compare with the primary datacenter again without blocking.
                     // Names are unique, so a policy or role may only be replicable now that the
                     // change has freed its name.
@@ -64,7 +69,11 @@ impl AclReplicator {
                 Err(reason) => {
                     (wait, failures) = (Duration::ZERO, failures.saturating_add(1));
                     if failures == FAILURES_BEFORE_WARNING {
-                        tracing::warn!(reason, "cannot replicate ACLs from the primary datacenter");
+                        let cause =
+                            format!("cannot replicate ACLs from the primary datacenter: {reason}");
+                        let next_step = "check that its servers are reachable and have a leader";
+                        let problem = AgentProblem::warning("ACL replication", &cause, next_step);
+                        self.problems.raise(ProblemSource::AclReplication, problem);
                     }
                     sleep(RETRY_DELAY).await;
                 }

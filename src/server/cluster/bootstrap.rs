@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::lock::lock;
 use lictor_base::model::member::{ClusterTag, Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -75,25 +76,23 @@ impl BootstrapCoordinator {
 
     /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
     /// for the servers of an earlier cluster to come back.
-    pub(crate) fn operator_warning(&self) -> Option<String> {
-        self.raft
-            .storage_error()
-            .map(|error| error.to_string())
-            .or_else(|| self.describe_wait_for_earlier_cluster())
-    }
-
-    fn describe_wait_for_earlier_cluster(&self) -> Option<String> {
-        let (reason, since) = lock(&self.state).waiting.clone()?;
-        let left =
-            GoDuration(Duration::from_secs(self.wait.saturating_sub(since.elapsed()).as_secs()));
+    pub(crate) fn problem(&self) -> Option<AgentProblem> {
+        if let Some(error) = self.raft.storage_error() {
+            let next_step = "free disk space, or repair the disk and restart the agent";
+            return Some(AgentProblem::warning("disk", &error.to_string(), next_step));
+        }
+        let (reason, _) = lock(&self.state).waiting.clone()?;
         let effect = match self.raft.cluster_id() {
             None => "This server does not bootstrap",
             Some(_) => "Client agents do not use this server",
         };
-        Some(format!(
-            "{effect}, because an earlier cluster may return: {reason}. Start its servers. To give up their data, run \
-             `lictor operator start-over` on this server, or wait {left} (`bootstrap_wait`)."
-        ))
+        let cause = format!("{effect}, because an earlier cluster may return: {reason}");
+        let next_step = format!(
+            "start its servers. To give up their data, run `lictor operator start-over` on this \
+             server, or wait up to {} (`bootstrap_wait`)",
+            GoDuration(self.wait)
+        );
+        Some(AgentProblem::warning("cluster", &cause, &next_step))
     }
 
     /// Stops waiting for the servers of an earlier cluster and marks them as left, which gives up
@@ -190,15 +189,8 @@ impl BootstrapCoordinator {
     /// returns the time waited so far. A `reason` of `None` ends the wait.
     fn record_wait_for_earlier_cluster(&self, reason: Option<String>) -> Option<Duration> {
         let mut state = lock(&self.state);
-        let before = state.waiting.take();
-        let since = before.as_ref().map_or_else(Instant::now, |(_, since)| *since);
+        let since = state.waiting.take().map_or_else(Instant::now, |(_, since)| since);
         state.waiting = Some((reason?, since));
-        drop(state);
-        if before.is_none()
-            && let Some(notice) = self.describe_wait_for_earlier_cluster()
-        {
-            tracing::warn!("{notice}");
-        }
         Some(since.elapsed())
     }
 

@@ -38,6 +38,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::member::ClusterTag;
 use lictor_base::model::principal::Principal;
 use lictor_base::supervise::in_current_sim_process;
@@ -161,14 +162,19 @@ pub(crate) enum ClusterRole {
 }
 
 impl ClusterRole {
-    /// Returns a message for the operator while this agent waits for the servers of an earlier
-    /// cluster to come back, or if Raft has a storage error.
-    pub(crate) fn operator_warning(&self) -> Option<String> {
+    /// Returns a problem while this agent waits for the servers of an earlier cluster or for a
+    /// restore, or if Raft has a storage error.
+    pub(crate) fn problem(&self) -> Option<AgentProblem> {
         match self {
-            Self::Server(bootstrap) => bootstrap.operator_warning(),
-            Self::Client(remote) => {
-                remote.notice().or_else(|| remote.cache.restore_wait_warning().map(str::to_owned))
-            }
+            Self::Server(bootstrap) => bootstrap.problem(),
+            Self::Client(remote) => remote.foreign_servers_problem().or_else(|| {
+                let next_step = "restore a snapshot, or give this agent new tokens";
+                Some(AgentProblem::warning(
+                    "cluster",
+                    remote.cache.restore_wait_warning()?,
+                    next_step,
+                ))
+            }),
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use lictor_agent::Agent;
+use lictor_base::model::agent_problem::ProblemReport;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
@@ -283,6 +284,18 @@ impl PoolHandle {
             Ok(()) => *own_tags = tags,
             Err(error) => tracing::debug!(reason = %error, "cannot change the tags of this agent"),
         }
+    }
+
+    /// Offers a report of this agent's problems to the servers.
+    pub(crate) async fn publish_problems(&self, report: ProblemReport) {
+        let Some(pool) = &self.pool else { return };
+        let tag = report.tag.clone();
+        pool.set_problems(report);
+        self.set_tags([(MemberTags::PROBLEMS, Some(tag))]).await;
+    }
+
+    pub(crate) async fn fetch_problems(&self, member: &Member) -> Option<ProblemReport> {
+        self.pool.as_ref()?.fetch_problems(member).await
     }
 
     /// Marks a failed member as left.

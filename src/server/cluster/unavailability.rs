@@ -1,4 +1,4 @@
-//! Determines why this agent has no server or no leader, for notices, hints and the log.
+//! Determines why this agent has no server or no leader, for its problems and for hints.
 
 use std::fmt;
 
@@ -45,7 +45,7 @@ impl Unavailability {
         if let Some(rejection) = pool.rejection() {
             return Some(Self::Rejected(rejection));
         }
-        if remote.and_then(RemoteCatalog::notice).is_some() {
+        if remote.and_then(RemoteCatalog::foreign_servers_problem).is_some() {
             return Some(Self::OtherCluster);
         }
         if let Some(awaiting) = Self::from_awaited_servers(&pool.members()) {

@@ -78,6 +78,11 @@ impl ClusterDiagnostics {
         AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
     }
 
+    /// Returns the history that this agent has without asking a server, including `checks`.
+    pub(crate) fn own_history(&self, local_node: &NodeName, checks: &ChangeHistory) -> HistoryLog {
+        merge_histories(local_node, checks.snapshot(self.started), vec![self.local_history()])
+    }
+
     /// Merges the servers' change histories with this agent's own, including `checks`, the history
     /// of its local health checks. Also returns the servers that failed to respond.
     pub(crate) async fn collect_cluster_history(

@@ -1,5 +1,5 @@
-//! Collects diagnostics that are not part of the catalog: the history of recent changes, and the
-//! ACL rules that tokens would need if the default policy were `deny`.
+//! Collects diagnostics that are not part of the catalog: the history of recent changes, the
+//! agents' problems, and the ACL rules that tokens would need if the default policy were `deny`.
 //!
 //! The data is kept in memory only. Servers observe different events and start at different times,
 //! so all of them are queried.
@@ -7,6 +7,8 @@
 mod history;
 
 mod missing_rules;
+
+pub(crate) mod problems;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -45,6 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::name::NodeName;
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::spawn_blocking;
 use lictor_cluster::remote::CatalogCache;
 use lictor_config::Config;
@@ -80,6 +81,7 @@ pub(crate) struct DnsServer {
     udp: Vec<UdpThreads>,
     stream: StreamServer,
     handover: Option<SocketHandover>,
+    problems: ProblemList,
 }
 
 /// The catalog that DNS queries are answered from.
@@ -135,6 +137,8 @@ impl DnsServer {
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         let forwarder = Arc::new(forwarder);
         let zone_files = ZoneFiles::load(config, clock::now()).await;
+        let problems = catalog.problems.clone();
+        problems.set(ProblemSource::Zones, zone_files.problems());
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
         let (catalog, tokens) = (catalog.dns_catalog(), Arc::clone(&catalog.resolver));
         let responder = DnsResponder::new(catalog, tokens, dns, zones, Arc::clone(&forwarder), rng);
@@ -154,7 +158,16 @@ impl DnsServer {
         }
         let mut signature_checks = interval(SIGNATURE_CHECK_INTERVAL);
         signature_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Ok(Self { handler, forwarder, zone_files, signature_checks, udp, stream, handover })
+        Ok(Self {
+            handler,
+            forwarder,
+            zone_files,
+            signature_checks,
+            udp,
+            stream,
+            handover,
+            problems,
+        })
     }
 
     /// Returns the service that answers DNS-over-HTTPS queries on the HTTPS port.
@@ -211,6 +224,7 @@ impl DnsServer {
     /// Stores zone files that are already being served. Freeing the previous version of a large
     /// zone is slow, so a blocking thread does it.
     async fn replace_zone_files(&mut self, zone_files: ZoneFiles) {
+        self.problems.set(ProblemSource::Zones, zone_files.problems());
         let previous = std::mem::replace(&mut self.zone_files, zone_files);
         // The only possible error is a panic, which has already been logged.
         let _ = spawn_blocking(move || drop(previous)).await;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
 use lictor_config::{Config, ConfigChange, ConfigOutline, LoadedZones, SignedZones, SigningConfig};
@@ -24,6 +25,10 @@ pub(crate) struct ZoneFiles {
     unsigned: Option<Arc<(SigningConfig, LoadedZones)>>,
     /// The first error of each file that the last load rejected, and the errors of `dns_signing`.
     errors: Vec<String>,
+    /// The problems that the last load found.
+    load_problems: Vec<AgentProblem>,
+    /// The problems that the last renewal found.
+    renewal_problems: Vec<AgentProblem>,
 }
 
 impl ZoneFiles {
@@ -51,14 +56,14 @@ impl ZoneFiles {
             let loaded = dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
             let to_sign = loaded.zones.iter().filter(|(_, zone)| signing.has_zone(zone));
             if to_sign.flat_map(|(_, zone)| zone.rrsets()).count() <= rrsets_max {
-                let files = previous.sign_and_merge(&signing, loaded, dir.as_deref(), now);
-                return Self { signing_count, ..files };
+                let previous = Self { signing_count, ..previous.clone() };
+                return previous.sign_and_merge(&signing, loaded, dir.as_deref(), now);
             }
             let others = loaded.zones.iter().filter(|(_, zone)| !signing.has_zone(zone));
             let zones = others.map(|(path, zone)| (path.clone(), Arc::new(zone.clone()))).collect();
             tracing::info!("signing zones in the background");
             let unsigned = Some(Arc::new((signing, loaded)));
-            Self { zones, signed: SignedZones::new(), signing_count, unsigned, errors: Vec::new() }
+            Self { zones, signing_count, unsigned, ..Self::default() }
         })
         .await
     }
@@ -76,11 +81,46 @@ impl ZoneFiles {
         let first_errors = loaded.rejected.iter().filter_map(|file| file.errors.first());
         let errors: Vec<String> =
             first_errors.chain(&loaded.signing_errors).map(ToString::to_string).collect();
+        let load_problems = self.describe_errors(&loaded, &signed);
         let zones = loaded.merge_keeping_last_valid_zones(&self.zones);
+        let signing_count = self.signing_count;
         let mut files =
-            Self { zones, signed, signing_count: self.signing_count, unsigned: None, errors };
+            Self { zones, signed, signing_count, errors, load_problems, ..Self::default() };
         files.carry_over_unsigned_zones(self);
         files
+    }
+
+    /// Describes the errors of a load that follows this one. An error is critical unless an earlier
+    /// version of the zone stays in use.
+    fn describe_errors(&self, loaded: &LoadedZones, signed: &SignedZones) -> Vec<AgentProblem> {
+        let next_step = "correct it and run `lictor reload`";
+        let mut problems = Vec::new();
+        for file in &loaded.rejected {
+            let Some(error) = file.errors.first() else { continue };
+            let name = file.path.file_stem().unwrap_or_default().display();
+            let subject = format!("zone {name}");
+            problems.push(if self.zones.iter().any(|(path, _)| path.starts_with(&file.path)) {
+                let cause = format!("{error}; the previous version stays in use");
+                AgentProblem::warning(&subject, &cause, next_step)
+            } else {
+                AgentProblem::critical(
+                    &subject,
+                    &format!("{error}; the zone is not served"),
+                    next_step,
+                )
+            });
+        }
+        let is_any_unserved = self.signing_count.is_none_or(|count| signed.len() < count);
+        let new = if is_any_unserved { AgentProblem::critical } else { AgentProblem::warning };
+        let errors: Vec<String> = loaded.signing_errors.iter().map(ToString::to_string).collect();
+        problems.extend(
+            (!errors.is_empty()).then(|| new("dns_signing", &errors.join("; "), next_step)),
+        );
+        problems
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = AgentProblem> {
+        self.load_problems.iter().chain(&self.renewal_problems).cloned()
     }
 
     pub(super) fn needs_renewal(&self, now: Now) -> bool {
@@ -93,11 +133,15 @@ impl ZoneFiles {
             if let Some((signing, loaded)) = previous.unsigned.as_deref() {
                 return previous.sign_and_merge(signing, loaded.clone(), None, now);
             }
-            let mut files = previous.clone();
+            let mut files = Self { renewal_problems: Vec::new(), ..previous.clone() };
             for (apex, zone) in files.signed.iter_mut().filter(|(_, it)| it.needs_renewal(now)) {
                 match zone.renew(now) {
                     Ok(renewed) => *zone = renewed,
-                    Err(error) => tracing::error!("cannot sign `{apex}` again: {error}"),
+                    Err(error) => files.renewal_problems.push(AgentProblem::warning(
+                        &format!("signatures of {apex}"),
+                        &format!("cannot sign `{apex}` again: {error}"),
+                        "check its keys and run `lictor reload` before the signatures expire",
+                    )),
                 }
             }
             files
@@ -177,14 +221,8 @@ fn log_load_results(dir: Option<&Path>, loaded: &LoadedZones) {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
-    for refused in &loaded.rejected {
-        for error in &refused.errors {
-            tracing::error!("{error}");
-        }
-        let file = refused.path.display();
-        tracing::error!("{file} was rejected; its previous contents, if any, stay in use");
-    }
-    for error in &loaded.signing_errors {
+    // The first error of each file is logged as a problem.
+    for error in loaded.rejected.iter().flat_map(|file| file.errors.iter().skip(1)) {
         tracing::error!("{error}");
     }
     if let Some(dir) = dir {

@@ -15,6 +15,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
 use lictor_base::model::tls_config::Issuance;
+use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::TaskSupervisor;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::tls::{AgentTls, authority};
@@ -31,6 +32,7 @@ use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
+use crate::diagnostics::problems::overdue_renewal;
 use crate::enrolment::first_start::load_or_create_key;
 use crate::enrolment::{
     CertificateIssuer, CertificateRequest, RequestProof, accept_certificate, build_agent_token,
@@ -137,7 +139,7 @@ impl CertificateRenewer {
         }
     }
 
-    /// Sets the certificate's gauges, and the gossip tag that reports an overdue renewal.
+    /// Sets the certificate's gauges, and reports an overdue renewal. Older servers read the tag.
     async fn report_expiry(&self) {
         let (Some(AgentCredentials { certificate: Some(certificate), renew_at, .. }), Some(expiry)) =
             (&self.credentials, self.expiry)
@@ -150,6 +152,9 @@ impl CertificateRenewer {
         metrics::gauge!("lictor.certificate.lifetime").set(lifetime.as_secs_f64());
         // A renewal is due after half of the lifetime, and overdue after two thirds.
         let overdue = (renew_at.after(lifetime / 6) <= now).then(|| expiry.to_string());
+        self.catalog
+            .problems
+            .set(ProblemSource::CertificateRenewal, overdue.as_deref().map(overdue_renewal));
         self.members.set_tags([(Member::RENEWAL_OVERDUE_TAG, overdue)]).await;
     }
 

@@ -11,6 +11,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use lictor_agent::Agent;
 use lictor_api::{HttpRules, OutlineSource, ReloadReport};
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::tls::AgentTls;
 use lictor_config::{Config, ConfigChange, ConfigOutline, ConfigSources};
 use serde_json::Value;
@@ -26,6 +27,7 @@ use crate::config_watcher::ConfigWatcher;
 use crate::dns::DnsServer;
 use crate::notify;
 use crate::pid_file::PidFile;
+use crate::running::reload::failed_reload;
 use crate::settings::AgentIdentity;
 use crate::telemetry::log::LogHandle;
 use crate::watches::WatchSet;
@@ -46,6 +48,7 @@ pub(crate) struct RunningAgent {
     pub(crate) http_limiter: Arc<ConnectionLimiter>,
     pub(crate) dns: DnsServer,
     pub(crate) tls: AgentTls,
+    pub(crate) problems: ProblemList,
     pub(crate) agent: Agent,
     pub(crate) watches: WatchSet,
     pub(crate) backend: CatalogBackend,
@@ -165,9 +168,10 @@ impl RunningAgent {
                         result = self.reload_catching_panics(report) => result,
                     };
                     notify::send_reloaded(&result);
-                    if let Err(error) = &result {
-                        tracing::error!("the configuration was not reloaded: {error}");
-                    }
+                    self.problems.set(
+                        ProblemSource::Reload,
+                        result.as_ref().err().map(|it| failed_reload(it)),
+                    );
                     // The HTTP client may have disconnected, which does not affect the reload.
                     let _ = reply.map(|reply| reply.send(result));
                 }

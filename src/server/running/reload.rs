@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
 use lictor_api::{OutlineSource, ReloadReport};
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::supervise::catch_panic_async;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::tls::AgentTls;
@@ -63,7 +64,7 @@ impl RunningAgent {
         self.dns.reload(&loaded.config, &self.identity.node).await;
         self.tls.reload_from(&tls);
         self.watches.apply_watch_definitions(&loaded.config.watches);
-        certificates::warn_about_expiring_certificates(&self.tls);
+        certificates::report_expiring_certificates(&self.tls, &self.problems);
         self.log_level.set_level(loaded.config.log.level);
         self.rules.store(Arc::new(settings::build_http_rules(&loaded.config)));
         self.http_limiter.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
@@ -97,6 +98,12 @@ impl RunningAgent {
         };
         spawn_blocking(work).await.map_err(|error| error.to_string())?
     }
+}
+
+/// Describes a failed reload. The agent would not start with these files.
+pub(super) fn failed_reload(error: &str) -> AgentProblem {
+    let cause = format!("the configuration was not reloaded: {error}");
+    AgentProblem::warning("configuration", &cause, "correct it and run `lictor reload`")
 }
 
 /// Loads the configuration files and the certificates that they reference, and checks the keys of

@@ -18,6 +18,7 @@
 //! - [`agent_history`]: external services, and the caches of client agents;
 //! - [`updater`]: dynamic zones;
 //! - [`dns_monitor`]: DNS availability during faults;
+//! - [`problems`]: the servers report exactly the problems that the agents have;
 //! - [`convergence`]: full recovery within seconds of the last fault.
 
 mod network;
@@ -47,6 +48,8 @@ mod instance_workload;
 mod updater;
 
 mod api;
+
+mod problems;
 
 mod membership;
 

@@ -20,6 +20,7 @@
 //! - `forgetful`: Raft logs are purged early, so servers that were away receive snapshots.
 //! - `updates`: two clients compete for the names of a dynamic zone.
 //! - `api`: applications on every machine use services, checks, locks and blocking queries.
+//! - `routine`: the steps are routine operations, so no agent may raise a problem.
 //! - `acl`: the cluster has ACLs. `enrolled`: it also has join tokens and certificates of 10 s.
 //!
 //! Every other line is a [`ScriptStep`]. Steps are in chronological order, and their times are
@@ -38,6 +39,7 @@ use crate::sim::site::Protection;
 
 /// The configuration and fault timeline of one simulation run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent header line")]
 pub(super) struct SimScript {
     pub(super) servers: u8,
     pub(super) clients: u8,
@@ -53,6 +55,8 @@ pub(super) struct SimScript {
     pub(super) has_updates: bool,
     /// Whether the run includes the applications of [`crate::sim::api`].
     pub(super) has_applications: bool,
+    /// Whether the run fails if an agent raises a problem.
+    pub(super) is_routine: bool,
     pub(super) protection: Protection,
     pub(super) steps: Vec<ScriptStep>,
 }
@@ -215,6 +219,7 @@ impl SimScript {
             ["forgetful"] => self.purges_logs_early = true,
             ["updates"] => self.has_updates = true,
             ["api"] => self.has_applications = true,
+            ["routine"] => self.is_routine = true,
             ["acl"] => self.protection = Protection::Acl,
             ["enrolled"] => self.protection = Protection::Enrolled,
             [at, ref action @ ..] => {
@@ -319,6 +324,7 @@ impl fmt::Display for SimScript {
             purges_logs_early,
             has_updates,
             has_applications,
+            is_routine,
             protection,
             steps,
         } = self;
@@ -332,6 +338,7 @@ impl fmt::Display for SimScript {
             (*purges_logs_early, "forgetful"),
             (*has_updates, "updates"),
             (*has_applications, "api"),
+            (*is_routine, "routine"),
             (*protection == Protection::Acl, "acl"),
             (*protection == Protection::Enrolled, "enrolled"),
         ] {

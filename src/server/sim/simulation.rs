@@ -28,6 +28,7 @@ use crate::sim::instance_workload::{CHURNED_SERVICES, InstanceWorkload};
 use crate::sim::membership::{MembershipRequest, apply_membership_changes};
 use crate::sim::operator::{OperatorRequest, send_operator_requests};
 use crate::sim::oracle::find_violations;
+use crate::sim::problems::{await_problem_convergence, change_problems, wait_for_real_problem};
 use crate::sim::process::ProcessControl;
 use crate::sim::script::{ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
@@ -157,7 +158,13 @@ impl Simulation {
                 self.rng.fork(),
             )
         });
-        let expected = self.apply_steps(script, applications.as_ref()).await;
+        let (hosts, rng) = (self.hosts(), Rng::with_seed(script.seed));
+        let expected = tokio::select! {
+            biased;
+            expected = self.apply_steps(script, applications.as_ref()) => expected,
+            problem = wait_for_real_problem(&hosts), if script.is_routine => return Err(problem),
+            () = change_problems(hosts.clone(), rng), if script.has_applications => unreachable!(),
+        };
         applications.iter().for_each(ApiWorkload::stop_changes);
         self.heal_all_faults(script).await?;
         let recovery_deadline = Instant::now() + RECOVERY_DEADLINE;
@@ -252,6 +259,7 @@ impl Simulation {
             let services = [&[STEADY_SERVICE], &CHURNED_SERVICES[..]].concat();
             violations.extend(self.await_dns_convergence(&services, deadline).await.err());
         }
+        violations.extend(await_problem_convergence(&self.hosts(), deadline).await.err());
         if !script.has_restore() {
             violations.extend(report.agent_history.find_violations(&catalog));
             violations

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lictor_agent::DefinitionSource;
-use lictor_api::{AgentBackend as _, MetricsSnapshot, MetricsWindow};
+use lictor_api::{MetricsSnapshot, MetricsWindow};
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::version::CONSUL_VERSION;
 use lictor_cluster::raft::RaftNode;
@@ -44,7 +44,7 @@ pub(crate) fn collect_metrics(
     };
     if cluster.is_leader {
         // Only the leader reports services, so that a sum over all agents counts each once.
-        let gauges = service_gauges(&handle.reader.load(), &handle.dns_settings());
+        let gauges = service_gauges(handle, &cluster);
         snapshot.gauges.extend(recorder.rename_and_filter(gauges));
     } else {
         snapshot.gauges.retain(|gauge| !gauge.name.ends_with(".raft.leader.oldestLogAge"));

@@ -1,21 +1,38 @@
-//! Computes the gauges for the health of services. They are computed for each snapshot and never
-//! stored, so that a deleted service leaves no series behind.
+//! Computes the gauges for problems and the health of services. They are computed for each snapshot
+//! and never stored, so that a deleted service leaves no series behind.
 
-use lictor_api::Metric;
-use lictor_base::model::dns_config::DnsSettings;
-use lictor_base::model::severity::{ServiceHealth, ServiceState};
-use lictor_state::catalog::View;
+use lictor_api::{AgentBackend as _, ClusterSummary, Metric};
+use lictor_base::model::agent_problem::ProblemSeverity;
+use lictor_base::model::severity::{ServiceHealth, ServiceState, rank_problems};
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::severity::HealthEvaluator;
+use lictor_state::cluster::ClusterStatus;
 
-/// Returns the number of services in each state, and the gauges of the most severe services.
-pub(crate) fn service_gauges(view: &View, settings: &DnsSettings) -> Vec<Metric> {
+use crate::api_backend::RunningAgentHandle;
+
+/// Returns the number of problems, the number of services in each state, and the gauges of the most
+/// severe services.
+pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) -> Vec<Metric> {
+    let (view, settings, acl) =
+        (handle.reader.load(), handle.dns_settings(), Authorizer::allow_all());
+    let summary = ClusterSummary::collect(handle, cluster, &handle.identity.node, &view, &acl);
     let evaluator = HealthEvaluator::new(&settings.selection, settings.only_passing);
-    let mut services: Vec<_> = view
-        .services()
-        .map(|entry| evaluator.evaluate(entry, entry.instances.values().map(AsRef::as_ref)))
-        .collect();
+    let mut services: Vec<_> = summary.lost.vanished_services(&view).collect();
+    for entry in view.services() {
+        let mut health = evaluator.evaluate(entry, entry.instances.values().map(AsRef::as_ref));
+        summary.lost.add_to(entry.name.folded(), &mut health);
+        services.push(health);
+    }
     services.sort_by_key(ServiceHealth::rank);
+    let nodes: Vec<_> = view.nodes().filter_map(|entry| entry.most_severe_node_check()).collect();
+    let problems = rank_problems(&summary.facts, &nodes, &services);
     let mut gauges = Vec::new();
+    for (name, severity) in
+        [("critical", ProblemSeverity::Critical), ("warning", ProblemSeverity::Warning)]
+    {
+        let count = problems.iter().filter(|it| it.kind.severity() == Some(severity)).count();
+        gauges.push(gauge("lictor.problems", ("severity", name), count));
+    }
     for state in ServiceState::ALL {
         let count = services.iter().filter(|service| service.state() == state).count();
         gauges.push(gauge("lictor.services", ("state", state.as_str()), count));

@@ -7,7 +7,6 @@ use lictor_agent::LocalView;
 use lictor_api::AgentBackend as _;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::severity::DUPLICATE_CLUSTER_NOTICE;
-use lictor_base::model::terminal::escape_for_terminal;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_cluster::remote::PrefetchState;
@@ -17,7 +16,6 @@ use lictor_state::cluster::ClusterStatus;
 use crate::api_backend::RunningAgentHandle;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::pool::PoolHandle;
-use crate::cluster::unavailability::Unavailability;
 use crate::telemetry::process;
 
 /// Statistics by section and key.
@@ -54,42 +52,41 @@ impl StatsCollector<'_> {
             (name.to_owned(), pairs.into_iter().map(text).collect())
         };
         let mut stats: AgentStats = sections.into_iter().map(section).collect();
-        stats.insert("notices".to_owned(), self.operator_warnings_section());
+        stats.insert("notices".to_owned(), self.notices_section());
         stats.retain(|_, pairs| !pairs.is_empty());
         stats
     }
 
-    /// Returns the current conditions that need an operator's attention. `lictor status` prints
-    /// each message. The messages reveal no more than the log, which `agent:read` also grants.
-    fn operator_warnings_section(&self) -> BTreeMap<String, String> {
+    /// Returns this agent's problems, and the conditions that only reduce its resilience. The
+    /// messages reveal no more than the log, which `agent:read` also grants.
+    fn notices_section(&self) -> BTreeMap<String, String> {
+        let RunningAgentHandle { members, wan_members, problems, dns, .. } = self.handle;
         let blocked_udp = |pool: &PoolHandle| {
             pool.members_unreachable_over_udp().map(|blocked| blocked.to_string())
         };
-        let prefetch =
-            self.handle.dns.responder.prefetch_state().and_then(PrefetchState::warning_message);
-        // The `cluster` notice already describes `OtherCluster`.
-        let unavailable =
-            Unavailability::diagnose(&self.handle.members, self.handle.role.remote_catalog())
-                .filter(|reason| *reason != Unavailability::OtherCluster)
-                .map(|reason| to_notice(&format!("The catalog is unavailable: {reason}")));
-        let numbered = |key: &'static str, messages: Vec<String>| {
-            let messages = messages.into_iter().enumerate();
-            messages.map(move |(at, message)| (format!("{key}_{at}"), to_notice(&message)))
-        };
-        let refused = numbered("refused", self.handle.agent.refused_registrations());
-        let containers = numbered("containers", self.handle.agent.container_notices());
-        let late = self.handle.agent.late_checks().iter().map(ToString::to_string).collect();
-        let notices = [
-            ("catalog", unavailable),
-            ("cluster", self.handle.role.operator_warning()),
+        let prefetch = dns.responder.prefetch_state().and_then(PrefetchState::warning_message);
+        // These two are current, whereas the list has them only once they have lasted.
+        let cluster = problems.diagnose_cluster_state();
+        let unnumbered = [
             (DUPLICATE_CLUSTER_NOTICE, self.handle.duplicate_guard.warning()),
             ("prefetch", prefetch),
-            ("serf_lan_udp", blocked_udp(&self.handle.members)),
-            ("serf_wan_udp", self.handle.wan_members.as_ref().and_then(blocked_udp)),
+            ("serf_lan_udp", blocked_udp(members)),
+            ("serf_wan_udp", wan_members.as_ref().and_then(blocked_udp)),
         ];
-        let notices =
-            notices.into_iter().filter_map(|(key, message)| Some((key.to_owned(), message?)));
-        notices.chain(refused).chain(containers).chain(numbered("late_checks", late)).collect()
+        let mut notices: BTreeMap<String, String> = (cluster.iter())
+            .map(|(source, problem)| (source.as_str(), problem.as_ref().map(ToString::to_string)))
+            .chain(unnumbered)
+            .filter_map(|(key, message)| Some((key.to_owned(), message?)))
+            .collect();
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for (source, problem) in problems.own.all() {
+            let count = counts.entry(source.as_str()).or_default();
+            if *count < NOTICES_PER_SOURCE_MAX && cluster.iter().all(|(it, _)| *it != source) {
+                notices.insert(format!("{}_{count}", source.as_str()), problem.to_string());
+                *count += 1;
+            }
+        }
+        notices
     }
 
     /// Returns the `serf_lan` or `serf_wan` statistics for a gossip pool with the given members.
@@ -211,14 +208,6 @@ impl StatsCollector<'_> {
     }
 }
 
-/// Truncates a message that may quote users or other agents, and escapes its control characters.
-fn to_notice(message: &str) -> String {
-    let mut chars = message.chars();
-    let mut notice: String = chars.by_ref().take(NOTICE_CHARS_MAX).collect();
-    notice.extend(chars.next().map(|_| '…'));
-    escape_for_terminal(notice.as_bytes(), &[])
-}
-
 fn build_info_section() -> StatsSection {
     vec![
         ("prerelease", PRERELEASE.to_owned()),
@@ -247,7 +236,7 @@ fn runtime_section() -> StatsSection {
     ]
 }
 
-const NOTICE_CHARS_MAX: usize = 500;
+const NOTICES_PER_SOURCE_MAX: usize = 10;
 
 /// The pre-release suffix of the version. Empty for a release.
 const PRERELEASE: &str = env!("CARGO_PKG_VERSION_PRE");

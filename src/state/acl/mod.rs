@@ -174,6 +174,18 @@ impl Authorizer {
         }
     }
 
+    /// Returns whether the token may read every possible resource of this kind. The result reveals
+    /// nothing about the resources that exist.
+    #[must_use]
+    pub fn can_read_all(&self, kind: NamedResource) -> bool {
+        match self.clone().without_missing_rule_log().0 {
+            AuthorizerKind::AllowAll => true,
+            AuthorizerKind::Rules(policy) => {
+                policy.allows_all_under_prefix(kind, b"", AccessLevel::Read)
+            }
+        }
+    }
+
     /// Checks permission to read a service, its instances and their checks.
     #[must_use]
     pub fn can_read_service(&self, name: &ServiceName) -> bool {

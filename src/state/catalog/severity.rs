@@ -1,14 +1,18 @@
 //! Converts catalog entries to the inputs of [`lictor_base::model::severity`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::dns_config::SelectionPolicy;
 use lictor_base::model::health::{HealthSeverity, HealthStatus};
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::severity::{FailingCheck, ServiceHealth};
+use lictor_base::model::time::Now;
 
 use crate::acl::Authorizer;
-use crate::catalog::selection::{InstanceCriteria, Selection};
+use crate::catalog::View;
+use crate::catalog::selection::{InstanceCriteria, Selection, Verdict};
 use crate::catalog::state::{Instance, NodeEntry, ServiceEntry};
 
 /// Evaluates services under an agent's DNS settings, regardless of its DNS token.
@@ -16,6 +20,59 @@ pub struct HealthEvaluator<'p> {
     acl: Authorizer,
     only_passing: bool,
     policy: &'p SelectionPolicy,
+}
+
+/// An instance that was deregistered because it crashed, as reported by its agent.
+#[derive(Debug)]
+pub struct LostInstance {
+    pub node: NodeName,
+    pub service: ServiceName,
+    pub id: String,
+    pub cause: String,
+    pub since: Now,
+}
+
+/// Lost instances, by the case-folded name of their service.
+#[derive(Debug, Default)]
+pub struct LostInstances(BTreeMap<String, Vec<LostInstance>>);
+
+impl LostInstances {
+    pub fn insert(&mut self, instance: LostInstance) {
+        self.0.entry(instance.service.folded().to_owned()).or_default().push(instance);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &LostInstance> {
+        self.0.values().flatten()
+    }
+
+    /// Counts the lost instances of a service as critical.
+    pub fn add_to<'a>(&'a self, folded_name: &str, health: &mut ServiceHealth<'a>) {
+        for LostInstance { node, id, cause, since, .. } in
+            self.0.get(folded_name).into_iter().flatten()
+        {
+            let check = FailingCheck {
+                node: node.as_str(),
+                id: "",
+                is_node_check: false,
+                severity: HealthSeverity::Critical,
+                output: cause,
+                since: *since,
+            };
+            health.add_instance(id, false, std::iter::once(check));
+        }
+    }
+
+    /// Returns the health of the services that are no longer in the catalog.
+    pub fn vanished_services<'a>(
+        &'a self,
+        view: &'a View,
+    ) -> impl Iterator<Item = ServiceHealth<'a>> {
+        self.0.iter().filter(|(name, _)| view.service(name).is_none()).filter_map(|(name, lost)| {
+            let mut health = ServiceHealth::new(lost.first()?.service.as_str(), false);
+            self.add_to(name, &mut health);
+            Some(health)
+        })
+    }
 }
 
 impl<'p> HealthEvaluator<'p> {
@@ -42,13 +99,13 @@ impl<'p> HealthEvaluator<'p> {
         health
     }
 
-    /// Returns the instances that SRV answers do not include.
-    pub fn excluded_instances<'a>(
+    /// Returns each instance with the reason why DNS includes or excludes it.
+    pub fn verdicts<'a>(
         &'a self,
         service: &'a ServiceEntry,
-    ) -> impl Iterator<Item = &'a Arc<Instance>> {
+    ) -> impl Iterator<Item = (&'a Arc<Instance>, Verdict)> {
         let selection = self.selection(service);
-        service.instances.values().filter(move |it| !selection.verdict(it).is_available())
+        service.instances.values().map(move |it| (it, selection.verdict(it)))
     }
 
     fn selection(&self, service: &ServiceEntry) -> Selection<'_> {

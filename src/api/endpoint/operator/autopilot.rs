@@ -12,7 +12,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::apply::AutopilotSet;
-use lictor_state::cluster::{ClusterStatus, PeerReport, RaftPeer};
+use lictor_state::cluster::{ClusterStatus, RaftPeer};
 
 use crate::Api;
 use crate::endpoint::operator::raft_servers_to_json;
@@ -139,8 +139,8 @@ struct ServerHealthContext<'a> {
 }
 
 impl ServerHealthContext<'_> {
-    /// Builds one server's entry in the autopilot health response. Its last contact, term and index
-    /// are zero unless the server has reported them recently.
+    /// Builds one server's entry in the autopilot health response. Unless the server has reported
+    /// recently, its term and index are zero, and its last contact is negative, as in Consul.
     fn build_server_health_entry(
         &self,
         id: String,
@@ -155,9 +155,7 @@ impl ServerHealthContext<'_> {
             cluster.reports.iter().find(|report| report.id == peer.id).cloned()
         };
         let build = member.and_then(|member| member.tags.build());
-        let report_duration =
-            |read: fn(&PeerReport) -> Duration| report.as_ref().map_or(Duration::ZERO, read);
-        let unchanged_for = report_duration(|report| report.unchanged_for);
+        let unchanged_for = report.as_ref().map_or(Duration::ZERO, |report| report.unchanged_for);
         let unchanged_ms = u64::try_from(unchanged_for.as_millis()).unwrap_or(u64::MAX);
         ServerHealthJson {
             id,
@@ -166,7 +164,9 @@ impl ServerHealthContext<'_> {
             serf_status: member.map_or("none", |member| member.status.as_str()),
             version: build.map(|build| build.trim_end_matches(':').to_owned()).unwrap_or_default(),
             leader: cluster.leader == Some(peer.id),
-            last_contact: GoDuration(report_duration(|report| report.last_contact)).to_string(),
+            last_contact: report
+                .as_ref()
+                .map_or_else(|| "-1ns".to_owned(), |it| GoDuration(it.last_contact).to_string()),
             last_term: report.as_ref().map_or(0, |report| report.last_log_term),
             last_index: report.as_ref().map_or(0, |report| report.last_log),
             healthy: is_healthy,

@@ -17,7 +17,7 @@ export function cluster() {
       Health: health,
       Role: server => (server === leader ? leaderMark() : chips([server.Status])),
       Behind: server => leader && count(Math.max(0, leader.LastIndex - server.LastIndex), 'entry', 'entries'),
-      'Last contact': server => leader && goDuration(server.LastContact),
+      'Last contact': server => leader && (server.LastContact.startsWith('-') ? 'unknown' : goDuration(server.LastContact)),
       Version: server => versionOf(server.Version),
       Stable: server => elapsed(server.StableSince),
     };

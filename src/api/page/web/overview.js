@@ -23,7 +23,7 @@ export function overview() {
     const { found, meta, cluster, self } = current;
     const ranked = found.Problems ?? fromUrgent(found.Urgent);
     const omitted = (found.ProblemCount ?? found.Services.Failing + found.Nodes.Failing) - ranked.length;
-    const problems = [...ranked, ...flapping];
+    const problems = [...ranked, ...(found.Unchecked ? [] : flapping)];
     if (!meta.hasLeader && !ranked.some(({ Kind }) => Kind === 'no_leader')) problems.push({ Kind: 'no_leader' });
     const failures = problems.filter(({ Kind }) => Kind !== 'maintenance');
     title(meta.hasLeader ? 'Overview' : 'No leader', failures.length + omitted);
@@ -31,12 +31,15 @@ export function overview() {
     show(top, heading(h('span', { class: `icon ${toneOf(state)}` }, text), { summary: summary(found, self) }));
     show(totals, servicesTile(found, ranked), nodesTile(found), toleranceTile(cluster.value));
     tiles.hidden = false;
-    const hint = meta.isFiltered ? 'Your token may not see every service and node.' : 'Every check passes.';
+    const unchecked = found.Unchecked ?? [OLDER_SERVER];
+    const note = unchecked.length > 0 && `Not checked: ${unchecked.join('; ')}.`;
+    const empty = found.Nodes.Total === 0 ? 'Problems are hidden' : note ? 'No problems visible' : 'No problems found';
     show(
       body,
       card(
         'Problems',
-        problems.length > 0 ? problemList(problems) : emptyState('No problems found', hint),
+        problems.length > 0 ? problemList(problems) : emptyState(empty, note || 'Every check passes.'),
+        problems.length > 0 && note && h('p', { class: 'total' }, note),
         omitted > 0 &&
           h(
             'p',
@@ -44,7 +47,7 @@ export function overview() {
             `${count(omitted, 'less urgent problem is', 'less urgent problems are')} not shown.`,
           ),
       ),
-      agentNotices(self),
+      agentNotices(self, problems),
       cluster.reason && h('p', { class: 'quiet' }, 'The server status is unknown. ', cluster.reason),
     );
   }
@@ -74,14 +77,15 @@ function headline(found, failures, { hasLeader, isFiltered }, cluster) {
   const outages = [
     down > 0 && `${count(down, 'service is', 'services are')} down`,
     failed > 0 && `${count(failed, 'node has', 'nodes have')} failed`,
+    total('critical') > 0 && `agents report ${count(total('critical'), 'critical problem')}`,
   ].filter(Boolean);
-  if (outages.length > 0) return ['critical', outages.join(' and ')];
+  if (outages.length > 0) return ['critical', outages.join(' and ').replace(/^a/, 'A')];
   if (degraded > 0) return ['degraded', `${count(degraded, 'service is', 'services are')} degraded`];
   if (total('no_tolerance') > 0 || (cluster && serverCounts(cluster).failed > 0))
     return ['degraded', 'The servers need attention'];
   if (failures.length > 0) return ['warning', `${count(failures.length, 'warning needs', 'warnings need')} attention`];
   if (isFiltered && found.Nodes.Total === 0) return ['unknown', 'Log in to see the cluster status'];
-  if (isFiltered) return ['healthy', 'Everything visible to you is healthy'];
+  if (isFiltered || found.Unchecked?.length > 0) return ['healthy', 'Everything visible to you is healthy'];
   return ['healthy', cluster ? 'Everything is healthy' : 'Services and nodes are healthy'];
 }
 
@@ -132,10 +136,14 @@ function nodesTile({ NodeStates: states, Nodes }) {
   return tile('nodes', 'Nodes', figures, { failed, maintenance, alive }, `${number(maintenance)} in maintenance`);
 }
 
-function agentNotices(self) {
-  const messages = [...Object.values(self?.Stats?.notices ?? {}), ...(self?.DebugConfig.Warnings ?? [])];
+function agentNotices(self, problems) {
+  const isListed = text => problems.some(({ Output }) => Output && text.startsWith(Output));
+  const notices = Object.values(self?.Stats?.notices ?? {}).filter(text => !isListed(text));
+  const messages = [...notices, ...(self?.DebugConfig.Warnings ?? [])];
   const item = text => h('li', { class: 'warning' }, h('div', {}, badge('warning', 'notice')), p(prose(text)));
   return (
     messages.length > 0 && card(`Agent ${self.Config.NodeName}`, h('ul', { class: 'problems' }, messages.map(item)))
   );
 }
+
+const OLDER_SERVER = 'the agents, because the server runs an older version';

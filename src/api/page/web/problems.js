@@ -19,6 +19,8 @@ import { count, elapsed, link, prose } from './parts.js';
  * @property {string} [ServiceID]
  * @property {string} [Check]
  * @property {string} [Output]
+ * @property {string} [Subject] What a problem that an agent reports affects.
+ * @property {string} [NextStep]
  * @property {string} [Since]
  * @property {number} [Servers]
  * @property {number} [HealthyServers]
@@ -39,7 +41,7 @@ export function fromUrgent(urgent) {
 }
 
 /**
- * Returns the checks that flap, and that changed within the last hour.
+ * For an older server, returns the checks that flap, and that changed within the last hour.
  * @param {History} history
  * @returns {Problem[]}
  */
@@ -63,12 +65,12 @@ export function problemList(problems) {
 
 /** @param {Problem} problem */
 function problemItem(problem) {
-  const { Kind, Service, Node, Check, Since } = problem;
+  const { Kind, Service, Node, Check, Subject, Since } = problem;
   const [state, label] = KINDS.get(Kind) ?? [Kind];
   const [subject, detail] = describeProblem(problem);
   return h(
     'li',
-    { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Kind === 'flapping' && Check]) },
+    { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Kind === 'flapping' && Check, Subject]) },
     h('div', {}, badge(state, label)),
     h('div', {}, h('p', { class: 'subject' }, subject), h('p', { class: 'quiet' }, detail), affectedList(problem)),
     h('div', {}, elapsed(Since)),
@@ -93,6 +95,8 @@ function describeProblem(problem) {
   const output = Output || ['check ', h('code', {}, Check)];
   const name = Service ? link('services', Service) : link('nodes', Node);
   if (Kind === 'flapping') return [name, prose(Output)];
+  if (problem.NextStep)
+    return [[name, h('span', {}, ` ${problem.Subject ?? 'agent'}`)], prose(`${Output}; ${problem.NextStep}`)];
   if (!Service) {
     const total = problem.AffectedCount;
     return [[name, h('span', {}, total ? ` affects ${count(total, 'service')}` : ' node')], output];
@@ -120,6 +124,7 @@ const KINDS = new Map([
   ['duplicate_cluster', ['critical', 'duplicate']],
   ['no_tolerance', ['degraded', 'at risk']],
   ['down', ['down']],
+  ['critical', ['critical']],
   ['failed_node', ['failed', 'node failed']],
   ['degraded', ['degraded']],
   ['flapping', ['flapping']],

@@ -27,7 +27,7 @@ export function services() {
     tagsOf: row => row.Tags,
     emptyHint: ['Register one with ', h('code', {}, 'lictor services register'), '.'],
   });
-  watch('internal/ui/services', {}, (rows, meta) =>
+  watch('internal/ui/services', { lost: '' }, (rows, meta) =>
     fill(
       rows?.sort((one, other) => lost(other) - lost(one)),
       meta,

@@ -36,3 +36,9 @@ pub const HISTORY_ENTRIES_MAX: usize = 1_000;
 
 /// Maximum length of a problem's subject, cause and next step.
 pub const PROBLEM_TEXT_CHARS_MAX: usize = 500;
+
+/// Maximum number of problems that an agent reports individually. Its log has all of them.
+pub const PROBLEMS_REPORTED_MAX: usize = 50;
+
+/// Maximum total size of the strings in a report of problems, which must fit in one gossip frame.
+pub const PROBLEM_REPORT_BYTES_MAX: usize = 32 * 1024;

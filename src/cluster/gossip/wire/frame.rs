@@ -4,6 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use lictor_base::model::agent_problem::ProblemReport;
 use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport};
 use lictor_base::model::limits::{
     GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_FALLBACK_REPLIES_MAX, GOSSIP_FRAME_BYTES_MAX,
@@ -44,6 +45,9 @@ pub(in crate::gossip) struct StreamFrame {
     /// versions ignore this field.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) datagrams: Option<Vec<Bytes>>,
+    /// In a request, an empty report that asks for the receiver's. In the response, that report.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::gossip) problems: Option<ProblemReport>,
 }
 
 impl StreamFrame {
@@ -59,6 +63,7 @@ impl StreamFrame {
             keyring_operation: None,
             key_report: None,
             datagrams: None,
+            problems: None,
         }
     }
 }

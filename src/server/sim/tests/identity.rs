@@ -96,19 +96,20 @@ async fn empty_servers_wait_for_the_cluster_and_join_it() {
     start_replacement_servers(&servers, &agents).await;
     assert_web_resolves_for(&agents, Duration::from_secs(30)).await;
     assert!(!has_cluster(&servers));
-    let notice = servers.server(4).unwrap().agent.role().operator_warning().unwrap();
+    let notice =
+        servers.server(4).unwrap().agent.role().problem().unwrap().to_string();
     assert!(
         notice.contains("(n1, n2, n3)") && notice.contains("`lictor operator start-over`"),
         "{notice}"
     );
-    let notice = agents.agent(1).unwrap().agent.role().operator_warning().unwrap();
+    let notice = agents.agent(1).unwrap().agent.role().problem().unwrap().to_string();
     assert!(notice.contains("(n1, n2, n3), and ignores n4, n5, n6"), "{notice}");
     start_servers(&servers, &[1, 2, 3]).await;
     for number in 4..=6 {
         servers.wait_for_key(number, "old").await;
     }
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(servers.server(4).unwrap().agent.role().operator_warning(), None);
+    assert_eq!(servers.server(4).unwrap().agent.role().problem(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,7 +124,13 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
     assert!(!has_cluster(&servers));
     let server = servers.server(6).unwrap();
     assert!(
-        server.agent.role().operator_warning().unwrap().contains("a client agent belongs to it")
+        server
+            .agent
+            .role()
+            .problem()
+            .map(|it| it.to_string())
+            .unwrap()
+            .contains("a client agent belongs to it")
     );
     assert_eq!(
         server.run_in_process(server.agent.role().abandon_earlier_cluster()).await,

@@ -1,0 +1,181 @@
+//! Collects what a server knows about the cluster's problems besides the status of checks. The
+//! overview, and through it `lictor status` and the web UI, and the metrics all use the result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::history::{HistoryEntry, HistoryKind, summarize_history};
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::severity::{AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind};
+use lictor_state::acl::{Authorizer, NamedResource};
+use lictor_state::catalog::View;
+use lictor_state::catalog::severity::{LostInstance, LostInstances};
+use lictor_state::cluster::ClusterStatus;
+
+use crate::AgentBackend;
+
+/// The problems of one live agent.
+pub struct AgentReport {
+    pub node: NodeName,
+    pub report: Arc<ProblemReport>,
+    /// `false` if the agent's version does not report problems.
+    pub is_complete: bool,
+}
+
+/// The inputs of the ranking of problems, limited to what one token may read.
+#[derive(Default)]
+pub struct ClusterSummary {
+    pub facts: ClusterFacts,
+    pub lost: LostInstances,
+    /// The servers whose disk is full.
+    pub(crate) full_disks: Vec<String>,
+    /// What may have problems that this summary lacks, each with the reason.
+    pub(crate) unchecked: Vec<String>,
+}
+
+impl ClusterSummary {
+    /// `node` is the name of this server.
+    pub fn collect(
+        backend: &dyn AgentBackend,
+        cluster: &ClusterStatus,
+        node: &NodeName,
+        view: &View,
+        acl: &Authorizer,
+    ) -> Self {
+        let reports = backend.agent_reports();
+        let mut summary = Self { lost: find_lost_instances(&reports, acl), ..Self::default() };
+        summary.facts.has_leader = cluster.leader.is_some();
+        summary.facts.is_duplicate = backend.duplicate_cluster_warning().is_some();
+        for (kind, text) in [
+            (NamedResource::Node, "nodes without node:read"),
+            (NamedResource::Service, "services without service:read"),
+        ] {
+            summary.unchecked.extend((!acl.can_read_all(kind)).then(|| text.to_owned()));
+        }
+        if acl.can_read_operator() {
+            summary.add_servers(backend, cluster, node, view);
+        } else {
+            summary.unchecked.push("the servers' health without operator:read".to_owned());
+        }
+        summary.add_reports(&reports, acl);
+        summary.facts.others.extend(find_flapping_checks(backend, acl));
+        for entry in view.nodes() {
+            if entry.checks.get(SERF_HEALTH).is_some_and(|it| it.is_restored_node_awaiting_agent())
+                && acl.can_read_node(&entry.node.name)
+            {
+                let name = entry.node.name.as_str();
+                summary.facts.others.push(Problem::node_warning(name, AWAITED_AGENT_WARNING));
+            }
+        }
+        summary
+    }
+
+    fn add_servers(
+        &mut self,
+        backend: &dyn AgentBackend,
+        cluster: &ClusterStatus,
+        node: &NodeName,
+        view: &View,
+    ) {
+        let health =
+            cluster.compute_server_health(node, &backend.members(), &view.autopilot_settings());
+        for (peer, is_healthy) in cluster.peers.iter().zip(health.peers) {
+            self.facts.voters += usize::from(peer.is_voter);
+            self.facts.healthy_voters += usize::from(peer.is_voter && is_healthy);
+            let is_full = cluster.reports.iter().any(|it| it.id == peer.id && it.is_disk_full);
+            if is_full || (peer.node == *node && cluster.is_disk_full) {
+                self.full_disks.push(peer.node.to_string());
+            }
+        }
+    }
+
+    fn add_reports(&mut self, reports: &[AgentReport], acl: &Authorizer) {
+        let mut older = Vec::new();
+        for AgentReport { node, report, is_complete } in reports {
+            if (*is_complete && report.problems.is_empty()) || !acl.can_read_node(node) {
+                continue;
+            }
+            older.extend((!is_complete).then(|| node.as_str()));
+            let mut visible = (report.problems.iter())
+                .filter(|it| it.lost_instance.is_none() && can_read_service_of(it, acl))
+                .peekable();
+            // The details quote paths and errors, like the agent's log.
+            if visible.peek().is_none() || acl.can_read_agent(node) {
+                self.facts.others.extend(visible.map(|it| Problem::from_agent(node.as_str(), it)));
+            } else if let Some(&AgentProblem { severity, since, .. }) =
+                visible.min_by_key(|it| it.severity)
+            {
+                let generic = AgentProblem::warning(
+                    "",
+                    "the agent has a problem",
+                    "use a token with agent:read to see it",
+                );
+                self.facts.others.push(Problem::from_agent(
+                    node.as_str(),
+                    &AgentProblem { severity, since, ..generic },
+                ));
+            }
+        }
+        if !older.is_empty() {
+            let omitted = older.split_off(older.len().min(OLDER_AGENTS_LISTED_MAX)).len();
+            let more = if omitted == 0 { String::new() } else { format!(" and {omitted} more") };
+            self.unchecked.push(format!("agents of an older version ({}{more})", older.join(", ")));
+        }
+    }
+}
+
+/// Returns the crashed instances that `acl` may read.
+pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> LostInstances {
+    let mut lost = LostInstances::default();
+    for AgentReport { node, report, .. } in reports {
+        for problem in &report.problems {
+            if let Some((service, id)) = problem.service.as_ref().zip(problem.lost_instance.clone())
+                && let Ok(service) = ServiceName::new(service)
+                && acl.can_read_instance(node, &service)
+            {
+                let (node, cause, since) = (node.clone(), problem.to_string(), problem.since);
+                lost.insert(LostInstance { node, service, id, cause, since });
+            }
+        }
+    }
+    lost
+}
+
+fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {
+    let name = problem.service.as_deref().and_then(|name| ServiceName::new(name).ok());
+    name.is_none_or(|name| acl.can_read_service(&name))
+}
+
+/// Returns a problem for each check that has flapped within the last hour.
+fn find_flapping_checks(backend: &dyn AgentBackend, acl: &Authorizer) -> Vec<Problem> {
+    let now = backend.now();
+    let mut by_check: BTreeMap<_, Vec<HistoryEntry>> = BTreeMap::new();
+    for entry in backend.own_change_history().entries {
+        if entry.kind == HistoryKind::Check
+            && entry.id != SERF_HEALTH
+            && now.since(entry.time) <= FLAP_PERIOD
+        {
+            by_check.entry((entry.node.clone(), entry.id.clone())).or_default().push(entry);
+        }
+    }
+    let to_problem = |entries: &Vec<HistoryEntry>| {
+        let line = summarize_history(entries).into_iter().find(|line| line.flaps)?;
+        let HistoryEntry { node, service, id, .. } = entries.last()?;
+        let is_visible =
+            acl.can_read_node(node) && service.as_ref().is_none_or(|it| acl.can_read_service(it));
+        is_visible.then(|| Problem {
+            kind: ProblemKind::Flapping,
+            service: service.as_ref().map(ToString::to_string).unwrap_or_default(),
+            check: id.clone(),
+            ..Problem::node_warning(node.as_str(), &line.text)
+        })
+    };
+    by_check.values().filter_map(to_problem).collect()
+}
+
+const FLAP_PERIOD: Duration = Duration::from_secs(3_600);
+
+const OLDER_AGENTS_LISTED_MAX: usize = 3;

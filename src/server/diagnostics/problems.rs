@@ -1,0 +1,170 @@
+//! Reports this agent's problems to the servers, and on a server collects those of all agents.
+//!
+//! An agent gossips a tag that identifies its current report. Each server fetches the report from
+//! the agent's gossip port when the tag changes. This needs no token, certificate, leader or disk,
+//! any of which may be the problem, and causes no traffic while nothing changes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use lictor_api::AgentReport;
+use lictor_base::model::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::lock::lock;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::NodeName;
+use lictor_base::model::severity::describe_overdue_renewal;
+use lictor_base::problems::{ProblemList, ProblemSource};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::ClusterRole;
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::unavailability::Unavailability;
+
+pub(crate) struct ProblemExchange {
+    pub(crate) own: ProblemList,
+    node: NodeName,
+    members: PoolHandle,
+    role: ClusterRole,
+    /// The reports of the other live members that have problems. Always empty on a client agent.
+    fetched: Mutex<BTreeMap<NodeName, Arc<ProblemReport>>>,
+}
+
+impl ProblemExchange {
+    pub(crate) fn new(
+        own: ProblemList,
+        node: NodeName,
+        members: PoolHandle,
+        role: ClusterRole,
+    ) -> Arc<Self> {
+        Arc::new(Self { own, node, members, role, fetched: Mutex::default() })
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let tasks = async {
+            tokio::join!(biased; self.poll_cluster_state(), self.publish(), self.fetch_reports())
+        };
+        stop.run_until_cancelled(tasks).await;
+    }
+
+    /// Returns the report of each live agent that has problems or is too old to report them.
+    pub(crate) fn reports(&self) -> Vec<AgentReport> {
+        let own = Arc::new(self.own.to_report());
+        let mut reports =
+            vec![AgentReport { node: self.node.clone(), report: own, is_complete: true }];
+        let fetched = lock(&self.fetched);
+        for member in self.members.members().iter().filter(|it| self.is_other_live_member(it)) {
+            let report = match member.tags.problems() {
+                Some(ProblemReport::EMPTY_TAG) => continue,
+                Some(tag) => (fetched.get(&member.name).cloned())
+                    .unwrap_or_else(|| Arc::new(ProblemReport::from_tag(tag))),
+                None => {
+                    let expiry = member.tags.overdue_certificate_expiry();
+                    Arc::new(ProblemReport::new(Vec::from_iter(expiry.map(overdue_renewal))))
+                }
+            };
+            let is_complete = member.tags.problems().is_some();
+            reports.push(AgentReport { node: member.name.clone(), report, is_complete });
+        }
+        reports
+    }
+
+    /// Derives the problems of this agent's cluster membership from the state of several components.
+    pub(crate) fn diagnose_cluster_state(&self) -> [(ProblemSource, Option<AgentProblem>); 2] {
+        // The role's problem already describes `OtherCluster`.
+        let unavailable = Unavailability::diagnose(&self.members, self.role.remote_catalog())
+            .filter(|reason| *reason != Unavailability::OtherCluster)
+            .map(|reason| format!("The catalog is unavailable: {reason}"))
+            .map(|cause| {
+                AgentProblem::warning("catalog", &cause, "see `lictor help troubleshooting`")
+            });
+        [(ProblemSource::Catalog, unavailable), (ProblemSource::Cluster, self.role.problem())]
+    }
+
+    /// Raises a problem once two successive polls have found it, so that a failover is none.
+    async fn poll_cluster_state(&self) {
+        let mut were_found = [false; 2];
+        loop {
+            for ((source, problem), was_found) in
+                self.diagnose_cluster_state().into_iter().zip(&mut were_found)
+            {
+                let is_lasting = std::mem::replace(was_found, problem.is_some());
+                self.own.set(source, problem.filter(|_| is_lasting));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn publish(&self) {
+        let mut changes = self.own.subscribe();
+        loop {
+            self.members.publish_problems(self.own.to_report()).await;
+            sleep(PUBLISH_INTERVAL_MIN).await;
+            // `self.own` is a sender, so the channel stays open.
+            let _ = changes.changed().await;
+        }
+    }
+
+    async fn fetch_reports(&self) {
+        let mut pool = self.members.clone();
+        while self.role.remote_catalog().is_none() {
+            let outdated = self.find_outdated_reports(&pool.members());
+            if outdated.is_empty() {
+                pool.changed().await;
+                continue;
+            }
+            let fetch = |member: Member| async move {
+                let report = timeout(FETCH_TIMEOUT, self.members.fetch_problems(&member)).await;
+                let mut fetched = lock(&self.fetched);
+                match report.ok().flatten() {
+                    Some(report) => fetched.insert(member.name, Arc::new(report)),
+                    None => fetched.remove(&member.name),
+                };
+            };
+            stream::iter(outdated).for_each_concurrent(FETCHES_RUNNING_MAX, fetch).await;
+            // A report can be newer than the tag, or the member's port may be blocked.
+            if !self.find_outdated_reports(&pool.members()).is_empty() {
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Forgets the reports that no longer apply, and returns the members whose report is needed.
+    fn find_outdated_reports(&self, members: &[Member]) -> Vec<Member> {
+        let mut fetched = lock(&self.fetched);
+        let (mut previous, mut outdated) = (std::mem::take(&mut *fetched), Vec::new());
+        for member in members.iter().filter(|it| self.is_other_live_member(it)) {
+            let tag = member.tags.problems().filter(|tag| *tag != ProblemReport::EMPTY_TAG);
+            let Some(tag) = tag else { continue };
+            let report = previous.remove(&member.name);
+            if report.as_ref().is_none_or(|report| report.tag != tag) {
+                outdated.push(member.clone());
+            }
+            fetched.extend(report.map(|report| (member.name.clone(), report)));
+        }
+        outdated
+    }
+
+    fn is_other_live_member(&self, member: &Member) -> bool {
+        member.status == MemberStatus::Alive && member.name != self.node
+    }
+}
+
+/// Describes a certificate of the cluster CA that is past two thirds of its lifetime.
+pub(crate) fn overdue_renewal(expiry: &str) -> AgentProblem {
+    let next_step = "check that the agent reaches the servers' RPC port, and see its log";
+    AgentProblem::warning("certificate", &describe_overdue_renewal(expiry), next_step)
+}
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Limits the gossip that a problem causes if it keeps coming and going.
+const PUBLISH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+const FETCHES_RUNNING_MAX: usize = 16;
+
+const RETRY_DELAY: Duration = Duration::from_secs(2);

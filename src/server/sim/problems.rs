@@ -1,0 +1,79 @@
+//! Raises problems at agents during a run, and checks what the servers report.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use fastrand::Rng;
+use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::problems::ProblemSource;
+use tokio::time::{Instant, sleep};
+
+use crate::sim::hosts::Hosts;
+
+/// Keeps raising, changing and ending a problem at random agents.
+pub(super) async fn change_problems(hosts: Hosts, mut rng: Rng) {
+    loop {
+        sleep(Duration::from_millis(rng.u64(..2_000))).await;
+        let Some(handle) = hosts.random_agent(&mut rng) else { continue };
+        let problem = AgentProblem::warning("workload", &format!("cause {}", rng.u8(..3)), "wait");
+        let problem = rng.bool().then_some(problem);
+        handle.run_in_process(async { handle.agent.problems().own.set(SOURCE, problem) }).await;
+    }
+}
+
+/// Waits until the agents have only the workload's problems, and every server reports exactly those.
+pub(super) async fn await_problem_convergence(
+    hosts: &Hosts,
+    deadline: Instant,
+) -> Result<(), String> {
+    loop {
+        let Some(error) = find_real_problem(hosts).or_else(|| find_wrong_report(hosts)) else {
+            return Ok(());
+        };
+        if deadline <= Instant::now() {
+            return Err(format!("after recovery, {error}"));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until an agent raises a problem by itself, and describes it.
+pub(super) async fn wait_for_real_problem(hosts: &Hosts) -> String {
+    loop {
+        if let Some(problem) = find_real_problem(hosts) {
+            return problem;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn find_real_problem(hosts: &Hosts) -> Option<String> {
+    hosts.running().iter().find_map(|handle| {
+        let mut problems = handle.agent.problems().own.all().into_iter();
+        let (_, problem) = problems.find(|(source, _)| *source != SOURCE)?;
+        Some(format!("{} has the problem: {problem}", handle.name()))
+    })
+}
+
+fn find_wrong_report(hosts: &Hosts) -> Option<String> {
+    let running = hosts.running();
+    let mut expected = BTreeSet::new();
+    for handle in &running {
+        let problems = handle.agent.problems().own.of_source(SOURCE);
+        expected.extend(problems.iter().map(|it| format!("{}: {it}", handle.name())));
+    }
+    running.iter().filter(|handle| handle.agent.raft().is_some()).find_map(|server| {
+        let mut actual = BTreeSet::new();
+        for it in server.agent.problems().reports() {
+            actual
+                .extend(it.report.problems.iter().map(|problem| format!("{}: {problem}", it.node)));
+        }
+        (actual != expected)
+            .then(|| format!("{} reports {actual:?}, not {expected:?}", server.name()))
+    })
+}
+
+/// No simulated agent has zone files, so none raises problems of this source itself.
+const SOURCE: ProblemSource = ProblemSource::Zones;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,0 +1,139 @@
+//! Tests that the problems of one agent reach `lictor status` and the metrics of the others.
+
+use std::path::Path;
+use std::process::Command;
+
+use fs_err as fs;
+use serde_json::{Value, json};
+
+use crate::harness::{TestAgent, wait_until};
+
+#[test]
+fn problems_of_a_client_agent_are_reported_everywhere_until_they_end() {
+    let dir = tempfile::tempdir().unwrap();
+    write_zone(dir.path(), "10.0.0");
+    let server = TestAgent::dev().args(["-datacenter", "problems"]).start();
+    let start_client = |node| server.client_agent(node).args(["-datacenter", "problems"]);
+    let client = start_client("c1").args([Path::new("-zones-dir"), dir.path()]).start();
+    let other = start_client("c2").start();
+    for agent in [&server, &client, &other] {
+        let output = wait_for_status(agent, "", 2, "CRITICAL: zone example.test on c1 critical");
+        assert!(
+            output.contains("example.test.zone:4") && output.contains("`lictor reload`"),
+            "{output}"
+        );
+    }
+    let metrics = server.http_ok("GET", "/v1/agent/metrics", "");
+    let metrics: Value = serde_json::from_str(&metrics).unwrap();
+    let is_critical =
+        |it: &&Value| it["Name"] == "lictor.problems" && it["Labels"]["severity"] == "critical";
+    assert_eq!(metrics["Gauges"].as_array().unwrap().iter().find(is_critical).unwrap()["Value"], 1);
+    for path in ["/v1/agent/members", "/v1/health/node/c1", "/v1/catalog/node/c1"] {
+        let body = server.http_ok("GET", path, "");
+        assert!(!body.contains(r#""problems":"#) && !body.contains("example.test"), "{body}");
+    }
+
+    write_zone(dir.path(), "10.0.0.1");
+    client.http_ok("PUT", "/v1/agent/reload", "");
+    wait_for_status(&other, "", 0, "OK: no problems");
+
+    write_zone(dir.path(), "10.0.0");
+    client.http_ok("PUT", "/v1/agent/reload", "");
+    let output = wait_for_status(&other, "", 1, "WARNING: zone example.test on c1 warning");
+    assert!(output.contains("the previous version stays in use"), "{output}");
+
+    client.kill();
+    wait_for_status(&other, "", 1, "WARNING: node c1 failed");
+}
+
+#[test]
+fn status_shows_what_the_token_may_read_and_names_the_rest() {
+    let dir = tempfile::tempdir().unwrap();
+    write_zone(dir.path(), "10.0.0");
+    let acl =
+        r#"acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
+    let server =
+        TestAgent::dev().args(["-hcl", acl]).args([Path::new("-zones-dir"), dir.path()]).start();
+    wait_for_status(&server, "root", 2, "CRITICAL: zone example.test on n1 critical");
+    let create_token = |name: &str, rules: &str| {
+        let put = |path, body: Value| {
+            server.http_ok("PUT", &format!("/v1/acl/{path}?token=root"), &body.to_string())
+        };
+        put("policy", json!({"Name": name, "Rules": rules}));
+        let token = put("token", json!({"Policies": [{"Name": name}]}));
+        serde_json::from_str::<Value>(&token).unwrap()["SecretID"].as_str().unwrap().to_owned()
+    };
+
+    let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#;
+    let headline =
+        "CRITICAL: node n1 critical; not checked: the servers' health without operator:read";
+    let output = wait_for_status(&server, &create_token("reader", rules), 2, headline);
+    assert!(output.contains("agent:read") && !output.contains("example.test"), "{output}");
+
+    let node = json!({"Node": "db1", "Address": "10.0.0.1"}).to_string();
+    server.http_ok("PUT", "/v1/catalog/register?token=root", &node);
+    let rules =
+        r#"node "db1" { policy = "read" } service_prefix "" { policy = "read" } operator = "read""#;
+    let headline = "OK: no problems; not checked: nodes without node:read";
+    wait_for_status(&server, &create_token("owner", rules), 0, headline);
+}
+
+#[test]
+fn deploys_and_reloads_are_no_problems_but_a_failed_reload_is() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = TestAgent::dev().args([Path::new("-config-dir"), dir.path()]).start();
+    for port in 8000..8005 {
+        let check = json!({"ttl": "1h", "status": "passing"});
+        let service = json!({"service": {"name": "web", "id": format!("web-{port}"), "port": port, "check": check}});
+        fs::write(dir.path().join("web.json"), service.to_string()).unwrap();
+        server.http_ok("PUT", "/v1/agent/reload", "");
+        let (code, output) = run_status(&server, "");
+        assert_eq!((code, output.lines().next()), (Some(0), Some("OK: no problems")), "{output}");
+    }
+    fs::write(dir.path().join("web.json"), "{").unwrap();
+    assert_eq!(server.http("PUT", "/v1/agent/reload", b"").0, 500);
+    wait_for_status(&server, "", 1, "WARNING: configuration on n1 warning");
+    fs::write(dir.path().join("web.json"), "{}").unwrap();
+    server.http_ok("PUT", "/v1/agent/reload", "");
+    wait_for_status(&server, "", 0, "OK: no problems");
+}
+
+#[test]
+fn standby_is_marked() {
+    let services =
+        r#"services = [{ name = "db", id = "one" }, { name = "db", id = "two", priority = 2 }]"#;
+    let server = TestAgent::dev().args(["-hcl", services]).start();
+    let output = status_command(&server, "").arg("db").output().unwrap();
+    let output = String::from_utf8(output.stdout).unwrap();
+    let standbys: Vec<_> = output.lines().filter(|line| line.contains("standby")).collect();
+    assert!(matches!(standbys[..], [line] if line.starts_with("two ")), "{output}");
+}
+
+fn write_zone(dir: &Path, address: &str) {
+    let zone =
+        format!("$TTL 300\n@ SOA ns1 admin 1 3600 600 604800 300\n@ NS ns1\nns1 A {address}\n");
+    fs::write(dir.join("example.test.zone"), zone).unwrap();
+}
+
+/// Waits until `status -check` has this exit code and first line, and returns its output.
+fn wait_for_status(agent: &TestAgent, token: &str, code: i32, headline: &str) -> String {
+    let mut result = (None, String::new());
+    wait_until(&format!("status prints `{headline}`"), || {
+        result = run_status(agent, token);
+        result.1.lines().next() == Some(headline)
+    });
+    assert_eq!(result.0, Some(code), "{}", result.1);
+    result.1
+}
+
+fn run_status(agent: &TestAgent, token: &str) -> (Option<i32>, String) {
+    let output = status_command(agent, token).output().unwrap();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+}
+
+fn status_command(agent: &TestAgent, token: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
+    command.args(["status", "-check"]).env_clear().env("CONSUL_HTTP_TOKEN", token);
+    command.env("CONSUL_HTTP_ADDR", agent.http.to_string());
+    command
+}
