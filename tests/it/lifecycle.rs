@@ -407,7 +407,7 @@ fn systemd_is_notified_of_start_reload_and_stop() {
     agent.signal(Signal::SIGHUP);
     expect("RELOADING=1");
     let refused = agent.wait_for_line("the configuration was not reloaded");
-    let reason = refused.split_once("reloaded: ").unwrap().1;
+    let reason = refused.split_once("reloaded: ").unwrap().1.split_once("; hint:").unwrap().0;
     expect(&format!("READY=1 STATUS=ready; the last reload was refused: {reason}"));
     agent.signal(Signal::SIGTERM);
     expect("STOPPING=1 STATUS=stopping");

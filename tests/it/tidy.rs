@@ -109,6 +109,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         &[
             "model",
             "supervise",
+            "problems",
             "accept",
             "network",
             "fixture",

@@ -133,9 +133,11 @@ impl fmt::Display for AgentProblem {
     }
 }
 
-/// Redacts, escapes and truncates a string that may quote users, images or other agents.
+/// Joins the lines of a string that may quote users or other agents, then redacts, escapes and
+/// truncates it.
 pub(crate) fn to_safe_line(text: &str) -> String {
-    let mut line = escape_for_terminal(redact(text).as_bytes(), &[]);
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let mut line = escape_for_terminal(redact(&lines.join("; ")).as_bytes(), &[]);
     if let Some((end, _)) = line.char_indices().nth(PROBLEM_TEXT_CHARS_MAX) {
         line.replace_range(end.., "…");
     }
@@ -179,6 +181,6 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(AgentProblem::warning("", "a\n\u{1b}[2J", "b").to_string(), r"a\n\u001b[2J; b");
+        assert_eq!(AgentProblem::warning("", "a\n\u{1b}[2J", "b").to_string(), r"a; \u001b[2J; b");
     }
 }

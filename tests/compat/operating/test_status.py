@@ -74,11 +74,11 @@ class Status(Place):
         token = create_token(server, "node", 'node "m2" { policy = "write" }')
         acl = f'acl {{ enabled = true default_policy = "deny" tokens {{ agent = "{token}" }} }}'
         client = self.agent(LICTOR, 2, acl, f'retry_join = ["{server.ip}"] service {{ name = "shop" }}').start().ready()
-        until(lambda: "shop" in client.run("status"), "the notice")
-        self.assertRegex(client.run("status"), r"Notice .*shop.*service:write")
+        until(lambda: "shop" in server.run("status"), "the problem")
+        self.assertRegex(server.run("status", "-check", code=1), r"service shop on m2 +warning .*service:write")
         token = create_token(server, "shop", 'service "shop" { policy = "write" }')
         client.put("agent/token/default", {"Token": token})
-        until(lambda: "Notice" not in client.run("status"), "the end of the notice")
+        until(lambda: "refused" not in server.run("status"), "the end of the problem")
         until(lambda: "shop" in server.get("catalog/services"), "the service")
 
     def test_a_client_reports_a_wrong_gossip_key_until_it_joins(self):

@@ -54,7 +54,7 @@ fn broken_zone_file_keeps_last_good_version() {
         line.contains("example.test.zone:6:7: `192.0.2.999` is not a valid IPv4 address"),
         "{line}"
     );
-    agent.wait_for_line("example.test.zone was rejected");
+    assert!(line.contains("the previous version stays in use"), "{line}");
     assert!(dig(&agent, "www.example.test").contains("192.0.2.1"));
     write_zone(dir.path(), "www A 192.0.2.3\n");
     agent.signal(Signal::SIGHUP);

@@ -76,10 +76,24 @@ export function service(name, chosen) {
       dashboardLink(name, rows),
       h('a', { class: 'button', href: `${href('dig')}?name=${encode(dnsName)}&type=SRV` }, 'Explain DNS'),
     ];
-    show(top, heading(name, { parent, marks: stateBadges(rows), summary: summary(rows, lookups.SRV), actions }));
+    const crashes = await fetchCrashes(name);
+    const marks = crashes.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows);
+    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), crashes);
     show(dns, rows.length > 0 && h('div', { class: 'columns' }, namesCard(name, rows), answerCard(lookups)));
     await fill(rows, meta);
   });
+}
+
+/**
+ * Returns a paragraph for each instance that was deregistered because it crashed.
+ * @param {string} service
+ */
+async function fetchCrashes(service) {
+  /** @type {{ value?: { Node: string, Lost?: { ID: string, Output: string }[] }[] }} */
+  const { value } = await tryFetchJson('internal/ui/nodes', { dns: '', service });
+  return (value ?? []).flatMap(({ Node, Lost = [] }) =>
+    Lost.map(({ ID, Output }) => p([badge('critical', 'crashed'), ` ${ID} on ${Node}: `, prose(Output)])),
+  );
 }
 
 /** @param {Instance} instance */
