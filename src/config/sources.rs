@@ -82,6 +82,8 @@ pub(crate) struct MergedSources {
     /// One line per world-readable file that contains secrets.
     pub(crate) permission_warnings: Vec<String>,
     no_effect_keys: IgnoredKeys,
+    /// The canonical form of the paths that follow the one being read.
+    later_paths: Vec<PathBuf>,
 }
 
 /// Omits the contents, which include secrets.
@@ -101,8 +103,11 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
         warnings: Vec::new(),
         permission_warnings: Vec::new(),
         no_effect_keys: IgnoredKeys::new(),
+        later_paths: Vec::new(),
     };
-    for path in &sources.paths {
+    for (index, path) in sources.paths.iter().enumerate() {
+        let later = sources.paths.iter().skip(index + 1);
+        merged.later_paths = later.filter_map(|path| fs::canonicalize(path).ok()).collect();
         merged.add_path(path, sources.format);
     }
     let files = std::mem::replace(&mut merged.root, root);
@@ -176,7 +181,13 @@ impl MergedSources {
         }
     }
 
+    /// Adds a file, unless a later path names it or its directory. A file that is named twice is
+    /// thus read once, and still overrides the files in between.
     fn add_file(&mut self, path: &Path, format: ConfigFormat) {
+        let names = [path.to_owned(), path.with_file_name(".")];
+        if names.iter().flat_map(fs::canonicalize).any(|name| self.later_paths.contains(&name)) {
+            return;
+        }
         let source: Arc<str> = Arc::from(path.display().to_string());
         match read_file_bounded(path, &source, CONFIG_FILE_BYTES_MAX) {
             Ok(bytes) => self.add_bytes(&source, &bytes, format),

@@ -94,6 +94,20 @@ fn errors_of_all_files_are_reported_together() {
 }
 
 #[test]
+fn file_that_is_named_twice_is_read_once_at_its_last_position() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, file) = (dir.path().to_owned(), dir.path().join("a.hcl"));
+    fs::write(&file, "service { name = \"web\" }\ndatacenter = \"a\"").unwrap();
+    fs::write(dir.path().join("b.hcl"), "datacenter = \"b\"").unwrap();
+    let same = all.join(".");
+    for (paths, datacenter) in [([&all, &same], "b"), ([&file, &all], "b"), ([&all, &file], "a")] {
+        let paths = paths.map(PathBuf::clone).to_vec();
+        let loaded = load(&ConfigSources { dev: true, paths, ..ConfigSources::default() }).unwrap();
+        assert_eq!(loaded.config.datacenter.as_str(), datacenter);
+    }
+}
+
+#[test]
 fn encoding_error_column_counts_characters() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("a.hcl"), b"{}\n\xe7\x8b\x88\xe7\x8b\x88\xff").unwrap();
