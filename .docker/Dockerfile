@@ -14,11 +14,13 @@ RUN if [ ! -f lictor ]; then \
 
 FROM ${BASE}
 
-# tini reaps orphaned processes, and setpriv drops root. Health checks of existing Compose files call curl.
-RUN if ! { command -v tini && command -v setpriv && command -v curl && [ -d /etc/ssl/certs ]; } >/dev/null; then \
+# tini reaps orphaned processes, and setpriv drops root. Health checks of existing Compose files call curl,
+# wget and jq, which Consul's image has.
+RUN if ! { command -v tini && command -v setpriv && command -v curl && command -v wget && command -v jq && \
+           [ -d /etc/ssl/certs ]; } >/dev/null; then \
       apt-get update && \
       DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        ca-certificates curl tini util-linux && \
+        ca-certificates curl jq tini util-linux wget && \
       rm -rf /var/lib/apt/lists/*; \
     fi
 

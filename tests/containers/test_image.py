@@ -23,7 +23,7 @@ BASE = "localhost/base"
 READY = "==> Consul agent running!"
 SERVER = ("agent", "-server", "-bootstrap")
 # The programs that the Dockerfile, the entry script and the tests run in the image.
-BASE_PROGRAMS = "cat chmod chown curl find id install ln mkdir mktemp rm setpriv sh sleep stat tini".split()
+BASE_PROGRAMS = "cat chmod chown curl find id install jq ln mkdir mktemp rm setpriv sh sleep stat tini wget".split()
 
 
 class ImageTest(engines.EngineTest):
@@ -207,6 +207,15 @@ class DockerImage(ImageTest):
         self.addCleanup(process.kill)
         port = self.engine.published_port(self.shell(run).strip())
         self.wait_for_output(dig, rf"SRV\s+\d+ \d+ {port} ")
+
+    def test_readme_example_reaches_the_container(self):
+        (block,) = re.findall(r"```sh\n(lictor agent -dev -containers.*?)```", Path(ROOT, "README.md").read_text(), re.S)
+        agent, run, curl = block.splitlines()
+        process = subprocess.Popen(shlex.split(agent)[:-1], env=self.environment, stdout=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        self.shell(run)
+        self.wait_for_output(curl, "hello")
 
     def test_group_add_grants_the_socket(self):
         self.addCleanup(os.chown, self.engine.socket, -1, self.engine.socket.stat().st_gid)
