@@ -334,6 +334,8 @@ pub(crate) struct HarnessOptions<'a> {
     pub(crate) runs_remote_jobs: bool,
     pub(crate) discard_check_output: bool,
     pub(crate) locality: Option<Arc<Locality>>,
+    /// Defaults to loopback.
+    pub(crate) node_address: Option<IpAddr>,
     /// Defaults to 300 seconds.
     pub(crate) check_update_interval_s: Option<u64>,
 }
@@ -352,7 +354,11 @@ impl AgentHarness {
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
         let options = AgentOptions {
             node: node("n1"),
-            node_info: NodeAttributes { locality: setup.locality, ..node_info() },
+            node_info: NodeAttributes {
+                locality: setup.locality,
+                address: setup.node_address.map_or(node_info().address, Address::Ip),
+                ..node_info()
+            },
             datacenter: Datacenter::new("dc1").unwrap(),
             data_dir: setup.data_dir.map(Path::to_owned),
             script_policy: setup.script_policy.unwrap_or(ScriptPolicy::Never),

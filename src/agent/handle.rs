@@ -13,6 +13,7 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::problems::ProblemList;
 use lictor_base::supervise::TaskSupervisor;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_state::acl::{Authorizer, TokenResolver};
@@ -50,10 +51,10 @@ pub struct Agent {
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
     refused: Arc<Mutex<RefusedRegistrations>>,
-    container_notices: Arc<ArcSwap<Vec<String>>>,
     late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
+    pub problems: ProblemList,
     events: Arc<SharedEventLog>,
     remote_jobs: RemoteJobRunner,
     tasks: TaskTracker,
@@ -137,8 +138,7 @@ impl Agent {
             clock,
             tasks.clone(),
         )?;
-        let (history, container_notices) =
-            (task.history.clone(), Arc::clone(&task.container_notices));
+        let (history, problems) = (task.history.clone(), options.problems.clone());
         let late_checks = Arc::clone(&task.late_checks.published);
         let refused = Arc::new(Mutex::new(RefusedRegistrations::default()));
         let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
@@ -183,9 +183,9 @@ impl Agent {
             progress,
             leave,
             refused,
-            container_notices,
             late_checks,
             history,
+            problems,
             events,
             remote_jobs,
             tasks,
@@ -204,13 +204,6 @@ impl Agent {
     #[must_use]
     pub fn refused_registrations(&self) -> Vec<String> {
         lock(&self.refused).messages()
-    }
-
-    /// Returns a bounded list of messages about an unreachable container engine, skipped containers
-    /// and capped labels.
-    #[must_use]
-    pub fn container_notices(&self) -> Vec<String> {
-        self.container_notices.load().to_vec()
     }
 
     /// Returns the checks that are overdue because they wait for a slot.

@@ -9,6 +9,7 @@ from place import dig, short
 
 HEALTHCHECK = ["--health-cmd", "test -e /tmp/healthy", "--health-interval", "300ms", "--health-retries", "1"]
 UNREACHABLE = "cannot reach the container engine at"
+CRASH_ON_REQUEST = ["sh", "-c", "until rm /tmp/crash 2>/dev/null; do sleep 0.1; done; exit 3"]
 
 
 def labels(**values):
@@ -226,6 +227,38 @@ class Registration:
         self.engine.cli("kill", "web")
         self.wait_for_deregistration(agent, "web")
 
+    def test_crash_is_reported_until_the_container_runs_or_is_removed(self):
+        agent = self.start_server()
+        for name in "pay", "stopped":
+            self.engine.run(name, "-p", "80", *labels(NAME=name), command=CRASH_ON_REQUEST)
+            self.wait_for_dns(agent, name, self.engine.published_port(name))
+        self.engine.cli("stop", "-t", "0", "stopped")
+
+        def crash():
+            self.engine.cli("exec", "pay", "touch", "/tmp/crash", check=False)
+            until(lambda: "container pay exited with code 3" in notices(agent), "the crash")
+            self.wait_for_deregistration(agent, "pay")
+
+        crash()
+        agent.stop()
+        agent.start().ready()
+        until(lambda: "container pay exited with code 3" in notices(agent), "the crash after a restart")
+        self.engine.cli("start", "pay")
+        until(lambda: "pay" not in notices(agent), "the end of the problem")
+        crash()
+        self.engine.cli("rm", "pay")
+        until(lambda: "pay" not in notices(agent), "the end of the problem")
+        self.assertNotIn("container stopped", agent.log())
+
+    def test_container_in_the_network_of_another_has_its_address(self):
+        agent = self.start_server('address = "internal"')
+        self.engine.run("owner")
+        self.engine.run("web", "--network", "container:owner", "-l", "SERVICE_80_NAME=web", command=["sleep", "600"])
+        self.wait_for_dns(agent, "web", 80)
+        self.assertEqual(fetch(*agent.dig("web.service.consul"), 80), b"hello\n")
+        self.engine.cli("kill", "owner")
+        self.wait_for_deregistration(agent, "web")
+
     def test_bad_label_or_taken_id_skips_the_container(self):
         agent = self.with_files('service { id = "db-1" name = "db" port = 5432 }', self.containers_block())
         skipped = {
@@ -271,6 +304,29 @@ class Registration:
 
 class WithDocker(Registration, engines.EngineTest):
     engine_type = engines.Docker
+
+    def test_stopping_docker_deregisters_its_containers_without_a_crash(self):
+        settings = self.engine.directory / "daemon.json"
+        original = settings.read_text()
+        self.addCleanup(self.engine.stop)
+        self.addCleanup(settings.write_text, original)
+        self.engine.stop()
+        settings.write_text(json.dumps(json.loads(original) | {"live-restore": False}))
+        self.engine.start()
+        agent = self.start_server()
+        names = [f"web{number}" for number in range(3)]
+        for name in names:
+            self.wait_for_dns(agent, name, self.run_service(name, "--stop-timeout", "2"))
+
+        self.engine.stop()
+        for name in names:
+            self.wait_for_deregistration(agent, name)
+        until(lambda: UNREACHABLE in notices(agent), "the outage")
+        self.engine.start()
+        # Crashes are reported in order, so this one follows any false report.
+        self.engine.run("pay", "-p", "80", *labels(NAME="pay"), command=["false"])
+        until(lambda: "container pay exited" in notices(agent), "the crash")
+        self.assertEqual(len(notices(agent).splitlines()), 1, notices(agent))
 
 
 class WithPodman(Registration, engines.EngineTest):

@@ -1,18 +1,22 @@
 //! Applies a [`ContainerList`] to the [`LocalView`].
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
+use lictor_base::model::address::Address;
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::definition::{Probe, ServiceDefinition};
+use lictor_base::model::history::requested_container_state;
 use lictor_base::model::name::{CheckId, ServiceId};
 
-use crate::containers::{ContainerList, ContainerRegistration};
+use crate::containers::{ContainerList, ContainerRegistration, SkipReason};
 use crate::local::{self, ExistingChecks};
 use crate::probe::truncate_output;
 use crate::task::AgentAction;
 use crate::{AgentError, AgentOptions, DefinitionSource, LocalCheck, LocalView, ScriptPolicy};
 
-/// Makes the view's container services match `list`, and returns a warning for each container that
-/// is skipped, followed by those about labels. The services register with `token`.
+/// Makes the view's container services match `list`, and returns the problems of its
+/// containers. The services register with `token`.
 ///
 /// A service that is already registered keeps its ID and the results of its checks. The checks of a
 /// restarted container are reset, because earlier results do not apply to the new process.
@@ -21,11 +25,12 @@ pub(crate) fn apply_containers(
     list: &ContainerList,
     token: &str,
     options: &AgentOptions,
-) -> Vec<String> {
+) -> Vec<AgentProblem> {
     remove_stale_definitions(local, list);
-    let (mut skipped, mut capped) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
     for container in &list.containers {
-        let before = local.clone();
+        let (before, name) = (local.clone(), &container.name);
+        let mut own = container.label_problems.clone();
         if let Err(reason) = register_container(local, container, token, options) {
             // A container is registered completely or not at all.
             *local = before;
@@ -34,13 +39,45 @@ pub(crate) fn apply_containers(
                     let _ = local::remove_service(local, &service.id);
                 }
             }
-            skipped.push(format!("skipping container `{}`: {reason}", container.name));
-        } else if let Some(warning) = &container.warning {
-            capped.push(format!("container `{}`: {warning}", container.name));
+            let cause = format!("skipping container `{name}`: {}", reason.cause);
+            own = vec![AgentProblem::warning(
+                &format!("container {name}"),
+                &cause,
+                &reason.next_step,
+            )];
+        }
+        let service = container.service_name.as_ref().map(ToString::to_string);
+        problems.extend(own.into_iter().map(|it| AgentProblem { service: service.clone(), ..it }));
+    }
+    // An instance is not lost if another container or definition has taken over its ID.
+    let is_replaced =
+        |id: &String| ServiceId::new(id).is_ok_and(|id| local.services.contains_key(&id));
+    let lasting =
+        list.problems.iter().filter(|it| !it.lost_instance.as_ref().is_some_and(is_replaced));
+    problems.extend(lasting.cloned());
+    problems
+}
+
+/// Returns a problem for each service that is published on loopback, and that other machines
+/// therefore cannot reach.
+pub(crate) fn build_loopback_problems(list: &ContainerList) -> Vec<AgentProblem> {
+    let mut problems = Vec::new();
+    for ContainerRegistration { name, services, .. } in &list.containers {
+        for service in services.iter().flat_map(|services| services.iter()) {
+            let ip = service.address.as_ref().and_then(Address::ip);
+            let Some(ip) = ip.filter(IpAddr::is_loopback) else { continue };
+            let address = SocketAddr::new(ip, service.port);
+            let problem = AgentProblem::warning(
+                &format!("container {name} ({})", service.id),
+                &format!(
+                    "container {name} is published on {address}, which other machines cannot reach"
+                ),
+                "publish the port on another address, or exclude it with `SERVICE_<port>_IGNORE`",
+            );
+            problems.push(problem.about_service(service.name.as_str()));
         }
     }
-    skipped.extend(capped);
-    skipped
+    problems
 }
 
 /// Rejects the deregistration of a container's service or check, which the next comparison would
@@ -97,10 +134,13 @@ fn register_container(
     container: &ContainerRegistration,
     token: &str,
     options: &AgentOptions,
-) -> Result<(), String> {
-    let output = if options.discard_check_output { "" } else { &container.state.output };
+) -> Result<(), SkipReason> {
+    let output = container.state.output.as_str();
+    // The history needs the output to distinguish a requested stop from a failure.
+    let is_discarded = options.discard_check_output && requested_container_state(output).is_none();
+    let output = if is_discarded { "" } else { output };
     let output = truncate_output(output.to_owned(), options.check_output_bytes_max);
-    for service in container.services.as_ref()?.iter() {
+    for service in container.services.clone()?.iter() {
         reject_taken_ids(local, service)?;
         let definition = ServiceDefinition { token: token.to_owned(), ..service.clone() };
         let (origin, scripts) = (DefinitionSource::Container, ScriptPolicy::Never);
@@ -113,16 +153,21 @@ fn register_container(
     Ok(())
 }
 
-fn reject_taken_ids(local: &LocalView, service: &ServiceDefinition) -> Result<(), String> {
+fn reject_taken_ids(local: &LocalView, service: &ServiceDefinition) -> Result<(), SkipReason> {
     let describe = |origin| match origin {
         DefinitionSource::File => "a configuration file",
         DefinitionSource::Http => "an API registration",
         DefinitionSource::Container => "another container",
     };
+    let taken = |cause: String| SkipReason::new(&cause, "give it another `SERVICE_ID`");
     if let Some(holder) = local.services.get(&service.id)
         && !is_registered(local, service)
     {
-        return Err(format!("{} has the service ID `{}`", describe(holder.origin), service.id));
+        return Err(taken(format!(
+            "{} has the service ID `{}`",
+            describe(holder.origin),
+            service.id
+        )));
     }
     let is_own = |check: &LocalCheck| {
         check.origin == DefinitionSource::Container
@@ -130,7 +175,9 @@ fn reject_taken_ids(local: &LocalView, service: &ServiceDefinition) -> Result<()
     };
     let holder = |id: &CheckId| local.checks.get(id).filter(|check| !is_own(check));
     match service.checks.iter().find_map(|check| holder(&check.id)) {
-        Some(it) => Err(format!("{} has the check ID `{}`", describe(it.origin), it.definition.id)),
+        Some(it) => {
+            Err(taken(format!("{} has the check ID `{}`", describe(it.origin), it.definition.id)))
+        }
         None => Ok(()),
     }
 }

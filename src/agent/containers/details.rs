@@ -2,6 +2,7 @@
 //! `null`, so those fields are optional.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use lictor_base::model::health::HealthStatus;
 use serde::Deserialize;
@@ -9,12 +10,15 @@ use serde::Deserialize;
 use crate::probe::ProbeResult;
 
 /// An entry of `GET /containers/json`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ContainerSummary {
     pub(super) id: String,
     #[serde(default)]
     pub(super) state: String,
+    /// A description such as `Exited (0) 2 hours ago`.
+    #[serde(default)]
+    pub(super) status: String,
 }
 
 /// The response of `GET /containers/ID/json`.
@@ -25,8 +29,17 @@ pub(super) struct ContainerDetails {
     name: String,
     pub(super) state: RunState,
     pub(super) config: ImageSettings,
-    host_config: HostSettings,
+    pub(super) host_config: HostSettings,
     pub(super) network_settings: NetworkSettings,
+    /// Whether the container shares the network of one that is on the host's network.
+    #[serde(skip)]
+    pub(super) has_host_network_owner: bool,
+    /// Whether the container whose network it shares has stopped since this one started.
+    #[serde(skip)]
+    pub(super) has_lost_network: bool,
+    /// The addresses with which this run of the container is registered.
+    #[serde(skip)]
+    pub(super) registered_addresses: Vec<IpAddr>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -35,6 +48,9 @@ pub(super) struct RunState {
     pub(super) status: String,
     /// Changes when the container restarts.
     pub(super) started_at: String,
+    pub(super) exit_code: i64,
+    #[serde(rename = "OOMKilled")]
+    pub(super) is_oom_killed: bool,
     health: Option<HealthState>,
 }
 
@@ -68,8 +84,11 @@ pub(super) struct ImageSettings {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct HostSettings {
+pub(super) struct HostSettings {
     network_mode: String,
+    /// The ports of `-p`, keyed like [`NetworkSettings::ports`]. An exit does not clear them.
+    pub(super) port_bindings: Option<BTreeMap<String, serde_json::Value>>,
+    pub(super) publish_all_ports: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -123,7 +142,42 @@ impl ContainerDetails {
     }
 
     pub(super) fn is_on_host_network(&self) -> bool {
-        self.host_config.network_mode == "host"
+        self.host_config.network_mode == "host" || self.has_host_network_owner
+    }
+
+    /// Returns the X of `--network container:X`.
+    pub(super) fn network_owner(&self) -> Option<&str> {
+        self.host_config.network_mode.strip_prefix("container:")
+    }
+
+    /// Returns the name of each network in which the container has an address, with that address.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+        self.network_settings.networks.iter().flatten().filter_map(|(name, it)| {
+            Some((name.as_str(), it.ipv4.parse().or_else(|_| it.ipv6.parse()).ok()?))
+        })
+    }
+
+    pub(super) fn label(&self, name: &str) -> Option<&str> {
+        self.config.labels.as_ref()?.get(name).map(String::as_str)
+    }
+
+    /// Returns whether `docker compose run` started the container. It has the labels of its
+    /// service, but usually runs another program.
+    pub(super) fn is_one_off(&self) -> bool {
+        self.label("com.docker.compose.oneoff").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns the name that a Swarm task shares with its replacements, such as `shop_web.1`.
+    pub(super) fn swarm_slot(&self) -> Option<&str> {
+        Some(self.label("com.docker.swarm.task.name")?.rsplit_once('.')?.0)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        is_running_state(&self.state.status)
+    }
+
+    pub(super) fn has_exited(&self) -> bool {
+        matches!(self.state.status.as_str(), "exited" | "stopped" | "restarting")
     }
 
     /// Returns the result of the check that mirrors this container.
@@ -167,6 +221,11 @@ impl ContainerDetails {
         let known = STOP_SIGNALS.iter().find(|(known, _)| *known == name);
         known.map(|(_, number)| *number).or_else(|| name.parse().ok())
     }
+}
+
+/// Returns whether a container in this state has a process.
+pub(super) fn is_running_state(state: &str) -> bool {
+    matches!(state, "running" | "paused")
 }
 
 /// Signals that images use to stop. The numbers are Linux's, even if the agent runs elsewhere.

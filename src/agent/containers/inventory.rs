@@ -1,19 +1,35 @@
 //! Tracks the engine's containers, and decides which of them must be inspected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::history::requested_container_state;
 use lictor_base::model::time::Now;
 
-use crate::containers::ContainerRegistration;
-use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent};
-use crate::containers::labels::{LabelContext, build_services, capped_timeout_warning};
+use crate::containers::details::{
+    ContainerDetails, ContainerSummary, EngineEvent, is_running_state,
+};
+use crate::containers::exit::{ExitEvidence, SIGKILL, SIGTERM, build_crash_problems};
+use crate::containers::labels::{
+    LabelContext, build_label_problems, build_services, find_service_name,
+};
+use crate::containers::{ContainerList, ContainerRegistration};
 use crate::probe::ProbeResult;
 use crate::probe::engine::EngineKind;
 
-/// The running and paused containers, by ID.
+/// The running, paused and possibly crashed containers, by ID.
 #[derive(Debug, Default)]
 pub(super) struct ContainerInventory(BTreeMap<String, TrackedContainer>);
+
+/// The containers that a list request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ListScope {
+    Running,
+    /// Also the exited ones, which make Podman too slow to poll.
+    All,
+}
 
 #[derive(Debug, Default)]
 struct TrackedContainer {
@@ -26,6 +42,18 @@ struct TrackedContainer {
     failures: u32,
     /// `None` if the container defines no services or has not been inspected since it started.
     run: Option<ContainerRun>,
+    /// The lost instances, if the container has crashed.
+    crash_problems: Vec<AgentProblem>,
+    crash_report_due: Now,
+    /// The start time of the run that the fields below describe, once it has been inspected.
+    started_at: Option<String>,
+    swarm_slot: Option<String>,
+    /// The container whose network this one shares.
+    network_owner: Option<String>,
+    /// Whether the agent's address is one of this container's.
+    has_node_address: bool,
+    /// Whether the event of the exit has arrived.
+    has_exit_event: bool,
     /// When the container was sent its stop signal.
     stop_requested_at: Option<Now>,
     /// The latest signal, if it arrived before an inspection revealed the stop signal.
@@ -37,13 +65,12 @@ enum Inspection {
     #[default]
     Idle,
     InProgress,
-    /// The container exited after the request was sent, so the response may describe the old run.
+    /// The container started or exited after the request was sent, so the response may be stale.
     Outdated,
 }
 
 #[derive(Debug)]
 struct ContainerRun {
-    started_at: String,
     stop_signal: Option<u64>,
     registration: ContainerRegistration,
 }
@@ -68,6 +95,9 @@ impl ContainerInventory {
             }
             _ => return false,
         };
+        for dependent in self.0.values_mut().filter(|it| it.network_owner.as_ref() == Some(id)) {
+            dependent.is_current = false;
+        }
         let container = self.0.entry(id.clone()).or_default();
         container.is_current = false;
         match action {
@@ -82,12 +112,14 @@ impl ContainerInventory {
             }
             // Podman reports a restart when it begins, Docker when it is complete.
             "restart" if engine == EngineKind::Podman => container.stop_requested_at = Some(now),
-            "start" => (container.stop_requested_at, container.early_signal) = (None, None),
+            "stop" => container.stop_requested_at = Some(now),
+            "start" => {
+                container.forget_previous_run();
+                container.discard_running_inspection();
+            }
             "die" | "died" => {
-                (container.run, container.stop_requested_at) = (None, None);
-                if container.inspection == Inspection::InProgress {
-                    container.inspection = Inspection::Outdated;
-                }
+                (container.run, container.has_exit_event) = (None, true);
+                container.discard_running_inspection();
             }
             _ => {}
         }
@@ -108,24 +140,37 @@ impl ContainerInventory {
         }
     }
 
-    /// Replaces the set of containers with the engine's list, and returns the IDs to inspect.
-    pub(super) fn compare_with_list(&mut self, list: Vec<ContainerSummary>) -> Vec<String> {
+    /// Replaces the set of containers with the engine's list, and returns the IDs to inspect,
+    /// running containers first.
+    pub(super) fn compare_with_list(
+        &mut self,
+        mut list: Vec<ContainerSummary>,
+        scope: ListScope,
+    ) -> Vec<String> {
+        list.retain(|it| !it.status.starts_with("Exited (0)"));
+        list.sort_by_key(|it| !is_running_state(&it.state));
         let mut before = std::mem::take(&mut self.0);
         let mut due = Vec::new();
-        for ContainerSummary { id, state } in list {
+        for ContainerSummary { id, state, .. } in list {
             let mut container = before.remove(&id).unwrap_or_default();
-            container.is_current &= container.listed_state == state;
-            container.listed_state = state;
+            container.set_listed_state(state);
             if !container.is_current && container.inspection == Inspection::Idle {
                 (container.is_current, container.inspection) = (true, Inspection::InProgress);
                 due.push(id.clone());
             }
             self.0.insert(id, container);
         }
-        // An unlisted container may start again before the response to its inspection arrives.
-        for (id, _) in before.into_iter().filter(|(_, it)| it.inspection != Inspection::Idle) {
-            let inspection = Inspection::Outdated;
-            self.0.insert(id, TrackedContainer { inspection, ..TrackedContainer::default() });
+        for (id, mut container) in before {
+            if scope == ListScope::Running {
+                if is_running_state(&container.listed_state) {
+                    container.set_listed_state(String::new());
+                }
+                self.0.insert(id, container);
+            } else if container.inspection != Inspection::Idle {
+                // It may start again before the response to its inspection arrives.
+                let inspection = Inspection::Outdated;
+                self.0.insert(id, TrackedContainer { inspection, ..TrackedContainer::default() });
+            }
         }
         due
     }
@@ -137,24 +182,15 @@ impl ContainerInventory {
         id: &str,
         result: Result<ContainerDetails, String>,
         context: &LabelContext,
+        now: Now,
     ) -> bool {
         let Some(container) = self.0.get_mut(id) else { return false };
         if std::mem::take(&mut container.inspection) == Inspection::Outdated {
+            container.is_current = false;
             return true;
         }
         match result {
-            Ok(details) => {
-                let before = container.run.as_ref();
-                if before.is_some_and(|run| run.started_at != details.state.started_at) {
-                    container.stop_requested_at = None;
-                }
-                if let Some((signal, at)) = container.early_signal.take()
-                    && details.stop_signal() == Some(signal)
-                {
-                    container.stop_requested_at = Some(at);
-                }
-                (container.run, container.failures) = (ContainerRun::new(details, context), 0);
-            }
+            Ok(details) => container.update(details, context, now),
             Err(error) => {
                 container.is_current = false;
                 container.failures = container.failures.saturating_add(1);
@@ -167,21 +203,45 @@ impl ContainerInventory {
         !container.is_current
     }
 
-    /// Returns the containers that define services.
-    pub(super) fn registrations(&self, now: Now) -> Vec<ContainerRegistration> {
-        let registration = |container: &TrackedContainer| {
-            let mut registration = container.run.as_ref()?.registration.clone();
-            let is_stopping =
-                container.stop_requested_at.is_some_and(|at| now < at.after(STOP_DURATION_MAX));
-            // The list is enough to exclude a container, even if its inspection hangs.
-            let state = if is_stopping { "stopping" } else { &container.listed_state };
-            if matches!(state, "paused" | "stopping") {
-                let output = format!("{} is {state}", registration.name);
-                registration.state = ProbeResult::critical(output);
+    /// Returns the containers that define services, and the problems that involve several of them.
+    pub(super) fn to_list(&self, node_address: IpAddr, now: Now) -> ContainerList {
+        let running = || self.0.values().filter(|it| is_running_state(&it.listed_state));
+        let is_agent_in_container = running().any(|it| it.has_node_address);
+        let filled_slots: BTreeSet<_> = running().filter_map(|it| it.swarm_slot.as_ref()).collect();
+        let (mut list, mut has_wrong_address) = (ContainerList::default(), false);
+        for container in self.0.values() {
+            // Swarm replaces a crashed container instead of restarting it.
+            let is_replaced =
+                container.swarm_slot.as_ref().is_some_and(|it| filled_slots.contains(it));
+            if !is_replaced && container.crash_report_due <= now {
+                list.problems.extend(container.crash_problems.iter().cloned());
             }
-            Some(registration)
-        };
-        self.0.values().filter_map(registration).collect()
+            let Some(mut registration) = container.registration() else { continue };
+            let uses_node_address = (registration.services.as_ref())
+                .is_ok_and(|services| services.iter().any(|it| it.address.is_none()));
+            if is_agent_in_container && uses_node_address && !container.has_node_address {
+                has_wrong_address = true;
+                if requested_container_state(&registration.state.output).is_none() {
+                    let output = format!("{node_address} is the agent's container, not the host");
+                    registration.state = ProbeResult::critical(output);
+                }
+            }
+            list.containers.push(registration);
+        }
+        list.problems.extend(has_wrong_address.then(|| {
+            AgentProblem::critical(
+                "agent address",
+                &format!("the agent's address {node_address} is a container's, so published ports are not reachable there"),
+                "run the agent with `--network host`, set `advertise_addr` to the host's address, \
+                 or set `containers.address` to `internal`",
+            )
+        }));
+        list
+    }
+
+    /// Returns when [`to_list`](Self::to_list) will next include another crash.
+    pub(super) fn next_crash_report(&self, now: Now) -> Option<Now> {
+        self.0.values().map(|it| it.crash_report_due).filter(|due| now < *due).min()
     }
 
     pub(super) fn has_services(&self) -> bool {
@@ -189,22 +249,98 @@ impl ContainerInventory {
     }
 }
 
+impl TrackedContainer {
+    fn set_listed_state(&mut self, state: String) {
+        if self.listed_state == state {
+            return;
+        }
+        if is_running_state(&state) {
+            self.crash_problems.clear();
+        } else {
+            self.run = None;
+            self.discard_running_inspection();
+        }
+        (self.listed_state, self.is_current) = (state, false);
+    }
+
+    fn discard_running_inspection(&mut self) {
+        if self.inspection == Inspection::InProgress {
+            self.inspection = Inspection::Outdated;
+        }
+    }
+
+    fn forget_previous_run(&mut self) {
+        (self.started_at, self.has_exit_event) = (None, false);
+        (self.stop_requested_at, self.early_signal) = (None, None);
+        self.crash_problems.clear();
+    }
+
+    fn update(&mut self, mut details: ContainerDetails, context: &LabelContext, now: Now) {
+        let is_new_run = match &self.started_at {
+            Some(known) => *known != details.state.started_at,
+            None => self.has_exit_event && details.is_running(),
+        };
+        if is_new_run {
+            self.forget_previous_run();
+        } else if let Some(run) = &self.run {
+            let services = run.registration.services.iter().flat_map(|services| services.iter());
+            details.registered_addresses =
+                services.filter_map(|it| it.address.as_ref()?.ip()).collect();
+        }
+        if let Some((signal, at)) = self.early_signal.take()
+            && details.stop_signal() == Some(signal)
+        {
+            self.stop_requested_at = Some(at);
+        }
+        // Only an inspection ends a stop, so a container cannot return while the engine is down.
+        self.stop_requested_at
+            .take_if(|at| details.is_running() && at.after(STOP_DURATION_MAX) <= now);
+        let evidence = match (self.stop_requested_at, self.has_exit_event, context.engine) {
+            (Some(_), _, _) => ExitEvidence::Requested,
+            (None, true, EngineKind::Docker) => ExitEvidence::Unrequested,
+            (None, false, _) | (None, _, EngineKind::Podman) => ExitEvidence::Unknown,
+        };
+        let crash_problems = build_crash_problems(&details, evidence, context);
+        if self.crash_problems.is_empty() && !crash_problems.is_empty() {
+            self.crash_report_due = now.after(CRASH_REPORT_DELAY);
+        }
+        self.crash_problems = crash_problems;
+        self.swarm_slot = details.swarm_slot().map(str::to_owned);
+        self.network_owner = details.network_owner().map(str::to_owned);
+        self.has_node_address = details.addresses().any(|(_, ip)| ip == context.node_address);
+        (self.run, self.failures) = (ContainerRun::new(&details, context), 0);
+        self.started_at = Some(details.state.started_at);
+    }
+
+    fn registration(&self) -> Option<ContainerRegistration> {
+        let mut registration = self.run.as_ref()?.registration.clone();
+        // The list is enough to exclude a container, even if its inspection hangs.
+        let state = if self.stop_requested_at.is_some() { "stopping" } else { &self.listed_state };
+        if matches!(state, "paused" | "stopping") {
+            registration.state = ProbeResult::critical(format!("{} is {state}", registration.name));
+        }
+        // A stopping container may already have lost its network, which is not a problem.
+        (state != "stopping" || registration.services.is_ok()).then_some(registration)
+    }
+}
+
 impl ContainerRun {
-    fn new(details: ContainerDetails, context: &LabelContext) -> Option<Self> {
-        if !matches!(details.state.status.as_str(), "running" | "paused") {
+    fn new(details: &ContainerDetails, context: &LabelContext) -> Option<Self> {
+        if !details.is_running() {
             return None;
         }
-        let services = match build_services(&details, context) {
+        let services = match build_services(details, context) {
             Ok(services) if services.is_empty() => return None,
             services => services.map(Into::into),
         };
-        let (name, state) = (details.name().to_owned(), details.state_result());
-        let warning = capped_timeout_warning(&details);
-        Some(Self {
-            stop_signal: details.stop_signal(),
-            started_at: details.state.started_at,
-            registration: ContainerRegistration { name, services, state, warning },
-        })
+        let registration = ContainerRegistration {
+            name: details.name().to_owned(),
+            service_name: find_service_name(details),
+            services,
+            state: details.state_result(),
+            label_problems: build_label_problems(details),
+        };
+        Some(Self { stop_signal: details.stop_signal(), registration })
     }
 }
 
@@ -228,8 +364,7 @@ const CONTAINER_ACTIONS: [&str; 12] = [
 /// event does not include the grace period.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(600);
 
+/// Leaves time for what can follow an exit: a `stop` event, a restart, or the removal by `--rm`.
+const CRASH_REPORT_DELAY: Duration = Duration::from_secs(1);
+
 const FAILURES_BEFORE_WARNING: u32 = 3;
-
-const SIGKILL: u64 = 9;
-
-const SIGTERM: u64 = 15;

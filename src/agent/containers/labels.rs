@@ -6,15 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::check::CONTAINER_CHECK_PREFIX;
 use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::limits::{CONTAINER_CHECK_TIMEOUT_MAX, CONTAINER_SERVICES_MAX};
-use lictor_base::model::name::{CheckId, NodeName};
+use lictor_base::model::name::{CheckId, NodeName, ServiceName};
+use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use serde_json::{Value, json};
 
 use crate::containers::details::{ContainerDetails, PortBinding};
+use crate::containers::network::choose_internal_address;
+use crate::containers::{FIX_LABELS, SkipReason};
 use crate::local::build_agent_owned_check;
 use crate::probe::engine::EngineKind;
 
@@ -27,29 +32,41 @@ pub(super) struct LabelContext {
     pub(super) engine: EngineKind,
 }
 
-/// Returns the services of a container. A container without a service name has none.
+/// Returns the services of a container. A container without a service name has none. Those of an
+/// exited container have valid names and IDs, but no usable addresses.
 ///
 /// # Errors
 /// Returns the reason why the container must be skipped.
 pub(super) fn build_services(
     container: &ContainerDetails,
     context: &LabelContext,
-) -> Result<Vec<ServiceDefinition>, String> {
+) -> Result<Vec<ServiceDefinition>, SkipReason> {
     let settings = ContainerSettings::read(container);
+    if container.is_one_off() {
+        return Ok(Vec::new());
+    }
+    if settings.lacks_name() {
+        let next_step = "add the label `SERVICE_NAME`, or `SERVICE_IGNORE=true`";
+        return Err(SkipReason::new("it has `SERVICE_*` labels, but no service name", next_step));
+    }
     if !settings.0.keys().any(|port| settings.is_registered(*port)) {
         return Ok(Vec::new());
     }
     if SETTINGS_MAX < settings.0.values().map(|port| port.0.len()).sum() {
-        return Err(format!("it has more than {SETTINGS_MAX} `SERVICE_*` settings"));
+        return Err(format!("it has more than {SETTINGS_MAX} `SERVICE_*` settings").into());
+    }
+    if container.has_lost_network {
+        return Err(SkipReason::new(
+            "the container whose network it shares has stopped or restarted",
+            "restart it once that container runs",
+        ));
     }
     let endpoints = find_endpoints(container, &settings, context)?;
     let mut services = Vec::new();
     for endpoint in endpoints.iter().filter(|it| settings.is_registered(Some(it.port.number))) {
         if services.len() == CONTAINER_SERVICES_MAX {
-            return Err(format!(
-                "it defines more than {CONTAINER_SERVICES_MAX} services; name single ports with \
-                 `SERVICE_<port>_NAME`"
-            ));
+            let cause = format!("it defines more than {CONTAINER_SERVICES_MAX} services");
+            return Err(SkipReason::new(&cause, "name single ports with `SERVICE_<port>_NAME`"));
         }
         let settings = settings.for_port(endpoint.port.number);
         let has_siblings = 1 < endpoints.len();
@@ -58,19 +75,48 @@ pub(super) fn build_services(
     }
     let is_ignored = |it: &Endpoint| settings.is_ignored(Some(it.port.number));
     if services.is_empty() && !endpoints.iter().any(is_ignored) {
-        return Err("it has a service name, but no published port for it; publish one with `-p`, \
-                    or set `containers.address` to `internal`"
-            .to_owned());
+        return Err(SkipReason::new(
+            "it has a service name, but no published port for it",
+            "publish one with `-p`, or set `containers.address` to `internal`",
+        ));
     }
     Ok(services)
 }
 
-/// Returns a warning if a check timeout of the container exceeds the limit.
-pub(super) fn capped_timeout_warning(container: &ContainerDetails) -> Option<String> {
+/// Returns a problem for each setting that is capped or has no effect.
+pub(super) fn build_label_problems(container: &ContainerDetails) -> Vec<AgentProblem> {
     let settings = ContainerSettings::read(container);
-    let mut timeouts = settings.0.values().filter_map(|port| port.0.get("check_timeout"));
-    let name = timeouts.find(|value| is_timeout_too_long(value.text))?.name;
-    Some(format!("`{name}` is capped at {}", GoDuration(CONTAINER_CHECK_TIMEOUT_MAX)))
+    let values = settings.0.values().flat_map(|port| &port.0).filter(|(_, it)| !it.text.is_empty());
+    let problems = values.filter_map(|(key, LabelValue { name, text, .. })| {
+        let defect = match key.as_str() {
+            "check_timeout" if is_timeout_too_long(text) => {
+                format!("is capped at {}", GoDuration(CONTAINER_CHECK_TIMEOUT_MAX))
+            }
+            "priority" if parse_priority(text).is_none() => {
+                "is not a number from 0 to 65535".into()
+            }
+            "weight" if parse_weight(text).is_none() => "is not a number from 1 to 65535".into(),
+            _ => return None,
+        };
+        let container = container.name();
+        let cause = format!("container `{container}`: `{name}` {defect}");
+        Some(AgentProblem::warning(&format!("container {container} ({name})"), &cause, FIX_LABELS))
+    });
+    problems.collect()
+}
+
+/// Returns the first valid service name in the settings of a container.
+pub(super) fn find_service_name(container: &ContainerDetails) -> Option<ServiceName> {
+    let settings = ContainerSettings::read(container);
+    settings.0.values().find_map(|port| ServiceName::new(port.text("name")?).ok())
+}
+
+fn parse_priority(text: &str) -> Option<Priority> {
+    text.parse().ok().map(Priority)
+}
+
+fn parse_weight(text: &str) -> Option<Weights> {
+    Weights::new(text.parse().ok()?, 1).ok()
 }
 
 fn is_timeout_too_long(text: &str) -> bool {
@@ -117,6 +163,17 @@ impl<'a> ContainerSettings<'a> {
     fn is_registered(&self, port: Option<u16>) -> bool {
         let name = [port, None].iter().find_map(|port| self.0.get(port)?.text("name"));
         name.is_some_and(|name| !name.is_empty()) && !self.is_ignored(port)
+    }
+
+    /// Returns whether labels describe a service that has no name. Variables do not count, because
+    /// programs use that prefix for their own settings, and an empty name is deliberate.
+    fn lacks_name(&self) -> bool {
+        let describes_service = |(port, settings): (&Option<u16>, &PortSettings<'_>)| {
+            let mut labels = settings.0.iter().filter(|(_, it)| it.is_label && !it.text.is_empty());
+            !self.is_ignored(*port) && labels.any(|(key, _)| key != "ignore")
+        };
+        self.0.values().all(|port| port.text("name").is_none())
+            && self.0.iter().any(describes_service)
     }
 
     /// A per-port setting of an image cannot undo the operator's `SERVICE_IGNORE`.
@@ -172,20 +229,51 @@ fn find_endpoints(
     container: &ContainerDetails,
     settings: &ContainerSettings<'_>,
     context: &LabelContext,
-) -> Result<Vec<Endpoint>, String> {
-    let bindings = container.network_settings.ports.iter().flatten();
-    let address = match context.config.address {
-        _ if container.is_on_host_network() => None,
-        ContainerAddress::Internal => Some(internal_address(container, &context.config.network)?),
-        ContainerAddress::Published => {
-            let published = bindings.filter_map(|(port, bindings)| {
-                published_endpoint(ContainerPort::parse(port)?, bindings.as_ref()?, context)
-            });
-            return Ok(published.collect());
+) -> Result<Vec<Endpoint>, SkipReason> {
+    let mut ports = find_own_ports(container, settings);
+    let is_published =
+        context.config.address == ContainerAddress::Published && !container.is_on_host_network();
+    if is_published && container.has_exited() {
+        let bindings = container.host_config.port_bindings.iter().flatten();
+        let bound: BTreeSet<_> = bindings.filter_map(|(it, _)| ContainerPort::parse(it)).collect();
+        if !bound.is_empty() && !container.host_config.publish_all_ports {
+            ports = bound;
         }
+    } else if is_published {
+        // The bindings of a shared network include the ports of the other containers.
+        let is_own = |port: &ContainerPort| ports.is_empty() || ports.contains(port);
+        let bindings = container.network_settings.ports.iter().flatten();
+        let published = bindings.filter_map(|(port, bindings)| {
+            published_endpoint(
+                ContainerPort::parse(port).filter(is_own)?,
+                bindings.as_ref()?,
+                context,
+            )
+        });
+        return Ok(published.collect());
+    }
+    if ports.is_empty() && !is_published {
+        ports.insert(ContainerPort { number: 0, is_udp: false });
+    }
+    let endpoint = |port: ContainerPort| {
+        let network = settings.for_port(port.number).text("network");
+        let address = (!container.is_on_host_network() && !container.has_exited())
+            .then(|| choose_internal_address(container, network.unwrap_or(&context.config.network)))
+            .transpose()?;
+        Ok(Endpoint { port, address, service_port: port.number })
     };
-    let exposed = container.config.exposed_ports.iter().flatten().map(|(port, _)| port);
-    let exposed = exposed.chain(bindings.map(|(port, _)| port));
+    ports.into_iter().map(endpoint).collect()
+}
+
+/// Returns the ports that a container exposes, publishes or names.
+fn find_own_ports(
+    container: &ContainerDetails,
+    settings: &ContainerSettings<'_>,
+) -> BTreeSet<ContainerPort> {
+    let bound = container.network_settings.ports.iter().flatten().map(|(port, _)| port);
+    let bound = bound.filter(|_| container.network_owner().is_none());
+    let exposed = container.config.exposed_ports.iter().chain(&container.host_config.port_bindings);
+    let exposed = exposed.flatten().map(|(port, _)| port).chain(bound);
     let mut ports: BTreeSet<_> = exposed.filter_map(|port| ContainerPort::parse(port)).collect();
     for (port, port_settings) in &settings.0 {
         if let Some(number) = *port
@@ -195,13 +283,7 @@ fn find_endpoints(
             ports.insert(ContainerPort { number, is_udp: false });
         }
     }
-    if ports.is_empty() {
-        ports.insert(ContainerPort { number: 0, is_udp: false });
-    }
-    Ok(ports
-        .into_iter()
-        .map(|port| Endpoint { port, address, service_port: port.number })
-        .collect())
+    ports
 }
 
 /// Chooses among the bindings of a port. Docker has one for each address family.
@@ -220,17 +302,6 @@ fn published_endpoint(
     Some(Endpoint { port, address: ip.filter(|ip| !ip.is_unspecified()), service_port })
 }
 
-fn internal_address(container: &ContainerDetails, network: &str) -> Result<IpAddr, String> {
-    let attachments = container.network_settings.networks.iter().flatten();
-    let address = attachments
-        .filter(|(name, _)| network.is_empty() || *name == network)
-        .find_map(|(_, it)| it.ipv4.parse().or_else(|_| it.ipv6.parse()).ok());
-    address.ok_or_else(|| match network {
-        "" => "it has no IP address".to_owned(),
-        _ => format!("it has no IP address in the network `{network}`"),
-    })
-}
-
 /// One port of a container, with the settings that apply to it.
 struct ServiceSource<'a> {
     container: &'a ContainerDetails,
@@ -242,7 +313,7 @@ struct ServiceSource<'a> {
 }
 
 impl ServiceSource<'_> {
-    fn build(&self) -> Result<ServiceDefinition, String> {
+    fn build(&self) -> Result<ServiceDefinition, SkipReason> {
         let ContainerPort { number, is_udp } = self.endpoint.port;
         let udp = if is_udp { ":udp" } else { "" };
         let with_suffix = |key: &str, suffix: String| {
@@ -266,8 +337,13 @@ impl ServiceSource<'_> {
         let mut service = lictor_config::service_from_json(request.to_string().as_bytes())
             .map_err(|error| error.to_string())?;
         if [service.id.folded(), service.name.folded()].contains(&CONSUL_SERVICE) {
-            return Err(format!("the service `{CONSUL_SERVICE}` is reserved for the servers"));
+            return Err(
+                format!("the service `{CONSUL_SERVICE}` is reserved for the servers").into()
+            );
         }
+        service.priority =
+            self.settings.text("priority").and_then(parse_priority).unwrap_or_default();
+        service.weights = self.settings.text("weight").and_then(parse_weight).unwrap_or_default();
         for check in &mut service.checks {
             if let Probe::Http { stays_at_origin, .. } = &mut check.probe {
                 *stays_at_origin = true;
@@ -291,15 +367,16 @@ impl ServiceSource<'_> {
     }
 
     /// Returns the labels that have no other meaning, and the keys that identify the source.
-    fn meta(&self) -> Result<BTreeMap<&str, &str>, String> {
+    fn meta(&self) -> Result<BTreeMap<&str, &str>, SkipReason> {
         let mut meta = BTreeMap::new();
         for (key, LabelValue { name, text, is_label, .. }) in &self.settings.0 {
             match key.strip_prefix("check_") {
                 Some("script" | "cmd") => {
-                    return Err(format!("`{name}` would run a program; use a HEALTHCHECK instead"));
+                    let cause = format!("`{name}` would run a program");
+                    return Err(SkipReason::new(&cause, "use a HEALTHCHECK instead"));
                 }
                 Some(key) if *is_label && !CHECK_KEYS.contains(&key) => {
-                    return Err(format!("`{name}` is not a known check setting"));
+                    return Err(format!("`{name}` is not a known check setting").into());
                 }
                 None if *is_label && !["id", "name", "tags", "ignore"].contains(&key.as_str()) => {
                     meta.insert(key.as_str(), *text);
@@ -312,7 +389,7 @@ impl ServiceSource<'_> {
         Ok(meta)
     }
 
-    fn checks(&self) -> Result<Vec<Value>, String> {
+    fn checks(&self) -> Result<Vec<Value>, SkipReason> {
         let settings = &self.settings;
         let ip = self.endpoint.address.unwrap_or(self.context.node_address);
         let target = SocketAddr::new(ip, self.endpoint.service_port);
@@ -321,13 +398,15 @@ impl ServiceSource<'_> {
             let Some(path) = settings.0.get(&format!("check_{scheme}")) else { continue };
             // Any other text would become part of the URL's authority, as in `@other.example/`.
             if !path.text.starts_with('/') {
-                return Err(format!("`{}` must be a path that starts with `/`", path.name));
+                return Err(format!("`{}` must be a path that starts with `/`", path.name).into());
             }
             let method = settings.text(&format!("check_{scheme}_method"));
             let method = method.unwrap_or("GET").to_ascii_uppercase();
             // On the host's network, a label can name the port of any program.
             if self.container.is_on_host_network() && !matches!(method.as_str(), "GET" | "HEAD") {
-                return Err("on the host's network, a check must use GET or HEAD".to_owned());
+                return Err("on the host's network, a check must use GET or HEAD"
+                    .to_owned()
+                    .into());
             }
             let url = format!("{scheme}://{target}{}", path.text);
             checks.push(json!({ "HTTP": url, "Method": method }));
@@ -344,7 +423,10 @@ impl ServiceSource<'_> {
             // The TCP port with the same number may belong to another program.
             checks.clear();
         } else if target.port() == 0 && !checks.is_empty() {
-            return Err("its check needs a port; name one with `SERVICE_<port>_NAME`".to_owned());
+            return Err(SkipReason::new(
+                "its check needs a port",
+                "name one with `SERVICE_<port>_NAME`",
+            ));
         }
         let timeout_max = GoDuration(CONTAINER_CHECK_TIMEOUT_MAX).to_string();
         let timeout = self.duration("check_timeout")?;
@@ -370,7 +452,8 @@ impl ServiceSource<'_> {
     }
 
     fn state_check(&self, service: &ServiceDefinition) -> Result<CheckDefinition, String> {
-        let id = CheckId::new(&format!("container:{}", service.id)).map_err(|it| it.to_string())?;
+        let id = CheckId::new(&format!("{CONTAINER_CHECK_PREFIX}{}", service.id))
+            .map_err(|it| it.to_string())?;
         let ContainerDetails { id: container, state, .. } = self.container;
         let notes = format!("Container {container:.12}, started at {}", state.started_at);
         let check = build_agent_owned_check(id, "Container state", notes, Probe::Container);

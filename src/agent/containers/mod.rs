@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   engine ─ events, list, inspect ─► watcher ─► inventory ─ ContainerList ─► apply ─► LocalView
-//!                                                 └─ details ─► labels
+//!                                                 └─ details ─► labels, network, exit
 //! ```
 //!
 //! Invariants:
@@ -24,15 +24,21 @@ mod details;
 
 mod labels;
 
+mod network;
+
+mod exit;
+
 mod apply;
 
 use std::sync::Arc;
 
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::name::ServiceName;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub(crate) use self::apply::{apply_containers, reject_if_container_owns};
+pub(crate) use self::apply::{apply_containers, build_loopback_problems, reject_if_container_owns};
 use crate::probe::ProbeResult;
 
 /// The agent's source of [`ContainerList`]s. The default feed has no containers and never changes.
@@ -47,21 +53,44 @@ pub struct ContainerFeed {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ContainerList {
     pub(crate) containers: Vec<ContainerRegistration>,
-    /// Why the engine is unreachable. If set, `containers` is the last known list.
-    pub(crate) engine_error: Option<String>,
+    /// The crashes, and an agent address that makes published ports unreachable.
+    pub(crate) problems: Vec<AgentProblem>,
+    /// Set while the engine is unreachable. `containers` is then the last known list.
+    pub(crate) engine_problem: Option<AgentProblem>,
 }
 
 /// The services of one running container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ContainerRegistration {
     pub(crate) name: String,
+    /// One of its service names, which decides who may read the container's problems.
+    pub(crate) service_name: Option<ServiceName>,
     /// The services, or the reason why the container is skipped. The first check of each service
     /// is its `Probe::Container`, whose notes identify the container and this run of it.
-    pub(crate) services: Result<Arc<[ServiceDefinition]>, String>,
+    pub(crate) services: Result<Arc<[ServiceDefinition]>, SkipReason>,
     /// The result of those first checks.
     pub(crate) state: ProbeResult,
-    /// A warning about a label whose value is capped.
-    pub(crate) warning: Option<String>,
+    /// The problems with labels that do not prevent the registration.
+    pub(crate) label_problems: Vec<AgentProblem>,
+}
+
+/// Why a container is not registered, and how to fix that.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SkipReason {
+    cause: String,
+    next_step: String,
+}
+
+impl SkipReason {
+    fn new(cause: &str, next_step: &str) -> Self {
+        Self { cause: cause.to_owned(), next_step: next_step.to_owned() }
+    }
+}
+
+impl From<String> for SkipReason {
+    fn from(cause: String) -> Self {
+        Self::new(&cause, FIX_LABELS)
+    }
 }
 
 impl ContainerFeed {
@@ -70,10 +99,15 @@ impl ContainerFeed {
         self.lists.as_mut().and_then(|lists| lists.borrow_and_update().clone()).unwrap_or_default()
     }
 
-    /// Returns whether any container defines a service, whether or not it is skipped.
+    /// Returns the latest list without marking it as seen.
+    pub(crate) fn peek(&self) -> Arc<ContainerList> {
+        self.lists.as_ref().and_then(|lists| lists.borrow().clone()).unwrap_or_default()
+    }
+
+    /// Returns whether any container defines a service, even one that is skipped or has crashed.
     pub(crate) fn has_services(&self) -> bool {
-        let is_in_use = |list: &Arc<ContainerList>| !list.containers.is_empty();
-        self.lists.as_ref().is_some_and(|lists| lists.borrow().as_ref().is_some_and(is_in_use))
+        let list = self.peek();
+        !list.containers.is_empty() || !list.problems.is_empty()
     }
 
     /// Waits for a list that [`latest`](Self::latest) has not returned yet.
@@ -86,6 +120,8 @@ impl ContainerFeed {
         std::future::pending::<()>().await;
     }
 }
+
+const FIX_LABELS: &str = "correct its `SERVICE_*` labels and recreate it";
 
 #[cfg(test)]
 mod tests;

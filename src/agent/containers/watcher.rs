@@ -2,18 +2,20 @@
 //! that changed.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::container_config::ContainerConfig;
 use lictor_base::model::limits::ENGINE_RESPONSE_BYTES_MAX;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::time::GoDuration;
+use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::TaskSupervisor;
 use reqwest::{Response, Url};
 use serde::de::DeserializeOwned;
@@ -24,10 +26,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::AgentClock;
 use crate::containers::details::{ContainerDetails, ContainerSummary, EngineEvent};
-use crate::containers::inventory::ContainerInventory;
+use crate::containers::inventory::{ContainerInventory, ListScope};
 use crate::containers::labels::LabelContext;
+use crate::containers::network::inherit_network;
 use crate::containers::{ContainerFeed, ContainerList};
-use crate::probe::engine::{DOCKER_SOCKET, EngineClient, EngineKind, join_url};
+use crate::probe::engine::{
+    DOCKER_SOCKET, EngineApi, EngineClient, EngineKind, is_not_found, join_url,
+};
 
 impl ContainerFeed {
     /// Follows the engine until `stop` is cancelled. Returns after the first comparison or failure,
@@ -44,7 +49,7 @@ impl ContainerFeed {
             inventory: ContainerInventory::default(),
             clock: AgentClock::start(),
             lists,
-            is_connected: None,
+            outage: EngineOutage::default(),
         };
         let mut supervisor = TaskSupervisor::new("containers", &stop);
         let mut task = JoinSet::new();
@@ -64,14 +69,49 @@ struct EngineWatcher {
     inventory: ContainerInventory,
     clock: AgentClock,
     lists: watch::Sender<Option<Arc<ContainerList>>>,
-    /// Whether the latest connection has produced a list. `None` before the first result.
-    is_connected: Option<bool>,
+    outage: EngineOutage,
+}
+
+/// Decides when failed requests amount to a problem.
+#[derive(Default)]
+pub(super) struct EngineOutage {
+    /// Whether the engine has returned a list since the agent started.
+    has_listed: bool,
+    /// When the first request after the latest list failed.
+    failing_since: Option<Now>,
+    pub(super) problem: Option<AgentProblem>,
+}
+
+impl EngineOutage {
+    pub(super) fn record_failure(&mut self, host: &str, error: &str, now: Now) {
+        let failing_since = *self.failing_since.get_or_insert(now);
+        let cause = format!("cannot reach the container engine at {host}: {error}");
+        let next_step = if error.contains("Permission denied") {
+            "give the agent the group `docker`: with the package, run `systemctl edit lictor-client` \
+             (or `lictor-server`), add `SupplementaryGroups=docker` under `[Service]`, and restart it"
+        } else {
+            "start the engine, or correct `containers.host`"
+        };
+        if !self.has_listed {
+            // No container is registered, so waiting would hide missing services.
+            self.problem = Some(AgentProblem::critical("container engine", &cause, next_step));
+        } else if OUTAGE_REPORT_DELAY <= now.since(failing_since) {
+            self.problem = Some(AgentProblem::warning("container engine", &cause, next_step));
+        }
+    }
+
+    /// Ends the outage, and returns whether this is the first list since the start or a failure.
+    pub(super) fn record_list(&mut self) -> bool {
+        let before = std::mem::replace(self, Self { has_listed: true, ..Self::default() });
+        !before.has_listed || before.failing_since.is_some()
+    }
 }
 
 /// The requests that are due on one connection to the engine.
 struct ComparisonSchedule {
     /// When to send the next list request.
     list_due: Instant,
+    scope: ListScope,
     /// When to inspect all containers with services again.
     full_comparison_due: Instant,
     /// The containers that are waiting for an inspection.
@@ -79,74 +119,105 @@ struct ComparisonSchedule {
 }
 
 impl ComparisonSchedule {
+    fn new() -> Self {
+        Self {
+            list_due: Instant::now() + SUBSCRIPTION_WAIT_MAX,
+            scope: ListScope::All,
+            full_comparison_due: Instant::now() + FULL_COMPARISON_INTERVAL,
+            queue: VecDeque::new(),
+        }
+    }
+
     fn list_within(&mut self, delay: Duration) {
+        self.poll_within(delay);
+        self.scope = ListScope::All;
+    }
+
+    fn poll_within(&mut self, delay: Duration) {
         self.list_due = self.list_due.min(Instant::now() + delay);
     }
+
+    /// Returns the scope of the list request that is due, and schedules the next one.
+    fn start_list(&mut self, inventory: &mut ContainerInventory) -> ListScope {
+        if self.full_comparison_due <= Instant::now() {
+            self.full_comparison_due = Instant::now() + FULL_COMPARISON_INTERVAL;
+            self.scope = ListScope::All;
+            inventory.expire_registered();
+        }
+        self.list_due = self.full_comparison_due;
+        std::mem::replace(&mut self.scope, ListScope::Running)
+    }
+}
+
+/// The response to a list request.
+struct Listing {
+    containers: Vec<ContainerSummary>,
+    scope: ListScope,
+    elapsed: Duration,
 }
 
 impl EngineWatcher {
     async fn run(&mut self) {
         loop {
             let host = find_engine(&self.context.config.host);
-            let Err(error) = self.follow(&EngineClient::for_containers(&host)).await;
-            let error = format!("cannot reach the container engine at {host}: {error}");
-            if self.is_connected.replace(false) != Some(false) {
-                tracing::warn!("{error}; its services remain registered");
+            if let Err(error) = self.follow(&EngineClient::for_containers(&host)).await {
+                self.outage.record_failure(&host, &error, self.clock.now());
+                self.publish();
+                sleep(RECONNECT_DELAY).await;
             }
-            self.publish(Some(error));
-            sleep(RECONNECT_DELAY).await;
         }
     }
 
-    /// Keeps the inventory up to date until the connection fails. Requests run concurrently with
-    /// the event stream, so a slow one delays neither a stop signal nor another container.
-    async fn follow(&mut self, client: &EngineClient) -> Result<Infallible, String> {
+    /// Keeps the inventory up to date until the event stream fails, or must be replaced. Requests
+    /// run concurrently with it, so a slow one delays neither a stop signal nor another container.
+    async fn follow(&mut self, client: &EngineClient) -> Result<(), String> {
         let api = within_timeout(client.negotiate()).await?;
         self.context.engine = api.kind;
-        // Subscribe before listing: otherwise a change between the two is missed.
-        let response = within_timeout(client.get(join_url(&api.root, &["events"]))).await?;
-        let mut events = EventStream { response, buffer: Vec::new() };
         self.inventory.expire_all();
-        let mut schedule = ComparisonSchedule {
-            list_due: Instant::now(),
-            full_comparison_due: Instant::now() + FULL_COMPARISON_INTERVAL,
-            queue: VecDeque::new(),
-        };
+        let (mut subscription, mut events) = (pin!(subscribe(client, &api)), None);
+        let mut schedule = ComparisonSchedule::new();
         let (mut listing, mut inspections) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let (mut has_list, partial_list_due) = (false, Instant::now() + STARTUP_WAIT_MAX * 4 / 5);
+        let (mut has_list, mut has_failed) = (false, false);
+        let partial_list_due = Instant::now() + STARTUP_WAIT_MAX * 4 / 5;
         loop {
+            let has_published = self.lists.borrow().is_some();
+            let crash_report_due = self.inventory.next_crash_report(self.clock.now());
             tokio::select! {
-                batch = events.next_batch() => {
+                stream = &mut subscription, if events.is_none() => {
+                    // List after subscribing: otherwise a change between the two is missed.
+                    events = Some(stream?);
+                    self.inventory.expire_registered();
+                    schedule.list_within(Duration::ZERO);
+                }
+                Some(batch) = OptionFuture::from(events.as_mut().map(EventStream::next_batch)) => {
                     if !self.record_events(&batch?) {
                         continue;
                     }
                     schedule.list_within(LIST_DELAY);
                 }
                 () = sleep_until(schedule.list_due), if listing.is_empty() => {
-                    if schedule.full_comparison_due <= Instant::now() {
-                        schedule.full_comparison_due = Instant::now() + FULL_COMPARISON_INTERVAL;
-                        self.inventory.expire_registered();
-                    }
-                    schedule.list_due = schedule.full_comparison_due;
-                    listing.push(list_containers(client, &api.root));
+                    listing.push(list_containers(client, &api, schedule.start_list(&mut self.inventory)));
                 }
-                Some(result) = listing.next() => {
-                    let (list, elapsed) = result?;
-                    schedule.queue.extend(self.inventory.compare_with_list(list));
-                    has_list = true;
-                    // Podman sends no event when a container is asked to stop, so poll.
-                    let is_in_use = self.inventory.has_services() || !schedule.queue.is_empty()
-                        || !inspections.is_empty();
-                    if api.kind == EngineKind::Podman && is_in_use {
-                        let pause = (elapsed * POLL_IDLE_FACTOR).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
-                        schedule.list_within(pause);
+                Some(result) = listing.next() => match result {
+                    // The stream may be a TCP connection that the engine's host has forgotten.
+                    Ok(_) if has_failed => return Ok(()),
+                    Ok(list) => {
+                        has_list = true;
+                        self.record_list(list, client, &mut schedule, !inspections.is_empty());
                     }
-                }
-                () = sleep_until(partial_list_due), if has_list && self.is_connected.is_none() => {}
+                    // Keep the stream: a stopping Docker closes its socket before it reports exits.
+                    Err(error) => {
+                        has_failed = true;
+                        self.outage.record_failure(client.host(), &error, self.clock.now());
+                        schedule.list_within(RECONNECT_DELAY);
+                    }
+                },
+                () = sleep_until(partial_list_due), if has_list && !has_published => {}
+                () = self.clock.sleep_until_deadline(crash_report_due) => {}
                 Some((id, result)) = inspections.next() => {
                     let (id, result): (String, Result<_, _>) = (id, result);
                     let delay = if result.is_ok() { LIST_DELAY } else { RECONNECT_DELAY };
-                    if self.inventory.record_inspection(&id, result, &self.context) {
+                    if self.inventory.record_inspection(&id, result, &self.context, self.clock.now()) {
                         schedule.list_within(delay);
                     }
                 }
@@ -158,18 +229,33 @@ impl EngineWatcher {
             }
             // The very first list replaces what the catalog has, so wait for its inspections, but
             // not for so long that one hung container makes the agent start without the others.
-            let is_due = self.is_connected.is_some() || partial_list_due <= Instant::now();
-            if has_list && (inspections.is_empty() || is_due) {
-                if self.is_connected.replace(true) != Some(true) {
-                    let engine = api.kind.as_str();
-                    tracing::info!(
-                        engine,
-                        host = client.host(),
-                        "Connected to the container engine"
-                    );
-                }
-                self.publish(None);
+            let is_complete = inspections.is_empty() || partial_list_due <= Instant::now();
+            if has_published || has_failed || (has_list && is_complete) {
+                self.publish();
             }
+        }
+    }
+
+    fn record_list(
+        &mut self,
+        list: Listing,
+        client: &EngineClient,
+        schedule: &mut ComparisonSchedule,
+        is_inspecting: bool,
+    ) {
+        let engine = self.context.engine;
+        if self.outage.record_list() {
+            let (engine, host) = (engine.as_str(), client.host());
+            tracing::info!(engine, host, "Connected to the container engine");
+        }
+        schedule.queue.extend(self.inventory.compare_with_list(list.containers, list.scope));
+        // Podman sends no event when a container is asked to stop, so poll.
+        let is_in_use =
+            self.inventory.has_services() || !schedule.queue.is_empty() || is_inspecting;
+        if engine == EngineKind::Podman && is_in_use {
+            schedule.poll_within(
+                (list.elapsed * POLL_IDLE_FACTOR).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX),
+            );
         }
     }
 
@@ -183,9 +269,10 @@ impl EngineWatcher {
         is_relevant
     }
 
-    fn publish(&self, engine_error: Option<String>) {
-        let containers = self.inventory.registrations(self.clock.now());
-        let list = Some(Arc::new(ContainerList { containers, engine_error }));
+    fn publish(&self) {
+        let mut list = self.inventory.to_list(self.context.node_address, self.clock.now());
+        list.engine_problem.clone_from(&self.outage.problem);
+        let list = Some(Arc::new(list));
         if *self.lists.borrow() != list {
             self.lists.send_replace(list);
         }
@@ -198,26 +285,49 @@ fn find_engine(configured: &str) -> String {
     if let Some(host) = [configured, &from_environment].into_iter().find(|host| !host.is_empty()) {
         return host.to_owned();
     }
-    let podman_dirs = [Some("/run".into()), std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from)];
-    let podman = podman_dirs.into_iter().flatten().map(|dir| dir.join("podman/podman.sock"));
-    let socket =
-        std::iter::once(DOCKER_SOCKET.into()).chain(podman).find(|it: &PathBuf| it.exists());
+    let sockets = default_sockets(std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from));
+    let socket = sockets.into_iter().find(|it| it.exists());
     format!("unix://{}", socket.unwrap_or_else(|| DOCKER_SOCKET.into()).display())
 }
 
-/// Lists the running and paused containers, and returns how long the engine took.
+/// Returns the usual sockets of Docker and Podman. Rootless engines use `runtime_dir`.
+pub(super) fn default_sockets(runtime_dir: Option<PathBuf>) -> Vec<PathBuf> {
+    let mut sockets = vec![DOCKER_SOCKET.into(), "/run/podman/podman.sock".into()];
+    if let Some(dir) = runtime_dir {
+        sockets.extend([dir.join("podman/podman.sock"), dir.join("docker.sock")]);
+    }
+    sockets
+}
+
+async fn subscribe(client: &EngineClient, api: &EngineApi) -> Result<EventStream, String> {
+    let request = client.get(join_url(&api.root, &["events"]));
+    let response = match api.kind {
+        EngineKind::Docker => within_timeout(request).await?,
+        // Podman 5.1 and 5.2 send the headers only with the first event.
+        EngineKind::Podman => request.await?,
+    };
+    Ok(EventStream { response, buffer: Vec::new() })
+}
+
 async fn list_containers(
     client: &EngineClient,
-    root: &Url,
-) -> Result<(Vec<ContainerSummary>, Duration), String> {
-    let mut url = join_url(root, &["containers", "json"]);
-    // Podman's default omits paused containers. Without the filter, exited ones slow it down. The
-    // filter has no value for stopping containers, so Podman's are deregistered at once.
-    url.query_pairs_mut()
-        .append_pair("all", "1")
-        .append_pair("filters", r#"{"status":["running","paused"]}"#);
+    api: &EngineApi,
+    scope: ListScope,
+) -> Result<Listing, String> {
+    // Podman's default omits paused containers, and its filter rejects `restarting`. The filter has
+    // no value for stopping containers, so Podman's are deregistered at once.
+    let filter = match (scope, api.kind) {
+        (ListScope::Running, _) => r#"{"status":["running","paused"]}"#,
+        (ListScope::All, EngineKind::Podman) => r#"{"status":["running","paused","exited"]}"#,
+        (ListScope::All, EngineKind::Docker) => {
+            r#"{"status":["running","paused","exited","restarting"]}"#
+        }
+    };
+    let mut url = join_url(&api.root, &["containers", "json"]);
+    url.query_pairs_mut().append_pair("all", "1").append_pair("filters", filter);
     let started = Instant::now();
-    Ok((fetch_json(client, url).await?, started.elapsed()))
+    let containers = fetch_json(client, url).await?;
+    Ok(Listing { containers, scope, elapsed: started.elapsed() })
 }
 
 async fn inspect_container(
@@ -225,7 +335,19 @@ async fn inspect_container(
     root: &Url,
     id: String,
 ) -> (String, Result<ContainerDetails, String>) {
-    let result = fetch_json(client, join_url(root, &["containers", &id, "json"])).await;
+    let inspect = |id: &str| fetch_json(client, join_url(root, &["containers", id, "json"]));
+    let result = async {
+        let mut container: ContainerDetails = inspect(&id).await?;
+        if let Some(owner) = container.network_owner().filter(|_| container.is_running()) {
+            let owner = match inspect(owner).await {
+                Err(error) if is_not_found(&error) => None,
+                result => Some(result?),
+            };
+            inherit_network(&mut container, owner);
+        }
+        Ok(container)
+    };
+    let result = result.await;
     (id, result)
 }
 
@@ -283,5 +405,11 @@ const INSPECTIONS_RUNNING_MAX: usize = 16;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+
+/// Longer than a quick restart of the engine.
+const OUTAGE_REPORT_DELAY: Duration = Duration::from_secs(4);
+
+/// How long the first list request waits for the event stream's headers.
+const SUBSCRIPTION_WAIT_MAX: Duration = Duration::from_millis(500);
 
 const STARTUP_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -154,6 +154,11 @@ pub(crate) fn join_url(root: &Url, path: &[&str]) -> Url {
     url
 }
 
+/// Returns whether a request failed because the engine does not know the object.
+pub(crate) fn is_not_found(error: &str) -> bool {
+    error.starts_with("Docker answered 404")
+}
+
 fn format_api_error(code: StatusCode, message: &str) -> String {
     if message.is_empty() {
         return format!("Docker answered {code}");

@@ -1,12 +1,11 @@
-//! Keeps the services of containers in the `LocalView`, and reports the warnings about them.
+//! Keeps the services of containers in the `LocalView`, and reports their problems.
 
-use std::sync::Arc;
-
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::definition::Probe;
-use lictor_base::model::limits::CONTAINER_NOTICES_MAX;
+use lictor_base::problems::ProblemSource;
 
 use crate::change_log::ChangeSource;
-use crate::containers::apply_containers;
+use crate::containers::{ContainerList, apply_containers, build_loopback_problems};
 use crate::task::AgentTask;
 
 impl AgentTask {
@@ -15,8 +14,8 @@ impl AgentTask {
     pub(super) async fn refresh_containers(&mut self) {
         let list = self.containers.latest();
         let mut after = self.local.clone();
-        let warnings = apply_containers(&mut after, &list, &self.container_token, &self.options);
-        self.report_container_warnings(warnings, list.engine_error.clone());
+        let problems = apply_containers(&mut after, &list, &self.container_token, &self.options);
+        self.report_container_problems(problems, &list);
         let before = self.local.clone();
         if let Err(error) = self.persist_and_publish_view(after, ChangeSource::Container).await {
             tracing::error!(%error, "cannot update the services of containers");
@@ -30,20 +29,26 @@ impl AgentTask {
         }
     }
 
-    /// Logs each new warning, and updates the notices that `lictor status` shows.
-    pub(super) fn report_container_warnings(
-        &mut self,
-        warnings: Vec<String>,
-        engine_error: Option<String>,
+    pub(super) fn report_container_problems(
+        &self,
+        mut problems: Vec<AgentProblem>,
+        list: &ContainerList,
     ) {
-        for message in warnings.iter().filter(|it| !self.container_warnings.contains(*it)) {
-            tracing::warn!("{message:.MESSAGE_CHARS_MAX$}");
+        let loopback = build_loopback_problems(list);
+        if !loopback.is_empty() && self.has_remote_peers() {
+            problems.extend(loopback);
         }
-        let notices = engine_error.into_iter().chain(warnings.iter().cloned());
-        self.container_notices.store(Arc::new(notices.take(CONTAINER_NOTICES_MAX).collect()));
-        self.container_warnings = warnings.into_iter().collect();
+        self.options.problems.set(ProblemSource::ContainerEngine, list.engine_problem.clone());
+        self.options.problems.set(ProblemSource::Containers, problems);
+    }
+
+    /// Returns whether the cluster has other agents, and this one can be reached from outside.
+    fn has_remote_peers(&self) -> bool {
+        let view = self.reader.load();
+        let is_client = view.is_ready() && !view.has_entire_catalog();
+        let mut others = view.nodes().filter(|entry| entry.node.name != self.options.node);
+        !self.options.node_info.address.ip().is_some_and(|ip| ip.is_loopback())
+            && (is_client
+                || others.any(|entry| entry.node_checks.iter().any(|it| it.is_serf_health())))
     }
 }
-
-/// Limits a message that quotes a label.
-const MESSAGE_CHARS_MAX: usize = 500;

@@ -37,7 +37,7 @@ use tokio_util::task::TaskTracker;
 use crate::alias;
 use crate::change_log::{ChangeLog, warn_about_service_name};
 use crate::clock::AgentClock;
-use crate::containers::{ContainerFeed, ContainerList, apply_containers};
+use crate::containers::{ContainerFeed, ContainerList, apply_containers, build_loopback_problems};
 use crate::local::{self, ExistingChecks, OrphanedCheck};
 use crate::probe::{ProbeResult, Prober};
 use crate::reap::{self, REAP_INTERVAL};
@@ -101,9 +101,6 @@ pub(crate) struct AgentTask {
     pub(crate) history: ChangeHistory,
     containers: ContainerFeed,
     container_token: String,
-    /// The warnings about containers that have been logged.
-    container_warnings: BTreeSet<String>,
-    pub(crate) container_notices: Arc<ArcSwap<Vec<String>>>,
     pub(crate) late_checks: LateCheckReporter,
     store: AgentStore,
     /// When to persist the check states. `None` if no write is scheduled.
@@ -158,7 +155,7 @@ impl AgentTask {
         let list = containers.latest();
         let mut view = restore_local_view(files, &list, persisted, &options, &reader.load())?;
         // Apply the containers again, because their current state replaces the restored one.
-        let warnings = apply_containers(&mut view, &list, &container_token, &options);
+        let problems = apply_containers(&mut view, &list, &container_token, &options);
         // Delete persisted definitions that could not be restored or that a configuration file now
         // overrides.
         store::apply_writes_blocking(&store.plan_writes(&view, &view)?)?;
@@ -179,8 +176,6 @@ impl AgentTask {
             history: ChangeHistory::default(),
             containers,
             container_token,
-            container_warnings: BTreeSet::new(),
-            container_notices: Arc::default(),
             late_checks: LateCheckReporter::default(),
             store,
             states_due: None,
@@ -193,7 +188,7 @@ impl AgentTask {
             tasks,
             is_interrupted: false,
         };
-        task.report_container_warnings(warnings, list.engine_error.clone());
+        task.report_container_problems(problems, &list);
         task.tracker.reconcile_with_local_view(&task.local, now);
         // Expire overdue TTL checks before the view is first published, so that readers never see a
         // persisted status whose TTL ran out while the agent was down.
@@ -290,6 +285,10 @@ impl AgentTask {
         if self.reap_due <= now {
             self.reap_due = now.after(REAP_INTERVAL);
             self.reap_critical_services(now).await;
+            // Whether a loopback address is a problem depends on the size of the cluster.
+            if !build_loopback_problems(&self.containers.peek()).is_empty() {
+                self.refresh_containers().await;
+            }
         }
         if self.states_due.is_some_and(|due| due <= now) {
             self.start_persisting_check_states(now);

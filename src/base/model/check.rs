@@ -220,6 +220,9 @@ pub struct CheckedService {
 /// clients look for it.
 pub const SERF_HEALTH: &str = "serfHealth";
 
+/// Precedes the service ID in the ID of the check that mirrors a container's state.
+pub const CONTAINER_CHECK_PREFIX: &str = "container:";
+
 /// Returns the `serfHealth` output for a node that was restored from a snapshot and whose agent has
 /// not joined yet.
 #[must_use]

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 
 use lictor_agent::LocalView;
 use lictor_api::AgentBackend as _;
+use lictor_base::model::limits::CONTAINER_NOTICES_MAX;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::severity::DUPLICATE_CLUSTER_NOTICE;
 use lictor_base::model::terminal::escape_for_terminal;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
+use lictor_base::problems::ProblemSource;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterStatus;
@@ -77,7 +79,11 @@ impl StatsCollector<'_> {
             messages.map(move |(at, message)| (format!("{key}_{at}"), to_notice(&message)))
         };
         let refused = numbered("refused", self.handle.agent.refused_registrations());
-        let containers = numbered("containers", self.handle.agent.container_notices());
+        let containers = [ProblemSource::ContainerEngine, ProblemSource::Containers]
+            .into_iter()
+            .flat_map(|source| self.handle.agent.problems.of_source(source))
+            .take(CONTAINER_NOTICES_MAX);
+        let containers = numbered("containers", containers.map(|it| it.to_string()).collect());
         let late = self.handle.agent.late_checks().iter().map(ToString::to_string).collect();
         let notices = [
             ("catalog", unavailable),

@@ -118,6 +118,19 @@ impl HistoryEntry {
         }
     }
 
+    /// Records why a check of a container's service became critical if it has not failed, so that
+    /// deployments do not count as flapping. `container_output` is the output of the container's
+    /// own check. A check that has never passed was reset by a restart.
+    #[must_use]
+    pub fn in_container(mut self, container_output: &str, has_passed: bool) -> Self {
+        let state =
+            requested_container_state(container_output).or((!has_passed).then_some("starting"));
+        if let Some(state) = state.filter(|_| self.is_check_turning_critical()) {
+            state.clone_into(&mut self.state);
+        }
+        self
+    }
+
     /// Creates an entry for the start or end of maintenance, attributed to the affected node or
     /// instance.
     #[must_use]
@@ -134,6 +147,12 @@ impl HistoryEntry {
     pub fn is_check_turning_critical(&self) -> bool {
         self.state == HealthStatus::Critical.as_str()
     }
+}
+
+/// Returns `stopping` or `paused` if the output of a container's own check reports that state.
+#[must_use]
+pub fn requested_container_state(output: &str) -> Option<&str> {
+    output.split_once(" is ").map(|(_, it)| it).filter(|it| matches!(*it, "stopping" | "paused"))
 }
 
 /// Returns whether a check is flapping, given the times at which it became critical, oldest first.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, CheckedService, SERF_HEALTH};
+use lictor_base::model::check::{CONTAINER_CHECK_PREFIX, Check, CheckedService, SERF_HEALTH};
+use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -277,7 +278,7 @@ fn register_check(
         if after.status == before.status {
             after.status_since = before.status_since;
         } else {
-            changes.history.push(HistoryEntry::for_check(&after));
+            changes.history.push(build_history_entry(entry, &after, state));
         }
         // On a node with an agent, re-registering an identical check is a no-op. On a node without
         // one, it still advances the revision: such nodes are monitored by programs like
@@ -299,6 +300,20 @@ fn register_check(
     after.settings.clone_from(&state.settings);
     catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);
+}
+
+/// Describes the status change of `check`, which `state` has caused and `node` does not have yet.
+fn build_history_entry(node: &NodeEntry, check: &Check, state: &CheckRegistration) -> HistoryEntry {
+    let is_container = |check: &&Check| check.kind == Probe::Container.kind();
+    let container = Some(check).filter(is_container).or_else(|| {
+        let id = format!("{CONTAINER_CHECK_PREFIX}{}", state.service_id.as_ref()?.folded());
+        node.checks.get(id.as_str()).map(Arc::as_ref).filter(is_container)
+    });
+    let entry = HistoryEntry::for_check(check);
+    match container {
+        Some(container) => entry.in_container(&container.output, state.has_passed == Some(true)),
+        None => entry,
+    }
 }
 
 /// Returns whether `state` registers a critical check that was passing or warning earlier.

@@ -1,19 +1,27 @@
 //! Tests the path from the engine's JSON to the catalog. `tests/containers` uses real engines.
 
+mod problems;
+
+mod watcher;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::expect;
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::history::HistoryKind;
 use lictor_base::model::time::Now;
+use lictor_base::problems::ProblemSource;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::details::{ContainerDetails, ContainerSummary};
-use super::inventory::ContainerInventory;
+use super::inventory::{ContainerInventory, ListScope};
 use super::labels::{LabelContext, build_services};
+use super::network::inherit_network;
 use super::{ContainerFeed, ContainerList};
 use crate::fixture::{
     AgentHarness, HarnessOptions, advance_time, check_id, node, service, service_id, ttl_check,
@@ -50,6 +58,7 @@ fn container(words: &str) -> Value {
             let (ip, outer) = binding.rsplit_once(':').unwrap();
             container["NetworkSettings"]["Ports"][port] =
                 json!([{ "HostIp": ip, "HostPort": outer }]);
+            container["HostConfig"]["PortBindings"][port] = json!([]);
         } else if word == "host" {
             container["HostConfig"]["NetworkMode"] = "host".into();
         } else {
@@ -83,7 +92,7 @@ fn format_cases(address: ContainerAddress, cases: &[&str]) -> String {
     let format_case = |words: &&str| {
         let result = match build_services(&details(&container(words)), &context(address)) {
             Ok(services) => services.iter().map(format_service).collect(),
-            Err(reason) => format!("  skipped: {reason}\n"),
+            Err(reason) => format!("  skipped: {}\n", reason.cause),
         };
         format!("{words}\n{result}")
     };
@@ -143,7 +152,7 @@ fn internal_addresses_use_exposed_and_named_ports() {
         SERVICE_NAME=worker
           n1:c1:0 worker 172.17.0.2:0
         SERVICE_NAME=worker SERVICE_CHECK_TCP=true
-          skipped: its check needs a port; name one with `SERVICE_<port>_NAME`
+          skipped: its check needs a port
     "#]]
     .assert_eq(&format_cases(ContainerAddress::Internal, &cases));
 }
@@ -164,11 +173,11 @@ fn bad_label_skips_the_container() {
     ];
     expect![[r#"
         80/tcp SERVICE_NAME=web
-          skipped: it has a service name, but no published port for it; publish one with `-p`, or set `containers.address` to `internal`
+          skipped: it has a service name, but no published port for it
         80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_SCRIPT=true
-          skipped: `SERVICE_CHECK_SCRIPT` would run a program; use a HEALTHCHECK instead
+          skipped: `SERVICE_CHECK_SCRIPT` would run a program
         80/tcp>:8080 SERVICE_NAME=web $SERVICE_80_CHECK_CMD=true
-          skipped: `SERVICE_80_CHECK_CMD` would run a program; use a HEALTHCHECK instead
+          skipped: `SERVICE_80_CHECK_CMD` would run a program
         80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTTP=@127.0.0.1:1/
           skipped: `SERVICE_CHECK_HTTP` must be a path that starts with `/`
         80/tcp>:8080 SERVICE_NAME=web SERVICE_CHECK_HTPP=/
@@ -187,32 +196,148 @@ fn bad_label_skips_the_container() {
     let range: Vec<String> = (1..=129).map(|port| format!("{port}/tcp>:{port}")).collect();
     let many = details(&container(&format!("SERVICE_NAME=web {}", range.join(" "))));
     let error = build_services(&many, &context(ContainerAddress::Published)).unwrap_err();
-    assert!(error.contains("more than 128 services"), "{error}");
+    assert!(error.cause.contains("more than 128 services"), "{error:?}");
+}
+
+#[test]
+fn unnamed_service_is_reported_unless_that_is_deliberate() {
+    let cases = [
+        "80/tcp>:8080 SERVICE_TAGS=a",
+        "80/tcp>:8080 $SERVICE_TAGS=a",
+        "80/tcp>:8080 SERVICE_TAGS=a SERVICE_IGNORE=true",
+        "80/tcp>:8080 SERVICE_TAGS=a SERVICE_NAME=",
+        "80/tcp>:8080 SERVICE_80_IGNORE=true",
+        "80/tcp SERVICE_NAME=web com.docker.compose.oneoff=True",
+    ];
+    expect![[r#"
+        80/tcp>:8080 SERVICE_TAGS=a
+          skipped: it has `SERVICE_*` labels, but no service name
+        80/tcp>:8080 $SERVICE_TAGS=a
+        80/tcp>:8080 SERVICE_TAGS=a SERVICE_IGNORE=true
+        80/tcp>:8080 SERVICE_TAGS=a SERVICE_NAME=
+        80/tcp>:8080 SERVICE_80_IGNORE=true
+        80/tcp SERVICE_NAME=web com.docker.compose.oneoff=True
+    "#]]
+    .assert_eq(&format_cases(ContainerAddress::Published, &cases));
+}
+
+#[test]
+fn priority_and_weight_set_their_fields_and_stay_in_the_metadata() {
+    let web = details(&container(&format!("{WEB} SERVICE_PRIORITY=2 SERVICE_80_WEIGHT=10")));
+    let service = build_services(&web, &context(ContainerAddress::Published)).unwrap().remove(0);
+    assert_eq!((service.priority.0, service.weights.passing), (2, 10));
+    assert!(format_service(&service).contains("priority=2 weight=10"));
+}
+
+fn in_networks(words: &str, names: &[&str]) -> Value {
+    let mut container = container(&format!("SERVICE_NAME=web {words}"));
+    let network = |name: &&str| {
+        ((*name).to_owned(), json!({ "IPAddress": format!("10.1.0.{}", name.len()) }))
+    };
+    container["NetworkSettings"]["Networks"] = Value::Object(names.iter().map(network).collect());
+    container
+}
+
+fn internal_address(container: &ContainerDetails) -> Option<String> {
+    let services = build_services(container, &context(ContainerAddress::Internal)).ok()?;
+    services[0].address.as_ref().map(ToString::to_string)
+}
+
+#[test]
+fn internal_address_is_in_a_usable_network() {
+    // The last byte of an address is the length of its network's name.
+    let cases: [(_, &[_], _); 6] = [
+        ("80/tcp", &["ingress", "shop"], Some("10.1.0.4")),
+        ("80/tcp", &["ingress"], Some("10.1.0.7")),
+        ("com.docker.swarm.task.name=web.1.x", &["ingress"], None),
+        ("SERVICE_NETWORK=shop", &["a", "shop"], Some("10.1.0.4")),
+        ("SERVICE_NETWORK=b com.docker.compose.project=p", &["a", "p_b"], Some("10.1.0.3")),
+        ("SERVICE_NETWORK=absent", &["a"], None),
+    ];
+    for (words, networks, address) in cases {
+        let found = internal_address(&details(&in_networks(words, networks)));
+        assert_eq!(found.as_deref(), address, "{words}");
+    }
+}
+
+#[test]
+fn shared_network_is_lost_when_its_owner_restarts() {
+    for (started_at, address) in [("t0", Some("172.17.0.2")), ("t2", None)] {
+        let (mut web, mut owner) =
+            (details(&in_networks("80/tcp", &[])), details(&container("80/tcp")));
+        owner.state.started_at = started_at.to_owned();
+        inherit_network(&mut web, Some(owner));
+        assert_eq!(internal_address(&web).as_deref(), address);
+    }
+}
+
+#[test]
+fn running_container_keeps_its_address_when_it_joins_a_network() {
+    let mut engine = ScriptedEngine { address: ContainerAddress::Internal, ..Default::default() };
+    engine.list(&["a"]);
+    for (networks, address) in
+        [(&["shop"][..], "10.1.0.4"), (&["a", "shop"], "10.1.0.4"), (&["a"], "10.1.0.1")]
+    {
+        engine.inspect("a", &in_networks("80/tcp", networks));
+        let services = engine.snapshot().containers.remove(0).services.unwrap();
+        assert_eq!(services[0].address.as_ref().unwrap().to_string(), address);
+    }
 }
 
 /// Drives an inventory as the watcher does.
 #[derive(Default)]
-struct ScriptedEngine(ContainerInventory);
+struct ScriptedEngine {
+    inventory: ContainerInventory,
+    address: ContainerAddress,
+    now: Now,
+}
 
 impl ScriptedEngine {
     fn list(&mut self, ids: &[&str]) -> Vec<String> {
-        let summary = |id: &&str| ContainerSummary { id: (*id).into(), state: "running".into() };
-        self.0.compare_with_list(ids.iter().map(summary).collect())
+        let list = ids.iter().map(|id| summary(id, "running")).collect();
+        self.inventory.compare_with_list(list, ListScope::All)
     }
 
     fn inspect(&mut self, id: &str, container: &Value) -> bool {
-        self.0.record_inspection(id, Ok(details(container)), &context(ContainerAddress::Published))
+        self.inventory.record_inspection(
+            id,
+            Ok(details(container)),
+            &context(self.address),
+            self.now,
+        )
+    }
+
+    /// Lists and inspects `container` as exited, with the additional fields of `state`.
+    fn exit(&mut self, id: &str, container: &Value, state: &Value) {
+        let mut container = container.clone();
+        container["NetworkSettings"] = json!({});
+        container["State"]["Status"] = "exited".into();
+        container["State"].as_object_mut().unwrap().extend(state.as_object().unwrap().clone());
+        self.inventory.compare_with_list(vec![summary(id, "exited")], ListScope::All);
+        self.inspect(id, &container);
     }
 
     fn event(&mut self, action: &str, signal: &str) -> bool {
         let actor = json!({ "ID": "a", "Attributes": { "signal": signal } });
         let event = json!({ "Type": "container", "Action": action, "Actor": actor });
-        self.0.record_event(&serde_json::from_value(event).unwrap(), EngineKind::Docker, Now(0))
+        self.inventory.record_event(
+            &serde_json::from_value(event).unwrap(),
+            EngineKind::Docker,
+            self.now,
+        )
     }
 
-    fn outputs(&self, now: Now) -> Vec<String> {
-        self.0.registrations(now).into_iter().map(|it| it.state.output).collect()
+    fn snapshot(&self) -> ContainerList {
+        self.inventory.to_list(context(self.address).node_address, self.now)
     }
+
+    fn outputs(&self) -> Vec<String> {
+        self.snapshot().containers.into_iter().map(|it| it.state.output).collect()
+    }
+}
+
+fn summary(id: &str, state: &str) -> ContainerSummary {
+    ContainerSummary { id: id.into(), state: state.into(), ..ContainerSummary::default() }
 }
 
 #[test]
@@ -224,8 +349,10 @@ fn only_a_stop_signal_makes_a_container_critical() {
         assert!(engine.event("kill", signal));
         assert_eq!(engine.list(&["a"]), ["a"]);
         engine.inspect("a", &container(WEB));
-        assert_eq!(engine.outputs(Now(599_000)), [format!("c1 is {output}")]);
-        assert_eq!(engine.outputs(Now(600_000)), ["c1 is running"]);
+        engine.now = Now(600_000);
+        assert_eq!(engine.outputs(), [format!("c1 is {output}")], "only the engine ends a stop");
+        engine.inspect("a", &container(WEB));
+        assert_eq!(engine.outputs(), ["c1 is running"]);
     }
 }
 
@@ -235,7 +362,7 @@ fn stop_signal_before_the_first_inspection_is_noticed() {
     engine.list(&["a"]);
     engine.event("kill", "3");
     engine.inspect("a", &container(WEB));
-    assert_eq!(engine.outputs(Now(0)), ["c1 is stopping"]);
+    assert_eq!(engine.outputs(), ["c1 is stopping"]);
 }
 
 #[test]
@@ -246,7 +373,7 @@ fn list_removes_a_container_whose_exit_was_missed() {
     assert!(!engine.event("exec_start: /bin/true", ""));
     assert!(engine.list(&["a"]).is_empty(), "an unchanged container is not inspected");
     engine.list(&[]);
-    assert!(engine.outputs(Now(0)).is_empty());
+    assert!(engine.outputs().is_empty());
 }
 
 #[test]
@@ -256,7 +383,7 @@ fn response_from_before_an_exit_is_discarded() {
     engine.event("die", "");
     assert!(engine.list(&["a"]).is_empty(), "one inspection runs at a time");
     assert!(engine.inspect("a", &container(WEB)));
-    assert!(engine.outputs(Now(0)).is_empty());
+    assert!(engine.outputs().is_empty());
     assert_eq!(engine.list(&["a"]), ["a"]);
 }
 
@@ -265,8 +392,8 @@ fn paused_container_is_critical_although_its_inspection_hangs() {
     let mut engine = ScriptedEngine::default();
     engine.list(&["a"]);
     engine.inspect("a", &container(WEB));
-    engine.0.compare_with_list(vec![ContainerSummary { id: "a".into(), state: "paused".into() }]);
-    assert_eq!(engine.outputs(Now(0)), ["c1 is paused"]);
+    engine.inventory.compare_with_list(vec![summary("a", "paused")], ListScope::All);
+    assert_eq!(engine.outputs(), ["c1 is paused"]);
 }
 
 #[test]
@@ -274,11 +401,11 @@ fn failed_inspection_removes_nothing() {
     let mut engine = ScriptedEngine::default();
     engine.list(&["a"]);
     engine.inspect("a", &container(WEB));
-    engine.0.expire_registered();
+    engine.inventory.expire_registered();
     engine.list(&["a"]);
     let context = context(ContainerAddress::Published);
-    assert!(engine.0.record_inspection("a", Err("timeout".to_owned()), &context));
-    assert_eq!(engine.outputs(Now(0)), ["c1 is running"]);
+    assert!(engine.inventory.record_inspection("a", Err("timeout".to_owned()), &context, Now(0)));
+    assert_eq!(engine.outputs(), ["c1 is running"]);
 }
 
 fn container_list(containers: &[&Value]) -> Arc<ContainerList> {
@@ -288,7 +415,7 @@ fn container_list(containers: &[&Value]) -> Arc<ContainerList> {
     for (id, container) in ids.iter().zip(containers) {
         engine.inspect(id, container);
     }
-    Arc::new(ContainerList { containers: engine.0.registrations(Now(0)), engine_error: None })
+    Arc::new(engine.snapshot())
 }
 
 fn start_agent(
@@ -303,6 +430,11 @@ fn start_agent(
     (harness, move |containers: &[&Value]| {
         sender.send_replace(Some(container_list(containers)));
     })
+}
+
+fn causes(harness: &AgentHarness) -> Vec<String> {
+    let problems = harness.agent.problems.of_source(ProblemSource::Containers);
+    problems.into_iter().map(|problem| problem.cause).collect()
 }
 
 fn status(harness: &AgentHarness, id: &str) -> Option<HealthStatus> {
@@ -344,13 +476,13 @@ async fn files_and_the_api_win_over_containers() {
     let (agent, id) = (&harness.agent, service_id("w"));
     let origin = || agent.local().services.get(&id).map(|service| service.origin);
     let skipped = "skipping container `c1`: a configuration file has the service ID `w`";
-    assert_eq!(agent.container_notices(), [skipped]);
+    assert_eq!(causes(&harness), [skipped]);
 
     let container_token = "secret".to_owned();
     agent.reload(FileDefinitions { container_token, ..Default::default() }).await.unwrap();
     assert_eq!(origin(), Some(DefinitionSource::Container));
     assert_eq!(agent.local().services[&id].definition.token, "secret");
-    assert!(agent.container_notices().is_empty());
+    assert!(causes(&harness).is_empty());
     let refusal = Err(AgentError::OwnedByContainer("w".to_owned()));
     assert_eq!(agent.deregister_service(&id).await, refusal);
 
@@ -360,7 +492,7 @@ async fn files_and_the_api_win_over_containers() {
     agent.register_check(ttl_check("service:w", 10)).await.unwrap();
     agent.deregister_service(&id).await.unwrap();
     let skipped = "skipping container `c1`: an API registration has the check ID `service:w`";
-    assert_eq!((origin(), agent.container_notices()), (None, vec![skipped.to_owned()]));
+    assert_eq!((origin(), causes(&harness)), (None, vec![skipped.to_owned()]));
     harness.shutdown().await;
 }
 
@@ -416,14 +548,14 @@ async fn container_does_not_take_a_persisted_check_at_startup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_timeout_is_capped_with_a_notice() {
+async fn long_timeout_is_capped_and_reported() {
     let capped = "container `c1`: `SERVICE_80_CHECK_TIMEOUT` is capped at 1m0s";
-    for (label, seconds, notices) in [("24h", 60, vec![capped]), ("59s", 59, vec![])] {
+    for (label, seconds, expected) in [("24h", 60, vec![capped]), ("59s", 59, vec![])] {
         let web = container(&format!("{WEB} SERVICE_80_CHECK_TIMEOUT={label}"));
         let (harness, _update) = start_agent(&[&web], HarnessOptions::default());
         let timing = harness.agent.local().checks[&check_id("service:w")].definition.probe.timing();
         assert_eq!(timing.unwrap().timeout, Duration::from_secs(seconds));
-        assert_eq!(harness.agent.container_notices(), notices);
+        assert_eq!(causes(&harness), expected);
         harness.shutdown().await;
     }
 }
