@@ -209,7 +209,8 @@ class DockerImage(ImageTest):
         self.wait_for_output(dig, rf"SRV\s+\d+ \d+ {port} ")
 
     def test_readme_example_reaches_the_container(self):
-        (block,) = re.findall(r"```sh\n(lictor agent -dev -containers.*?)```", Path(ROOT, "README.md").read_text(), re.S)
+        readme = Path(ROOT, "README.md").read_text()
+        (block,) = re.findall(r"```sh\n(lictor agent -dev -containers.*?)```", readme, re.S)
         agent, run, curl = block.splitlines()
         process = subprocess.Popen(shlex.split(agent)[:-1], env=self.environment, stdout=subprocess.DEVNULL)
         self.addCleanup(process.wait)

@@ -192,8 +192,10 @@ impl ContainerInventory {
         match result {
             Ok(details) => container.update(details, context, now),
             Err(error) => {
-                container.is_current = false;
                 container.failures = container.failures.saturating_add(1);
+                // An exited container with damaged storage may never be inspected successfully.
+                container.is_current &= !is_running_state(&container.listed_state)
+                    && FAILURES_BEFORE_WARNING <= container.failures;
                 // A single failure is normal: the container may have been removed since the list.
                 if container.failures == FAILURES_BEFORE_WARNING {
                     tracing::warn!(container = id, error, "cannot inspect a container");

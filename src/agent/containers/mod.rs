@@ -8,7 +8,7 @@
 //!
 //! Invariants:
 //! - The engine's list decides which containers exist; events only trigger a comparison with it.
-//!   Nothing is stored on disk, and nothing is removed while the engine is unreachable.
+//!   Nothing is stored on disk, and a failed request never removes a service.
 //! - Labels come from images, so they are untrusted. They cannot run a program, aim a check at
 //!   another address, set a long timeout, or replace a definition from a file, the API or another
 //!   container.

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +55,7 @@ impl ContainerFeed {
         task.spawn(async move {
             let supervised =
                 async { while supervisor.run_and_back_off_on_panic(watcher.run()).await {} };
-            stop.run_until_cancelled(supervised).await;
+            Box::pin(stop.run_until_cancelled(supervised)).await;
         });
         // A hung engine must not keep the agent from starting.
         let _ = timeout(STARTUP_WAIT_MAX, receiver.wait_for(Option::is_some)).await;
@@ -174,7 +173,7 @@ impl EngineWatcher {
         let api = within_timeout(client.negotiate()).await?;
         self.context.engine = api.kind;
         self.inventory.expire_all();
-        let (mut subscription, mut events) = (pin!(subscribe(client, &api)), None);
+        let (mut subscription, mut events) = (Box::pin(subscribe(client, &api)), None);
         let mut schedule = ComparisonSchedule::new();
         let (mut listing, mut inspections) = (FuturesUnordered::new(), FuturesUnordered::new());
         let (mut has_list, mut has_failed) = (false, false);

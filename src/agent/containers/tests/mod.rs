@@ -408,6 +408,17 @@ fn failed_inspection_removes_nothing() {
     assert_eq!(engine.outputs(), ["c1 is running"]);
 }
 
+#[test]
+fn inspection_of_an_exited_container_is_not_retried_forever() {
+    let (mut inventory, context) =
+        (ContainerInventory::default(), context(ContainerAddress::Published));
+    let retries = [(); 3].map(|()| {
+        inventory.compare_with_list(vec![summary("a", "exited")], ListScope::All);
+        inventory.record_inspection("a", Err("damaged".to_owned()), &context, Now(0))
+    });
+    assert_eq!(retries, [true, true, false]);
+}
+
 fn container_list(containers: &[&Value]) -> Arc<ContainerList> {
     let mut engine = ScriptedEngine::default();
     let ids = &["a", "b"][..containers.len()];

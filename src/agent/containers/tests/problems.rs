@@ -121,7 +121,7 @@ async fn loopback_port_is_a_problem_only_if_other_machines_query_it() {
     for (node_address, is_client, count) in [(remote, true, 1), (remote, false, 0), (None, true, 0)]
     {
         let cache = is_client.then(Default::default);
-        let options = HarnessOptions { node_address, cache, ..Default::default() };
+        let options = HarnessOptions { cache, node_address, ..Default::default() };
         let (harness, _update) = start_agent(&[&web], options);
         assert_eq!(causes(&harness).len(), count);
         harness.shutdown().await;
