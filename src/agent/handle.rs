@@ -13,6 +13,7 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::problems::ProblemList;
 use lictor_base::supervise::TaskSupervisor;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_state::acl::{Authorizer, TokenResolver};
@@ -48,10 +49,10 @@ pub struct Agent {
     progress: watch::Receiver<SyncProgress>,
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
-    container_notices: Arc<ArcSwap<Vec<String>>>,
     late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
+    pub problems: ProblemList,
     events: Arc<SharedEventLog>,
     remote_jobs: RemoteJobRunner,
     tasks: TaskTracker,
@@ -135,8 +136,7 @@ impl Agent {
             clock,
             tasks.clone(),
         )?;
-        let (history, container_notices) =
-            (task.history.clone(), Arc::clone(&task.container_notices));
+        let (history, problems) = (task.history.clone(), options.problems.clone());
         let late_checks = Arc::clone(&task.late_checks.published);
         let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
         let mut syncer = CatalogSyncer {
@@ -179,9 +179,9 @@ impl Agent {
             generation,
             progress,
             leave,
-            container_notices,
             late_checks,
             history,
+            problems,
             events,
             remote_jobs,
             tasks,
@@ -193,13 +193,6 @@ impl Agent {
     #[must_use]
     pub fn on_behalf_of(&self, acl: &Authorizer) -> Self {
         Self { acl: acl.clone(), ..self.clone() }
-    }
-
-    /// Returns a bounded list of messages about an unreachable container engine, skipped containers
-    /// and capped labels.
-    #[must_use]
-    pub fn container_notices(&self) -> Vec<String> {
-        self.container_notices.load().to_vec()
     }
 
     /// Returns the checks that are overdue because they wait for a slot.

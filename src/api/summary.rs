@@ -63,7 +63,7 @@ impl ClusterSummary {
         summary.add_reports(&reports, acl);
         summary.facts.others.extend(find_flapping_checks(backend, acl));
         for entry in view.nodes() {
-            if entry.checks.get(SERF_HEALTH).is_some_and(|it| it.is_restored_node_awaiting_agent())
+            if entry.node_checks.iter().any(|it| it.is_restored_node_awaiting_agent())
                 && acl.can_read_node(&entry.node.name)
             {
                 let name = entry.node.name.as_str();

@@ -51,8 +51,6 @@ pub const CONTAINER_SERVICES_MAX: usize = 128;
 /// one container can delay the checks of the others.
 pub const CONTAINER_CHECK_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum number of notices about containers that an agent reports. The log has all of them.
-pub const CONTAINER_NOTICES_MAX: usize = 10;
 
 /// Maximum size of a container engine's response. The list includes every container's labels.
 pub const ENGINE_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
