@@ -140,7 +140,7 @@ pub use self::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinP
 pub use self::keys::is_supported_key;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
 pub use self::mesh::{MeshError, parse_service_mesh_config};
-pub use self::network::private_ips;
+pub use self::network::private_addresses;
 pub use self::outline::{ConfigChange, ConfigOutline};
 pub use self::probe::probe_to_json;
 pub use self::settings::Settings;

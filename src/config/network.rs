@@ -364,14 +364,12 @@ pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
     })
 }
 
-/// Returns the private addresses of all interfaces that are up, IPv4 first.
+/// Returns the private IPv4 addresses of all interfaces that are up, each with its interface's name.
 #[must_use]
-pub fn private_ips() -> Vec<IpAddr> {
-    let mut found: Vec<IpAddr> =
-        NetworkInterfaces::from_system().active_ips().filter(|ip| is_private(*ip)).collect();
-    // The sort is stable, so the kernel's order is preserved within each family.
-    found.sort_by_key(IpAddr::is_ipv6);
-    found
+pub fn private_addresses() -> Vec<(String, IpAddr)> {
+    let interfaces = NetworkInterfaces::from_system();
+    let private = interfaces.active_addresses().filter(|(_, ip)| is_private(*ip));
+    private.map(|(interface, ip)| (interface.to_owned(), ip)).collect()
 }
 
 fn is_private(addr: IpAddr) -> bool {

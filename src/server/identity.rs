@@ -1,7 +1,6 @@
-//! Determines the node's name, UUID and advertised address.
+//! Determines the node's name and UUID.
 
 use std::io;
-use std::net::IpAddr;
 use std::path::Path;
 
 use fs_err as fs;
@@ -63,28 +62,4 @@ pub(crate) fn persist_node_id(id: &str, data_dir: &Path) -> Result<(), ServerErr
 
 fn generate_id() -> String {
     Uuid::new_v4().to_string()
-}
-
-/// Returns the configured address, or else the bind address, or else the host's only private IPv4
-/// address.
-pub(crate) fn resolve_advertise_addr(
-    configured: Option<IpAddr>,
-    bound: IpAddr,
-) -> Result<IpAddr, ServerError> {
-    if let Some(address) = configured {
-        return Ok(address);
-    }
-    if !bound.is_unspecified() {
-        return Ok(bound);
-    }
-    let private: Vec<IpAddr> =
-        lictor_config::private_ips().into_iter().filter(IpAddr::is_ipv4).collect();
-    match private.as_slice() {
-        [only] => Ok(*only),
-        [] => Err(ServerError::NoPrivateAddress),
-        // Do not guess: advertising the wrong address would cause failures on other agents.
-        several => Err(ServerError::MultiplePrivateAddresses(
-            several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-        )),
-    }
 }

@@ -35,6 +35,8 @@ mod settings;
 
 mod identity;
 
+mod advertise;
+
 mod running;
 
 mod api_backend;

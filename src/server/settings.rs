@@ -35,6 +35,8 @@ pub(crate) struct AgentIdentity {
     /// Whether the UUID was generated during this startup.
     pub(crate) is_id_new: bool,
     pub(crate) advertised: IpAddr,
+    /// Why `advertised` was chosen, unless that is obvious.
+    pub(crate) advertised_explanation: Option<String>,
     /// The addresses that the DNS server listens on.
     pub(crate) dns: Vec<SocketAddr>,
 }

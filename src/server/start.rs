@@ -64,6 +64,7 @@ pub(crate) async fn start(
     let process =
         host.set_up_process(&config, &build_banner(&config, &identity, &http, &cluster))?;
     log_startup_warnings(&warnings, &sockets);
+    identity.advertised_explanation.iter().for_each(|text| tracing::info!("{text}"));
     let prepared =
         PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process };
     let running = Box::pin(start_components(prepared, host)).await?;
@@ -405,11 +406,14 @@ fn lock_data_dir_and_load_identity(
         .transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
+    let address = crate::advertise::AdvertisedAddress::resolve(config, &[])?;
+    config.data_dir.iter().for_each(|path| address.persist(path));
     let identity = AgentIdentity {
         node: identity::resolve_node_name(config.node_name.as_ref())?,
         id: id.text,
         is_id_new: id.is_new,
-        advertised: identity::resolve_advertise_addr(config.advertise_addr, config.bind_addr)?,
+        advertised: address.ip,
+        advertised_explanation: address.explanation,
         dns: Vec::new(),
     };
     Ok((data_dir, identity))

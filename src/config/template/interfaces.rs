@@ -70,9 +70,11 @@ impl NetworkInterfaces {
         }
     }
 
-    /// Returns the addresses of the interfaces that are up, in the order that templates see them.
-    pub(crate) fn active_ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.addresses.iter().filter(|address| address.is_up()).map(|address| address.net.addr())
+    /// Returns the name and address of the interfaces that are up, in the order that templates see
+    /// them.
+    pub(crate) fn active_addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+        let active = self.addresses.iter().filter(|address| address.is_up());
+        active.map(|address| (&*address.name, address.net.addr()))
     }
 }
 

@@ -16,6 +16,7 @@ use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, JoinTokenSource, SeedAddress};
 
+use crate::advertise::AdvertisedAddress;
 use crate::cluster::discovery::SeedDiscovery;
 use crate::enrolment::earlier_cluster::{check_for_earlier_cluster, forget_earlier_cluster};
 use crate::enrolment::token_check::check_token_matches_identity;
@@ -55,11 +56,13 @@ pub(crate) async fn enrol_at_first_start(
     let node = identity::resolve_node_name(config.node_name.as_ref())?;
     let node_id = identity::load_or_create_node_id(config.node_id.as_deref(), Some(path))?.text;
     // Fail before a join token is used up.
-    let ip = identity::resolve_advertise_addr(config.advertise_addr, config.bind_addr)?;
+    let invitation = settings.join_token.as_ref().map(JoinTokenSource::read);
+    let invitation = invitation.transpose().map_err(ServerError::Enrolment)?;
+    let servers = invitation.as_ref().map_or(&[][..], |invitation| &invitation.servers);
+    let ip = AdvertisedAddress::resolve(config, servers)?.ip;
     let mut credentials = load_or_create_key(path)?;
-    let grant = match &settings.join_token {
-        Some(source) => {
-            let invitation = source.read().map_err(ServerError::Enrolment)?;
+    let grant = match invitation {
+        Some(invitation) => {
             let (secret, is_server) = (invitation.secret.clone(), config.server);
             let request = CertificateRequest {
                 node: select_node_name(config, node, &invitation)?,
