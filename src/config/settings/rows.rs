@@ -130,7 +130,8 @@ settings! {
         "unix_sockets.mode": Text, "from the umask", Restart;
         /// bind address for traffic between agents
         "bind_addr": Text, "`0.0.0.0`", Restart;
-        /// address that other agents use to reach this node
+        /// address that other agents use to reach this node; of several, the previous one, else the
+        /// one that routes to the servers, else the only one outside container bridges
         "advertise_addr": Text, "`bind_addr`, or a private address", Restart;
         /// advertised IPv4 address of this node
         "advertise_addr_ipv4": Text, "none", Restart;
@@ -162,7 +163,7 @@ settings! {
         /// zone files to [sign](dnssec.md), by zone name, with `key_file` and `next_key_file`
         "dns_signing": MapOfObjects(&SIGNING_SCHEMA), "none", Reload;
         /// upstream DNS servers for all other names, by address or host name; `system` means those
-        /// in `/etc/resolv.conf`
+        /// in `/etc/resolv.conf`, or systemd-resolved's upstream servers
         "recursors": Texts, "none", Reload;
         /// a single upstream DNS server, added to `recursors`
         "recursor": Text, "none", Reload;

@@ -4,7 +4,8 @@
 //! stale, `upstreams` starts one fetch for all identical queries, `selector` chooses the recursor
 //! and query format, and `exchange` sends the query and waits for a matching reply. `wire` encodes
 //! queries and validates replies, `probe` detects loops, and `address` turns the configuration into
-//! addresses. `cache`, `selector`, `wire`, `probe` and `address` perform no I/O.
+//! addresses. `health` decides when no recursor is usable. `cache`, `selector`, `health`, `wire`,
+//! `probe` and `address` perform no I/O.
 //!
 //! Invariants:
 //! - A reply with the wrong source address, port, ID, question or (over UDP) letter case is not
@@ -53,6 +54,8 @@ mod wire;
 mod cache;
 
 mod selector;
+
+mod health;
 
 mod probe;
 

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lictor_base::model::lock::lock;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
+use crate::forward::health::ProbeOutcome;
 use crate::forward::probe::{self, ProbeStatus};
 use crate::forward::selector::{ForwardingPath, INITIAL_FORMAT};
 use crate::forward::upstreams::{Upstreams, random_id_and_case_bits};
@@ -28,7 +29,12 @@ pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
         let interval =
             if is_any_unhealthy { PAUSE_UNHEALTHY } else { shared.options.probe_interval };
         // Wait until a failing or looping recursor triggers a probe, or until the interval elapses.
-        let is_triggered = timeout(interval, shared.probe_trigger.notified()).await.is_ok();
+        let is_triggered = tokio::select! {
+            biased;
+            () = shared.probe_trigger.notified() => true,
+            () = sleep(interval) => false,
+            () = shared.wait_for_system_change() => false,
+        };
         pause = next_probe_delay(pause, is_triggered);
         shared.refresh_recursor_addresses().await;
     }
@@ -48,6 +54,7 @@ pub(in crate::forward) async fn probe_all_recursors(shared: Arc<ForwarderInner>)
         upstreams.addresses().iter().map(|recursor| probe_recursor(&shared, &upstreams, *recursor)),
     )
     .await;
+    shared.update_problem();
 }
 
 /// Probes one recursor, and records whether it responds without looping.
@@ -66,6 +73,12 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     )
     .await;
     let verdict = result.ok().filter(|verdict| !matches!(verdict, ReplyVerdict::Wrong(_)));
+    let outcome = match verdict {
+        None => ProbeOutcome::NoReply,
+        Some(ReplyVerdict::Error(..) | ReplyVerdict::Nonsense) => ProbeOutcome::Error,
+        Some(_) => ProbeOutcome::Resolved,
+    };
+    lock(&upstreams.selector).update_health(recursor, |health| health.record_probe(outcome));
     let Some(verdict) = verdict else {
         lock(&upstreams.selector).record_missed_probe(recursor);
         return;

@@ -1,8 +1,8 @@
-//! Reads the host state that recursor addresses depend on: `/etc/resolv.conf` and the interface
-//! addresses.
+//! Reads the host state that recursor addresses depend on: `/etc/resolv.conf`, the servers of
+//! systemd-resolved, and the interface addresses.
 
 use std::io::{self, Read};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use fs_err::File;
@@ -13,7 +13,15 @@ use nix::net::if_::if_nametoindex;
 
 use crate::forward::address::{self, ResolverContext};
 use crate::forward::error::ForwardError;
+use crate::forward::forwarder::ForwarderOptions;
 use crate::forward::hosts::HostAddresses;
+
+/// The result of [`recursor_addresses`].
+pub(in crate::forward) struct RecursorAddresses {
+    /// The name servers that `system` stands for, including this agent.
+    pub(in crate::forward) system: Vec<SocketAddr>,
+    pub(in crate::forward) addresses: Vec<SocketAddr>,
+}
 
 /// Returns the addresses of the configured recursors.
 ///
@@ -23,31 +31,35 @@ pub(in crate::forward) fn recursor_addresses(
     config: &ForwardConfig,
     hosts: &HostAddresses,
     listeners: &[SocketAddr],
-    resolv_conf: &Path,
-) -> Result<Vec<SocketAddr>, ForwardError> {
+    options: &ForwarderOptions,
+) -> Result<RecursorAddresses, ForwardError> {
     let wants_system = config.recursors.contains(&Recursor::System);
-    let system = match wants_system.then(|| read_resolv_conf(resolv_conf)) {
-        Some(Ok(text)) => address::parse_name_servers(&text, |name| if_nametoindex(name).ok()),
-        Some(Err(error)) => {
-            // An unreadable `resolv.conf` only causes a warning: the file may be created later, and
-            // the other configured recursors work without it.
-            tracing::warn!(%error, "the system's name servers cannot be read");
-            Vec::new()
-        }
-        None => Vec::new(),
-    };
-    let (hosts, listeners) = (hosts.clone(), listeners.to_vec());
     let context = ResolverContext {
-        system_resolvers: system,
-        hosts,
-        listeners,
+        system_resolvers: if wants_system { read_system_resolvers(options) } else { Vec::new() },
+        hosts: hosts.clone(),
+        listeners: listeners.to_vec(),
         local_ips: interface_addresses(),
     };
-    let found = address::resolve_recursors(&config.recursors, &context)?;
-    if wants_system && found.is_empty() {
-        tracing::warn!("`system` names no recursor other than this agent, so nothing is forwarded");
-    }
-    Ok(found)
+    let addresses = address::resolve_recursors(&config.recursors, &context)?;
+    Ok(RecursorAddresses { system: context.system_resolvers, addresses })
+}
+
+/// Returns the name servers in `resolv.conf`, or none if it is unreadable. The stub of
+/// systemd-resolved is replaced by the servers behind it: once it forwards the agent's domain to the
+/// agent, it sends the agent all other names too.
+pub(in crate::forward) fn read_system_resolvers(options: &ForwarderOptions) -> Vec<SocketAddr> {
+    let replace_stub = |server: SocketAddr| {
+        let is_stub = RESOLVED_STUBS.map(IpAddr::V4).contains(&server.ip());
+        let upstreams = is_stub.then(|| read_name_servers(&options.resolved_upstreams));
+        upstreams.flatten().unwrap_or_else(|| vec![server])
+    };
+    read_name_servers(&options.resolv_conf).into_iter().flatten().flat_map(replace_stub).collect()
+}
+
+fn read_name_servers(path: &Path) -> Option<Vec<SocketAddr>> {
+    let text = read_resolv_conf(path)
+        .inspect_err(|error| tracing::debug!(%error, "the system's name servers cannot be read"));
+    Some(address::parse_name_servers(&text.ok()?, |name| if_nametoindex(name).ok()))
 }
 
 fn read_resolv_conf(path: &Path) -> io::Result<String> {
@@ -68,6 +80,9 @@ fn interface_addresses() -> Vec<IpAddr> {
     };
     interfaces.filter_map(addr).collect()
 }
+
+/// The stub listener and the proxy listener of systemd-resolved.
+const RESOLVED_STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
 
 /// Maximum number of bytes read from `resolv.conf`.
 const RESOLV_CONF_BYTES_MAX: u64 = 64 * 1024;

@@ -15,8 +15,10 @@ use tokio::time::Instant;
 use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls_at_one_second, clamp_ttls};
 use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
+use crate::forward::health::RecursorHealth;
 use crate::forward::hosts::HostAddresses;
 use crate::forward::selector::{RecursorCandidate, RecursorSelector};
+use crate::forward::system::RecursorAddresses;
 use crate::forward::telemetry;
 use crate::forward::wire::{self, CaseEcho, EdnsMode, QueryEntropy, QueryFormat, ReplyVerdict};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult};
@@ -26,6 +28,8 @@ pub(in crate::forward) struct Upstreams {
     pub(in crate::forward) config: ForwardConfig,
     /// Resolved addresses of the recursors that are configured by host name.
     pub(in crate::forward) hosts: HostAddresses,
+    /// The name servers that `system` stands for, if it is configured.
+    pub(in crate::forward) system: Vec<SocketAddr>,
     /// All recursor addresses, in configured order.
     addresses: Vec<SocketAddr>,
     pub(in crate::forward) selector: Mutex<RecursorSelector>,
@@ -49,11 +53,11 @@ impl Upstreams {
     pub(in crate::forward) fn new(
         config: ForwardConfig,
         hosts: HostAddresses,
-        addresses: Vec<SocketAddr>,
+        RecursorAddresses { system, addresses }: RecursorAddresses,
         cache: Arc<ForwardCache>,
     ) -> Self {
         let selector = Mutex::new(RecursorSelector::new(&addresses, config.strategy));
-        Self { config, hosts, addresses, selector, cache, in_flight: Mutex::default() }
+        Self { config, hosts, system, addresses, selector, cache, in_flight: Mutex::default() }
     }
 
     /// Returns the recursor addresses in configured order.
@@ -61,9 +65,10 @@ impl Upstreams {
         &self.addresses
     }
 
-    /// Returns whether there are any recursors, including host names that have not resolved yet.
-    pub(in crate::forward) fn has_recursors(&self) -> bool {
-        !self.addresses.is_empty() || !self.hosts.is_empty()
+    /// Copies what probes have found out about the recursors that `previous` also has.
+    pub(in crate::forward) fn with_probe_results_of(self, previous: &Self) -> Self {
+        lock(&self.selector).inherit_probe_results(&lock(&previous.selector));
+        self
     }
 
     /// Returns whether any recursor is failing or unresolved, in which case probes should run more
@@ -242,10 +247,18 @@ async fn query_recursor(
             if format.edns == EdnsMode::None {
                 selector.disable_edns(candidate.address);
             }
+            if selector.update_health(candidate.address, RecursorHealth::record_answer) {
+                drop(selector);
+                shared.update_problem();
+            }
             Ok(answer)
         }
         // The error may be specific to this name or transient, so do not demote the recursor.
-        ReplyVerdict::Error(..) | ReplyVerdict::Nonsense => Err(UpstreamError::Useless),
+        ReplyVerdict::Error(..) | ReplyVerdict::Nonsense => {
+            selector.update_health(candidate.address, RecursorHealth::record_error_reply);
+            shared.probe_trigger.notify_one();
+            Err(UpstreamError::Useless)
+        }
         ReplyVerdict::Wrong(_) | ReplyVerdict::OtherCase | ReplyVerdict::Truncated => {
             tracing::debug!(recursor = %candidate.address, ?verdict, "a recursor sent an unusable reply");
             selector.record_failure(candidate.address, now());

@@ -133,6 +133,7 @@ impl DnsServer {
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();
         let (questions_max, seed) = (files.forwarded_queries, rng.u64(..));
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
+        forwarder.report_problems_to(catalog.problems.clone());
         let forwarder = Arc::new(forwarder);
         let zone_files = ZoneFiles::load(config, clock::now()).await;
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());

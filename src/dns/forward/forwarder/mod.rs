@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hickory_proto::rr::Name;
-use lictor_base::model::forward_config::ForwardConfig;
+use lictor_base::model::forward_config::{ForwardConfig, Recursor};
 use lictor_base::model::limits::FORWARD_CACHE_BYTES_MAX;
 use lictor_base::model::lock::lock;
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::TaskSupervisor;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -22,8 +23,9 @@ use crate::forward::error::ForwardError;
 use crate::forward::hosts::{self, HostAddresses};
 use crate::forward::probe::{self, LoopProbes};
 use crate::forward::selector::{ForwardingPath, RecursorStatus};
+use crate::forward::system::RecursorAddresses;
 use crate::forward::upstreams::{Upstreams, join_or_start_fetch};
-use crate::forward::{prober, system, telemetry};
+use crate::forward::{health, prober, system, telemetry};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult};
 
 /// Forwards queries to recursors and caches their answers. Requires a Tokio runtime. Dropping it
@@ -37,15 +39,17 @@ pub(in crate::forward) struct ForwarderInner {
     /// The current recursors and their in-flight queries. Replaced on reconfiguration.
     pub(in crate::forward) upstreams: ArcSwap<Upstreams>,
     pub(in crate::forward) probes: Mutex<LoopProbes>,
-    /// Wakes the task that sends test queries (probes) to the recursors. It is notified in two
-    /// cases: a recursor failed, and probes must detect when it recovers; or a recursor sent this
-    /// agent a query that is already being forwarded, and a probe must check for a forwarding loop.
+    /// Wakes the task that sends test queries (probes) to the recursors. It is notified if a
+    /// query failed, if the recursors were reconfigured, or if a recursor sent this agent a query
+    /// that is already being forwarded, which suggests a forwarding loop.
     pub(in crate::forward) probe_trigger: Notify,
     pub(in crate::forward) clock: MonotonicClock,
     pub(in crate::forward) rng: Mutex<fastrand::Rng>,
     pub(in crate::forward) options: ForwarderOptions,
     /// The addresses of this agent's DNS listeners.
     listeners: Vec<SocketAddr>,
+    /// The lock also orders the updates, so that an outdated one cannot be the last.
+    problems: Mutex<Option<ProblemList>>,
     pub(in crate::forward) tasks: TaskTracker,
     pub(in crate::forward) stop: CancellationToken,
 }
@@ -59,6 +63,8 @@ pub(in crate::forward) struct ForwarderOptions {
     /// Interval between the probes for forwarding loops while all recursors are healthy.
     pub(in crate::forward) probe_interval: Duration,
     pub(in crate::forward) resolv_conf: PathBuf,
+    /// The file in which systemd-resolved lists its upstream servers.
+    pub(in crate::forward) resolved_upstreams: PathBuf,
     /// Maximum number of distinct queries that may be waiting for the recursors at once.
     pub(in crate::forward) in_flight_max: usize,
 }
@@ -102,8 +108,7 @@ impl Forwarder {
         seed: u64,
         (options, clock): (ForwarderOptions, MonotonicClock),
     ) -> Result<Self, ForwardError> {
-        let addresses =
-            system::recursor_addresses(config, &hosts, &listeners, &options.resolv_conf)?;
+        let addresses = system::recursor_addresses(config, &hosts, &listeners, &options)?;
         let cache = Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX));
         let shared = Arc::new(ForwarderInner {
             upstreams: ArcSwap::from_pointee(Upstreams::new(
@@ -118,6 +123,7 @@ impl Forwarder {
             rng: Mutex::new(fastrand::Rng::with_seed(seed)),
             options,
             listeners,
+            problems: Mutex::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
@@ -132,6 +138,12 @@ impl Forwarder {
         Ok(Self { shared })
     }
 
+    /// Raises a problem in `problems` whenever recursors are configured and none is usable.
+    pub fn report_problems_to(&self, problems: ProblemList) {
+        *lock(&self.shared.problems) = Some(problems);
+        self.shared.update_problem();
+    }
+
     /// Switches to a new set of recursors. In-flight queries to the old ones still complete. The
     /// cache is kept if the addresses are unchanged.
     ///
@@ -143,21 +155,24 @@ impl Forwarder {
         let previous = shared.upstreams.load_full();
         let hosts = hosts::resolve_recursor_host_names(&config.recursors, &previous.hosts).await;
         let addresses = shared.recursor_addresses(config, &hosts)?;
-        let cache = if previous.addresses() == addresses {
+        let cache = if previous.addresses() == addresses.addresses {
             Arc::clone(&previous.cache)
         } else {
             Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX))
         };
-        shared.upstreams.store(Arc::new(Upstreams::new(config.clone(), hosts, addresses, cache)));
+        let next = Upstreams::new(config.clone(), hosts, addresses, cache);
+        shared.upstreams.store(Arc::new(next.with_probe_results_of(&previous)));
+        shared.update_problem();
         shared.spawn(prober::probe_all_recursors(Arc::clone(shared)));
+        shared.probe_trigger.notify_one();
         Ok(())
     }
 
-    /// Returns whether any recursor is configured. If not, queries are refused rather than
-    /// forwarded.
+    /// Returns whether any recursor is configured, even one that has no address yet. If not,
+    /// queries are refused rather than forwarded.
     #[must_use]
     pub fn has_recursors(&self) -> bool {
-        self.shared.upstreams.load().has_recursors()
+        !self.shared.upstreams.load().config.recursors.is_empty()
     }
 
     /// Returns the cached answer or failure for `query` without waiting, or `None` if the recursors
@@ -242,9 +257,9 @@ impl Forwarder {
         let Some(recursor) = lock(&self.shared.probes).mark_probe_as_looped_back(nonce, now) else {
             return false;
         };
-        if lock(&self.shared.upstreams.load().selector)
-            .record_forwarding_loop_status(recursor, ForwardingPath::Loop)
-        {
+        let is_new = lock(&self.shared.upstreams.load().selector)
+            .record_forwarding_loop_status(recursor, ForwardingPath::Loop);
+        if is_new && !self.shared.update_problem() {
             tracing::warn!(
                 %recursor,
                 "the recursor forwards to this agent and is no longer queried; remove one of the two from the other's configuration"
@@ -276,28 +291,58 @@ impl Drop for Forwarder {
 }
 
 impl ForwarderInner {
-    /// Re-resolves the recursors that are configured by host name.
+    /// Raises or ends the problem that no recursor is usable. Returns whether it is raised. The
+    /// caller must not hold the lock of the selector.
+    pub(in crate::forward) fn update_problem(&self) -> bool {
+        let problems = lock(&self.problems);
+        let Some(problems) = problems.as_ref() else { return false };
+        let upstreams = self.upstreams.load();
+        let defects = lock(&upstreams.selector).defects();
+        let problem = health::find_problem(&upstreams.config.recursors, &defects);
+        let is_raised = problem.is_some();
+        problems.set(ProblemSource::Recursors, problem);
+        is_raised
+    }
+
+    /// Waits until the system's name servers differ from those in use. Never returns, and does not
+    /// poll, unless `system` is configured.
+    pub(in crate::forward) async fn wait_for_system_change(&self) {
+        while self.upstreams.load().config.recursors.contains(&Recursor::System) {
+            sleep(SYSTEM_POLL_INTERVAL).await;
+            if system::read_system_resolvers(&self.options) != self.upstreams.load().system {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Updates the addresses of the recursors that are configured by host name or as `system`.
     pub(in crate::forward) async fn refresh_recursor_addresses(&self) {
         let upstreams = self.upstreams.load_full();
         let hosts =
             hosts::resolve_recursor_host_names(&upstreams.config.recursors, &upstreams.hosts).await;
-        if hosts == upstreams.hosts {
+        let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
+        if addresses.system != upstreams.system {
+            tracing::info!(recursors = ?addresses.addresses, "the system's name servers changed");
+        } else if hosts == upstreams.hosts {
             return;
         }
-        let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
         let cache = Arc::clone(&upstreams.cache);
-        let next = Upstreams::new(upstreams.config.clone(), hosts, addresses, cache);
+        cache.record_recursor_recovery(self.clock.now());
+        let next = Upstreams::new(upstreams.config.clone(), hosts, addresses, cache)
+            .with_probe_results_of(&upstreams);
         // Swap only if `upstreams` is unchanged. Otherwise the forwarder was reconfigured during
         // the host name lookups, and the new configuration must be kept.
         self.upstreams.compare_and_swap(&upstreams, Arc::new(next));
+        self.update_problem();
     }
 
     fn recursor_addresses(
         &self,
         config: &ForwardConfig,
         hosts: &HostAddresses,
-    ) -> Result<Vec<SocketAddr>, ForwardError> {
-        system::recursor_addresses(config, hosts, &self.listeners, &self.options.resolv_conf)
+    ) -> Result<RecursorAddresses, ForwardError> {
+        system::recursor_addresses(config, hosts, &self.listeners, &self.options)
     }
 
     /// Spawns a task that is cancelled when the forwarder stops.
@@ -315,6 +360,7 @@ impl Default for ForwarderOptions {
             stale_after: Duration::from_millis(1_800),
             probe_interval: Duration::from_secs(300),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
+            resolved_upstreams: PathBuf::from("/run/systemd/resolve/resolv.conf"),
             in_flight_max: lictor_base::model::limits::FORWARDS_MAX,
         }
     }
@@ -329,6 +375,9 @@ fn stale_answer_or_failure(
     telemetry::count_cache_miss(&fetched);
     fetched
 }
+
+/// How often the system's name servers are read while `system` is configured.
+const SYSTEM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests;

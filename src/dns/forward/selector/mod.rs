@@ -9,6 +9,7 @@ use std::time::Duration;
 use lictor_base::model::forward_config::RecursorStrategy;
 use lictor_base::model::time::Now;
 
+use crate::forward::health::{RecursorDefect, RecursorHealth};
 use crate::forward::wire::{EdnsMode, QnameCase, QueryFormat, QueryTransport};
 
 /// Tracks the health and capabilities of each recursor.
@@ -35,6 +36,7 @@ struct RecursorState {
     /// ignores probes is not considered down.
     answers_probes: Option<bool>,
     path: ForwardingPath,
+    health: RecursorHealth,
 }
 
 /// Whether a recursor resolves queries itself or sends them back to this agent.
@@ -83,6 +85,7 @@ impl RecursorSelector {
             lame_until: Now::default(),
             answers_probes: None,
             path: ForwardingPath::Onward,
+            health: RecursorHealth::new(),
         };
         Self { recursors: addresses.iter().map(recursor).collect(), strategy }
     }
@@ -163,6 +166,7 @@ impl RecursorSelector {
             recursor.path == ForwardingPath::Loop
                 || recursor.answers_probes == Some(false)
                 || 0 < recursor.failures
+                || recursor.health.has_failed_probe()
         };
         self.recursors.iter().any(is_unhealthy)
     }
@@ -206,6 +210,39 @@ impl RecursorSelector {
     pub(in crate::forward) fn are_all_recursors_looping(&self) -> bool {
         !self.recursors.is_empty()
             && self.recursors.iter().all(|recursor| recursor.path == ForwardingPath::Loop)
+    }
+
+    /// Updates the health of a recursor. Returns `true` if it began or ceased to be failing.
+    pub(in crate::forward) fn update_health(
+        &mut self,
+        address: SocketAddr,
+        change: impl FnOnce(&mut RecursorHealth),
+    ) -> bool {
+        let mut has_changed = false;
+        self.update_recursor(address, |recursor| {
+            let was_failing = recursor.health.is_failing();
+            change(&mut recursor.health);
+            has_changed = recursor.health.is_failing() != was_failing;
+        });
+        has_changed
+    }
+
+    /// Copies the results of earlier probes, so that a reload does not interrupt a problem.
+    pub(in crate::forward) fn inherit_probe_results(&mut self, previous: &Self) {
+        for old in &previous.recursors {
+            self.update_recursor(old.address, |new| {
+                (new.path, new.health) = (old.path, old.health);
+            });
+        }
+    }
+
+    /// Returns each recursor with the reason why it is unusable, if it is.
+    pub(in crate::forward) fn defects(&self) -> Vec<(SocketAddr, Option<RecursorDefect>)> {
+        let defect = |recursor: &RecursorState| match recursor.path {
+            ForwardingPath::Loop => Some(RecursorDefect::Loops),
+            ForwardingPath::Onward => recursor.health.is_failing().then_some(RecursorDefect::Fails),
+        };
+        self.recursors.iter().map(|recursor| (recursor.address, defect(recursor))).collect()
     }
 
     pub(in crate::forward) fn statuses(&self, now: Now) -> Vec<(SocketAddr, RecursorStatus)> {

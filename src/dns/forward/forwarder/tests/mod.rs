@@ -29,6 +29,8 @@ use crate::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
 mod order;
 
+mod problems;
+
 /// The behavior of a mock recursor: one list of actions for each UDP query that it receives, and
 /// one for each TCP query.
 type RecursorScript = (&'static [&'static [ScriptedAction]], &'static [&'static [ScriptedAction]]);
@@ -50,7 +52,8 @@ fn a_query(name: &str) -> UpstreamQuery {
 }
 
 fn test_options() -> ForwarderOptions {
-    ForwarderOptions { resolv_conf: "/nonexistent".into(), ..ForwarderOptions::default() }
+    let (resolv_conf, resolved_upstreams) = ("/nonexistent".into(), "/nonexistent".into());
+    ForwarderOptions { resolv_conf, resolved_upstreams, ..ForwarderOptions::default() }
 }
 
 fn config(recursors: &[ScriptedRecursor], timeout: Duration) -> ForwardConfig {

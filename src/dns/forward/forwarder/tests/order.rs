@@ -220,7 +220,7 @@ async fn resolv_conf_is_reread_on_reconfigure() {
         (options, MonotonicClock::start()),
     );
     let forwarder = forwarder.unwrap();
-    assert!(!forwarder.has_recursors(), "there is no file yet");
+    assert!(forwarder.stats().recursors.is_empty(), "there is no file yet");
     fs_err::write(&resolv_conf, "nameserver 127.0.0.1\nnameserver 127.0.0.53\n").unwrap();
     forwarder.reconfigure(&config).await.unwrap();
     let formatted: Vec<_> =
