@@ -317,7 +317,7 @@ settings! {
         /// `published` for the host's port, `internal` for the container's own address and port
         "containers.address": Text, "`published`", Restart;
         /// the network of `internal` addresses
-        "containers.network": Text, "the first by name", Restart;
+        "containers.network": Text, "the first by name, except `ingress`", Restart;
         /// tags that every service of a container gets
         "containers.tags": Texts, "none", Restart;
         /// prefixes of the labels that become `key=value` tags

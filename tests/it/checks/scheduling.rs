@@ -89,6 +89,7 @@ fn checks_without_a_slot_appear_in_notices_and_metrics() {
         metrics.contains("\nlictor_checks_late{source=\"api\"} 3\n")
     });
     agent.wait_for_line("waiting), because slow checks hold all 5 slots");
-    let notice = "Network checks from the API run late, because slow checks hold all of their slots";
+    let notice =
+        "Network checks from the API run late, because slow checks hold all of their slots";
     assert!(agent.http_ok("GET", "/v1/agent/self", "").contains(notice));
 }

@@ -51,6 +51,5 @@ pub const CONTAINER_SERVICES_MAX: usize = 128;
 /// one container can delay the checks of the others.
 pub const CONTAINER_CHECK_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-
 /// Maximum size of a container engine's response. The list includes every container's labels.
 pub const ENGINE_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;

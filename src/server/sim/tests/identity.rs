@@ -96,8 +96,7 @@ async fn empty_servers_wait_for_the_cluster_and_join_it() {
     start_replacement_servers(&servers, &agents).await;
     assert_web_resolves_for(&agents, Duration::from_secs(30)).await;
     assert!(!has_cluster(&servers));
-    let notice =
-        servers.server(4).unwrap().agent.role().problem().unwrap().to_string();
+    let notice = servers.server(4).unwrap().agent.role().problem().unwrap().to_string();
     assert!(
         notice.contains("(n1, n2, n3)") && notice.contains("`lictor operator start-over`"),
         "{notice}"
