@@ -9,6 +9,7 @@ use lictor_base::model::forward_config::DNS_PORT;
 
 use crate::error::CliError;
 use crate::output::Output;
+use crate::resolver::docker::DockerEngine;
 use crate::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVED_STUB};
 use crate::resolver::nsswitch::NssHostSources;
 use crate::resolver::resolv_conf::ResolvConf;
@@ -132,7 +133,39 @@ impl<'a> ResolutionTrace<'a> {
         let mut hops = self.check_nsswitch();
         hops.insert(0, self.check_getent(&hops));
         hops.push(agent);
+        hops.extend(self.check_docker());
         hops
+    }
+
+    /// Checks the DNS server that Docker gives to containers. Unless that is the bridge, containers
+    /// may not be meant to reach the agent, so a failure is only a warning.
+    fn check_docker(&self) -> Option<ResolutionHop> {
+        let engine = match DockerEngine::find() {
+            Ok(engine) => engine?,
+            Err(error) => return Some(ResolutionHop::warning("docker", error.to_string())),
+        };
+        let warning = |text: &str| {
+            let text = format!("{text}; see `lictor resolver setup docker`");
+            Some(ResolutionHop::warning("docker", text))
+        };
+        let Some(ip) = engine.first_dns_server().filter(|ip| !ip.is_loopback()) else {
+            return warning("daemon.json names no DNS server that containers can reach");
+        };
+        let server = SocketAddr::new(ip, DNS_PORT);
+        let found = lookup::query_addresses(server, &self.name);
+        let text = format!("containers query {ip}, which {found}");
+        let refused = AddressLookupResult::Empty(ResponseCode::Refused);
+        if !self.matches_agent_answer(&found) {
+            if ip != engine.bridge {
+                return warning(&text);
+            }
+            Some(ResolutionHop::broken("docker", text, DOCKER_REMEDY.to_owned()))
+        } else if lookup::query_addresses(server, "example.com") == refused {
+            let text = format!("{text}, but refuses external names; set `recursors`");
+            Some(ResolutionHop::warning("docker", text))
+        } else {
+            Some(ResolutionHop::passed("docker", text))
+        }
     }
 
     fn check_getent(&self, later: &[ResolutionHop]) -> ResolutionHop {
@@ -247,7 +280,20 @@ impl<'a> ResolutionTrace<'a> {
         }
         let kind = lookup::identify_resolver_software(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
-        if self.matches_agent_answer(found) {
+        let is_working = self.matches_agent_answer(found);
+        if let Some(kind) = kind.filter(|_| is_local_address(server))
+            && let Ok(config) = read_libc_config_file(kind.config_path())
+            && let Some(port) = kind.find_stale_port(&config, self.agent)
+        {
+            let current = self.agent.address.port();
+            let text = format!("{text}: it forwards to port {port}, but the agent has {current}");
+            // The answer may come from the cache, or from another agent.
+            if is_working {
+                return ResolutionHop::warning(name, text);
+            }
+            return ResolutionHop::broken(name, text, kind.setup_instructions(self.agent));
+        }
+        if is_working {
             return ResolutionHop::passed(name, text);
         }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
@@ -336,6 +382,8 @@ const GENERIC_REMEDY: &str = "\
 # Run a resolver on this machine that forwards to the agent, and name it in /etc/resolv.conf.
 # `lictor resolver setup KIND` prints the lines for systemd-resolved, dnsmasq, unbound and bind;
 # `lictor resolver setup resolv.conf` shows how to do without a resolver.";
+
+const DOCKER_REMEDY: &str = "# Run as root: lictor resolver setup docker | sh";
 
 const REFUSED_REMEDY: &str = "\
 # If the agent has another domain, give it with `-domain`.

@@ -5,13 +5,15 @@
 //! A *remedy* is the text that fixes a hop: configuration lines, with comments on where to put
 //! them.
 //!
-//! These commands change no file, and need neither root nor a token. They deliberately do not parse
-//! the resolvers' configuration. A resolver is evaluated by its answers, which also reveal a file
-//! that it does not include or has not reloaded yet.
+//! These commands change no file, and need neither root nor a token. A resolver is evaluated by its
+//! answers, which also reveal a file that it does not include or has not reloaded yet. Its
+//! configuration is only searched for a stale port.
 
 mod setup;
 
 mod check;
+
+mod docker;
 
 mod nsswitch;
 
@@ -19,16 +21,17 @@ mod resolv_conf;
 
 mod lookup;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use clap::{Args, Subcommand};
+use lictor_config::{Config, ConfigSources};
 
 use crate::api::agent::AgentSelf;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::dig::server;
 use crate::error::CliError;
 use crate::output::Output;
-use crate::resolver::setup::ResolverKind;
+use crate::resolver::setup::SetupTarget;
 
 #[derive(Subcommand)]
 pub(super) enum ResolverCommand {
@@ -44,12 +47,12 @@ pub(super) enum ResolverCommand {
     },
     /// Prints the lines that make a resolver forward the agent's domain to the agent
     #[command(
-        after_help = "lictor resolver setup systemd-resolved\nlictor resolver setup -domain lab -dns-addr 10.0.0.5 dnsmasq > /etc/dnsmasq.d/lictor.conf"
+        after_help = "lictor resolver setup docker | sh\nlictor resolver setup -domain lab -dns-addr 10.0.0.5 dnsmasq > /etc/dnsmasq.d/lictor.conf"
     )]
     Setup {
-        /// `systemd-resolved`, `dnsmasq`, `unbound`, `bind`, or `resolv.conf` for no resolver
+        /// `systemd-resolved`, `dnsmasq`, `unbound`, `bind`, `resolv.conf` for no resolver, or `docker` for a script that also sets up containers
         #[arg(value_name = "KIND")]
-        kind: Option<ResolverKind>,
+        kind: Option<SetupTarget>,
         #[command(flatten)]
         agent: AgentDnsFlags,
     },
@@ -74,7 +77,10 @@ pub(super) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), 
         }
         ResolverCommand::Setup { kind: Some(kind), agent } => {
             let agent = AgentDns::discover(agent, output)?;
-            output.print_text(&kind.setup_instructions(&agent))
+            output.print_text(&match kind {
+                SetupTarget::Resolver(kind) => kind.setup_instructions(&agent),
+                SetupTarget::Docker => docker::setup(&agent)?,
+            })
         }
         ResolverCommand::Setup { kind: None, .. } => Err(CliError::WithHint {
             message: "Error! Missing KIND argument".to_owned(),
@@ -92,7 +98,7 @@ struct AgentDns {
 
 impl AgentDns {
     /// Takes each value from the flags, or else from the agent. If the agent cannot be queried,
-    /// warns and uses the defaults.
+    /// reads the package's configuration, or else warns and uses the defaults.
     fn discover(flags: &AgentDnsFlags, output: &mut Output) -> Result<Self, CliError> {
         let explicit = server::configured_dns_address(flags.dns_addr.as_deref());
         let explicit =
@@ -103,6 +109,13 @@ impl AgentDns {
         let client = AgentClient::new(&flags.http, output)?;
         let address = explicit.map_or_else(|| server::discover_agent_dns_address(&client), Ok)?;
         let settings = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
+        if settings.is_err()
+            && client.host() == Some("127.0.0.1")
+            && let Some(packaged) = Self::from_package_config()
+        {
+            let domain = flags.domain.clone().unwrap_or(packaged.domain);
+            return Ok(Self { address: explicit.unwrap_or(packaged.address), domain });
+        }
         let configured = settings.as_ref().ok().and_then(|settings| {
             parse_host_name(settings.debug_config.dns_domain.as_deref()?).ok()
         });
@@ -119,6 +132,24 @@ impl AgentDns {
         }
         Ok(Self { address, domain })
     }
+
+    fn from_package_config() -> Option<Self> {
+        let config = load_package_config()?;
+        let ip = *config.dns_addrs().first()?;
+        let ip = if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip };
+        let address = SocketAddr::new(ip, config.ports.dns.filter(|port| *port != 0)?);
+        Some(Self { address, domain: parse_host_name(config.domain.as_str()).ok()? })
+    }
+}
+
+/// Loads the files of the Debian package's agent, in whichever role they are valid. Unlike the HTTP
+/// API, they are available to root without a token.
+fn load_package_config() -> Option<Config> {
+    ["client", "server"].into_iter().find_map(|role| {
+        let paths = vec![format!("/usr/share/lictor/{role}.hcl").into(), "/etc/lictor.d".into()];
+        let sources = ConfigSources { paths, ..ConfigSources::default() };
+        Some(lictor_config::load(&sources).ok()?.config)
+    })
 }
 
 /// Parses a host name, allowing only characters that need no quoting in any resolver's

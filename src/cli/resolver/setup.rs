@@ -2,9 +2,37 @@
 //! Debian's.
 
 use clap::ValueEnum;
+use clap::builder::PossibleValue;
 use lictor_base::model::forward_config::DNS_PORT;
 
 use crate::resolver::AgentDns;
+
+/// The argument of `lictor resolver setup`.
+#[derive(Clone, Copy)]
+pub(crate) enum SetupTarget {
+    Resolver(ResolverKind),
+    Docker,
+}
+
+impl ValueEnum for SetupTarget {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[
+            Self::Resolver(ResolverKind::SystemdResolved),
+            Self::Resolver(ResolverKind::Dnsmasq),
+            Self::Resolver(ResolverKind::Unbound),
+            Self::Resolver(ResolverKind::Bind),
+            Self::Resolver(ResolverKind::Direct),
+            Self::Docker,
+        ]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Resolver(kind) => kind.to_possible_value(),
+            Self::Docker => Some(PossibleValue::new("docker")),
+        }
+    }
+}
 
 /// The resolver between the C library and the agent.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -32,15 +60,46 @@ impl ResolverKind {
         }
     }
 
+    /// Returns the file that `forwarding_config_lines` belong in.
+    pub(super) fn config_path(self) -> &'static str {
+        match self {
+            Self::SystemdResolved => "/etc/systemd/resolved.conf.d/lictor.conf",
+            Self::Dnsmasq => "/etc/dnsmasq.d/lictor.conf",
+            Self::Unbound => "/etc/unbound/unbound.conf.d/lictor.conf",
+            Self::Bind => "/etc/bind/named.conf.local",
+            Self::Direct => "/etc/resolv.conf",
+        }
+    }
+
+    /// Returns the port that `config` names for the agent's IP address, unless it also names the
+    /// agent's current port.
+    pub(super) fn find_stale_port(self, config: &str, agent: &AgentDns) -> Option<u16> {
+        let (ip, port) = (agent.address.ip(), agent.address.port());
+        let prefix = match self {
+            Self::SystemdResolved if ip.is_ipv6() => format!("[{ip}]:"),
+            Self::SystemdResolved => format!("{ip}:"),
+            Self::Dnsmasq => format!("{ip}#"),
+            Self::Unbound => format!("{ip}@"),
+            Self::Bind => format!("{ip} port "),
+            Self::Direct => return None,
+        };
+        let lines = config.lines().filter(|line| !line.trim_start().starts_with(['#', '/', ';']));
+        let ports: Vec<u16> = lines
+            .flat_map(|line| line.split(&prefix).skip(1))
+            .filter_map(|rest| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok())
+            .collect();
+        ports.first().copied().filter(|_| !ports.contains(&port))
+    }
+
     /// Returns `forwarding_config_lines` with installation instructions as comments, so the whole
     /// text is valid configuration.
     pub(super) fn setup_instructions(self, agent: &AgentDns) -> String {
+        let path = self.config_path();
         let location = match self {
-            Self::SystemdResolved => "Write into /etc/systemd/resolved.conf.d/lictor.conf",
-            Self::Dnsmasq => "Write into /etc/dnsmasq.d/lictor.conf",
-            Self::Unbound => "Write into /etc/unbound/unbound.conf.d/lictor.conf",
-            Self::Bind => "Add to /etc/bind/named.conf.local, or replace the zone there",
-            Self::Direct => "Write into /etc/resolv.conf",
+            Self::Bind => format!("Add to {path}, or replace the zone there"),
+            Self::SystemdResolved | Self::Dnsmasq | Self::Unbound | Self::Direct => {
+                format!("Write into {path}")
+            }
         };
         let restart = self.restart_hint();
         let rest = match self {

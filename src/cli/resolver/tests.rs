@@ -3,9 +3,10 @@
 
 use clap::ValueEnum;
 
+use super::AgentDns;
 use super::nsswitch::NssHostSources;
 use super::resolv_conf::ResolvConf;
-use super::{AgentDns, ResolverKind};
+use super::setup::ResolverKind;
 
 #[test]
 fn manual_matches_setup_output() {
@@ -13,6 +14,19 @@ fn manual_matches_setup_output() {
     for kind in ResolverKind::value_variants() {
         let quote = format!("```conf\n{}\n", kind.forwarding_config_lines(&agent));
         assert!(include_str!("../../manual/resolvers.md").contains(&quote), "{quote}");
+    }
+}
+
+#[test]
+fn port_of_an_earlier_setup_is_stale() {
+    let at = |address: &str| AgentDns { address: address.parse().unwrap(), domain: "lab".into() };
+    for kind in ResolverKind::value_variants().iter().filter(|it| **it != ResolverKind::Direct) {
+        for ip in ["127.0.0.1", "[::1]"] {
+            let (before, after) = (at(&format!("{ip}:8600")), at(&format!("{ip}:53")));
+            let config = kind.setup_instructions(&before);
+            assert_eq!(kind.find_stale_port(&config, &before), None, "{config}");
+            assert_eq!(kind.find_stale_port(&config, &after), Some(8600), "{config}");
+        }
     }
 }
 

@@ -313,7 +313,7 @@ impl ForwarderInner {
                 return;
             }
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Updates the addresses of the recursors that are configured by host name or as `system`.
