@@ -9,6 +9,7 @@ import platform
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -36,19 +37,23 @@ def wait_until(what, condition):
     return result
 
 
-def isolate():
-    """Runs this program again in its own namespaces, and returns only there."""
+def isolate(archive=CLEAN_ROOT, packages=()):
+    """Runs this program again in its own namespaces, and returns only there.
+
+    Creates `archive`, a root with these additional Debian packages, unless it exists.
+    """
     if CGROUP_VARIABLE in os.environ:
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
         run("ip", "link", "add", "lan", "up", "address", "02:00:00:00:00:01", "type", "bridge")
         run("ip", "address", "add", "10.0.0.254/24", "dev", "lan")
         PACKAGES.mkdir()
         return
-    if not CLEAN_ROOT.exists():
-        CLEAN_ROOT.parent.mkdir(parents=True, exist_ok=True)
-        partial = CLEAN_ROOT.with_name("partial.tar")
-        run("mmdebstrap", "--variant=apt", "--include=systemd-sysv,dbus", '--aptopt=Acquire::Retries "5"', SUITE, partial)
-        partial.rename(CLEAN_ROOT)
+    if not archive.exists():
+        archive.parent.mkdir(parents=True, exist_ok=True)
+        partial = archive.with_name(f"partial-{archive.name}")
+        include = ",".join(["--include=systemd-sysv,dbus", *packages])
+        run("mmdebstrap", "--variant=apt", include, '--aptopt=Acquire::Retries "5"', SUITE, partial)
+        partial.rename(archive)
     # Control groups outlive namespaces: those of the machines go below one that this process removes.
     own = Path("/proc/self/cgroup").read_text().splitlines()[-1].removeprefix("0::/")
     cgroup = Path(unified_cgroups(), own, f"lictor-package-{os.getpid()}")
@@ -72,13 +77,28 @@ def unified_cgroups():
 class Machine:
     """A booted copy of the clean root."""
 
+    archive = CLEAN_ROOT
+    nspawn_flags = ()
+
     def __init__(self, name, address):
         self.name, self.address = name, address
         self.root = Path("/run/machines", name)
         self.root.mkdir(parents=True)
-        run("tar", "-xf", CLEAN_ROOT, "--numeric-owner", "-C", self.root)
+        run("tar", "-xf", self.archive, "--numeric-owner", "-C", self.root)
         self.write("/etc/hostname", name)
+        self.configure_resolver()
+        self._connect()
+        self._boot()
+
+    def configure_resolver(self):
         self.write("/etc/resolv.conf", "nameserver 127.0.0.1")
+
+    def reboot(self):
+        """Shuts the machine down, and boots it with a new network namespace."""
+        self.sh("systemctl poweroff", fails=None)
+        self.nspawn.wait(60)
+        run("ip", "link", "delete", self.name)
+        run("ip", "netns", "delete", self.name)
         self._connect()
         self._boot()
 
@@ -92,16 +112,16 @@ class Machine:
         run("ip", "netns", "exec", self.name, "tee", "/proc/sys/net/ipv4/icmp_ratemask", typed="0")
 
     def _boot(self):
-        cgroup = Path(os.environ[CGROUP_VARIABLE], self.name)
-        cgroup.mkdir()
+        cgroup = tempfile.mkdtemp(prefix=self.name, dir=os.environ[CGROUP_VARIABLE])
+        os.chmod(cgroup, 0o755)
         # systemd-nspawn sees only version 2, so that it creates nothing in the hierarchies of version 1.
         script = f'echo 0 >"$1/cgroup.procs"; mount --bind {unified_cgroups()} /sys/fs/cgroup; shift; exec "$@"'
-        nspawn = subprocess.Popen([
+        self.nspawn = nspawn = subprocess.Popen([
             "unshare", "--mount", "sh", "-ec", script, "sh", cgroup,
             "systemd-nspawn", "--quiet", "--boot", "--register=no", "--keep-unit", "--console=passive",
             "--link-journal=no", "--resolv-conf=off", f"--directory={self.root}", f"--bind-ro={PACKAGES}:/packages",
-            f"--network-namespace-path=/run/netns/{self.name}",
-        ], stdin=subprocess.DEVNULL)
+            f"--network-namespace-path=/run/netns/{self.name}", *self.nspawn_flags,
+        ], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
         def systemd():
             assert nspawn.poll() is None, "systemd-nspawn has ended"
