@@ -407,7 +407,7 @@ class Certificates(ClusterTest):
         self.assertEqual(gauge("lifetime"), CERTIFICATE_TTL)
         # Gossip keeps working.
         client.output("ip rule add dport 8300 prohibit")
-        until(lambda: re.search("node client-1 .*renewal is overdue", check().stdout), "the warning")
+        until(lambda: re.search("certificate on client-1 .*renewal is overdue", check().stdout), "the warning")
         self.assertEqual(check().returncode, 1)
         self.assertIn("renewal is overdue", self.first.http("GET", "internal/ui/overview", self.token)[1])
         self.assertLess(gauge("expiry"), CERTIFICATE_TTL / 3)
