@@ -56,7 +56,7 @@ pub(in crate::gossip) enum PoolRequest {
     Leave(oneshot::Sender<()>),
     /// Handles a `StreamFrame` that another agent sent over a TCP connection.
     HandleFrame {
-        frame: StreamFrame,
+        frame: Box<StreamFrame>,
         source: IpAddr,
         reply: oneshot::Sender<FrameResponse>,
     },
@@ -357,7 +357,7 @@ impl PoolDriver {
                 let _ = reply.send(self.membership.fire_event(event, now));
             }
             PoolRequest::HandleFrame { frame, source, reply } => {
-                let _ = reply.send(self.handle_frame(frame, source));
+                let _ = reply.send(self.handle_frame(*frame, source));
             }
             PoolRequest::LogRejected { source, reason } => {
                 self.log.log_rejected_message(source, &reason, now);

@@ -133,6 +133,7 @@ async fn read_request_and_respond(
             return wire::write_frame(stream, &reply, keyring).await;
         }
         let (reply, response) = oneshot::channel();
+        let frame = Box::new(frame);
         let _ = requests.send(PoolRequest::HandleFrame { frame, source: source.ip(), reply }).await;
         match response.await {
             Ok(FrameResponse::Continue) => {}
