@@ -47,6 +47,9 @@ pub(crate) enum ApiError {
     /// The agent is temporarily overloaded, e.g. a memory budget is exhausted (503).
     #[error("{0}")]
     Busy(String),
+    /// The caller has exceeded a rate limit, or a queue is full (429).
+    #[error("{0}")]
+    TooManyRequests(&'static str),
     /// The body did not arrive in time (408).
     #[error("{0}")]
     BodyTimeout(String),
@@ -132,6 +135,7 @@ impl ApiError {
             Self::UnsupportedFormat(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Busy(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::TooManyRequests(_) => StatusCode::TOO_MANY_REQUESTS,
             Self::BodyTimeout(_) => StatusCode::REQUEST_TIMEOUT,
             Self::Refused(_)
             | Self::Filter(_)

@@ -21,6 +21,7 @@
 //!   route that does not.
 //! - A panic in a handler results in a 500 for that request, not in a dropped connection.
 //! - Buffered bodies share one memory budget.
+//! - Work that grows with the catalog runs on the read pool (`read::scan`).
 //!
 //! The service mesh is deliberately not implemented; its endpoints return empty lists.
 //!
@@ -98,6 +99,8 @@ use tokio_util::sync::CancellationToken;
 use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::snapshot::SnapshotLimiter;
 use crate::error::ApiError;
+use crate::read::pool::ReadPool;
+use crate::read::scan::ScanKey;
 use crate::relay::{DatacenterDirectory, DatacenterServers, Relay, RelayingAgent};
 use crate::request::call::ApiCall;
 use lictor_agent::Agent;
@@ -375,6 +378,7 @@ struct ApiInner {
     snapshot_limiter: SnapshotLimiter,
     /// The cached bearer token verifier of each auth method, for `/v1/acl/login`.
     verifiers: VerifierCache,
+    read_pool: ReadPool<ScanKey>,
 }
 
 impl Api {

@@ -7,6 +7,7 @@ use crate::endpoint::{
     acl, agent, catalog, coordinate, dns, event, health, kv, mesh, metrics, operator, query,
     session, snapshot, status, txn, ui,
 };
+use crate::read::pool::ReadPool;
 use crate::router::{Router, Routes};
 use crate::{Api, ApiInner, ApiOptions, ApiServices};
 
@@ -17,6 +18,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         services,
         snapshot_limiter: snapshot::SnapshotLimiter::default(),
         verifiers: VerifierCache::default(),
+        read_pool: ReadPool::for_this_machine(),
     }));
     let routes = Routes::default()
         .merge(status::routes())

@@ -35,9 +35,11 @@ use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
+use crate::request::rate::{RequestLimiter, check_route_rate};
 use crate::request::unread_body;
 use crate::response::DEFAULT_ACL_POLICY;
 use crate::response::budget;
+use crate::response::chunked::{ChunkedList, produce_chunks_on_read_pool};
 use crate::response::gzip;
 use crate::response::translate;
 use crate::router::{DynHandler, ResponseFuture, Route};
@@ -58,6 +60,8 @@ pub struct HttpRules {
     pub allows_unprintable: bool,
     /// Whether `?cached` is honored.
     pub allows_cached: bool,
+    /// `None` unless request rates are limited.
+    pub limiter: Option<Arc<RequestLimiter>>,
 }
 
 impl Default for HttpRules {
@@ -68,6 +72,7 @@ impl Default for HttpRules {
             write_networks: Vec::new(),
             allows_unprintable: false,
             allows_cached: true,
+            limiter: None,
         }
     }
 }
@@ -153,10 +158,13 @@ pub(crate) fn serve_request(
             // for unread responses.
             return response;
         }
-        budget::reserve_response_memory(
-            client,
-            if accepts_gzip { gzip::compress_response(response).await } else { response },
-        )
+        if accepts_gzip {
+            response = gzip::compress_response(response).await;
+        }
+        if response.extensions().get::<ChunkedList>().is_some() {
+            return response.map(|body| produce_chunks_on_read_pool(api, client, body));
+        }
+        budget::reserve_response_memory(client, response)
     }
 }
 
@@ -192,6 +200,9 @@ fn forward_or_call_handler(
         }
         let head = build_forwarded_request_head(&agent, caller.client, head);
         return Box::pin(relay_request(relay, head, body).map(IntoResponse::into_response));
+    }
+    if let Err(error) = check_route_rate(api, route, &head.method, caller.client) {
+        return immediate(error.into_response());
     }
     let (route, tokens) = (route.path, &api.services.tokens);
     if is_blocking || tokens.needs_server_lookup() {

@@ -19,6 +19,7 @@ use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::primary_config::PrimaryConfig;
+use lictor_base::model::rate_limit::RequestRates;
 use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::model::watch::WatchDefinition;
@@ -185,6 +186,7 @@ pub struct RequestLimits {
     /// Maximum size of a transaction body, in bytes. Bodies up to `kv_max_value_size` are always
     /// accepted.
     pub txn_max_req_len: usize,
+    pub rates: RequestRates,
 }
 
 impl Config {
@@ -240,6 +242,7 @@ impl Config {
                 rpc_max_conns_per_client: RPC_CONNECTIONS_PER_CLIENT_MAX,
                 kv_max_value_size: KV_VALUE_BYTES_MAX,
                 txn_max_req_len: KV_VALUE_BYTES_MAX,
+                rates: RequestRates::default(),
             },
             default_query_time: Duration::from_millis(BLOCKING_WAIT_DEFAULT_MS),
             max_query_time: Duration::from_millis(BLOCKING_WAIT_MAX_MS),

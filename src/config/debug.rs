@@ -8,6 +8,7 @@ use std::time::Duration;
 use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::dns_config::TruncationPolicy;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::rate_limit::RequestRate;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::tls_config::{Issuance, TlsConfig};
 use lictor_state::acl::DefaultPolicy;
@@ -212,6 +213,9 @@ impl Config {
             "HTTPUseCache": self.http.use_cache,
             "HTTPMaxConnsPerClient": self.limits.http_max_conns_per_client,
             "RPCMaxConnsPerClient": self.limits.rpc_max_conns_per_client,
+            "RequestLimitsMode": self.limits.rates.mode as u8,
+            "RequestLimitsReadRate": self.limits.rates.read.map_or(-1.0, RequestRate::per_second),
+            "RequestLimitsWriteRate": self.limits.rates.write.map_or(-1.0, RequestRate::per_second),
             "KVMaxValueSize": self.limits.kv_max_value_size,
             "TxnMaxReqLen": self.limits.txn_max_req_len,
             "LeaveOnTerm": self.leave_on_terminate,

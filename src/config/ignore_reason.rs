@@ -176,7 +176,7 @@ pub(crate) const PEERING: IgnoreReason = IgnoreReason::new(
 
 pub(crate) const RATE_LIMITS: IgnoreReason = IgnoreReason::new(
     Impact::Availability,
-    "request rates are not limited, so one client can overload the servers",
+    "client agents do not limit their requests; set `limits.request_limits` on the servers",
 );
 
 pub(crate) const REJOIN_AGE: IgnoreReason = IgnoreReason::new(

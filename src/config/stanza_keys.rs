@@ -123,20 +123,6 @@ pub(crate) static LIMITS: Schema = Schema {
         ignored_key_with_warning("rpc_rate", SchemaType::Number, reason::RATE_LIMITS),
         ignored_key_with_warning("rpc_max_burst", SchemaType::Integer, reason::RATE_LIMITS),
         ignored_key_with_warning("rpc_client_timeout", SchemaType::Duration, reason::PROTOCOLS),
-        ignored_key_with_warning(
-            "request_limits",
-            SchemaType::Object(&REQUEST_LIMITS),
-            reason::RATE_LIMITS,
-        ),
-    ],
-};
-
-static REQUEST_LIMITS: Schema = Schema {
-    matching: KeyMatching::IgnoreCase,
-    keys: &[
-        ignored_key_with_warning("mode", SchemaType::Text, reason::RATE_LIMITS),
-        ignored_key_with_warning("read_rate", SchemaType::Number, reason::RATE_LIMITS),
-        ignored_key_with_warning("write_rate", SchemaType::Number, reason::RATE_LIMITS),
     ],
 };
 

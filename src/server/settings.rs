@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
 use lictor_agent::{AgentOptions, CheckConcurrency, ContainerFeed, FileDefinitions, ScriptPolicy};
+use lictor_api::request::rate::RequestLimiter;
 use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
 use lictor_base::model::agent_problem::ProblemReport;
@@ -270,5 +271,6 @@ pub(crate) fn build_http_rules(config: &Config) -> HttpRules {
         write_networks: config.http.allow_write_from.clone(),
         allows_unprintable: config.http.allows_unprintable,
         allows_cached: config.http.use_cache,
+        limiter: RequestLimiter::new(config.limits.rates).map(Arc::new),
     }
 }

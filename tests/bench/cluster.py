@@ -131,7 +131,7 @@ def show(rounds):
         # The worst of all rounds is the worst.
         pick = max if "worst" in title else statistics.median
         values = [pick([row[title] for row in rows if title in row]) for rows in rounds.values()]
-        ratio = [f"{values[0] / values[1]:10.2f}"] if len(values) == 2 else []
+        ratio = [f"{values[0] / values[1]:10.2f}"] if len(values) == 2 and values[1] else []
         print(f"{title:50}", *(f"{value:10.0f}" for value in values), *ratio)
 
 

@@ -85,8 +85,9 @@ fn refused_rpc_uses_bind_address_and_both_sides_log_it() {
     // one.
     let mut connection = HttpConnection::open(client.http).unwrap();
     connection.send("GET", "/v1/kv/a", "").unwrap();
-    let line = server.wait_for_line("refused an RPC connection");
-    assert!(line.contains("127.0.0.7:"), "{line}");
+    let line =
+        server.wait_for_line("refusing RPC connections; raise `limits.rpc_max_conns_per_client`");
+    assert!(line.contains("client=127.0.0.7 "), "{line}");
     let line = client.wait_for_line("a server refused an RPC connection");
     assert!(line.contains("limits.rpc_max_conns_per_client"), "{line}");
 }

@@ -417,7 +417,7 @@ fn to_catalog_service(
         tags: tags.to_vec(),
         address: definition.address.clone(),
         tagged_addresses: definition.tagged_addresses.clone(),
-        meta: definition.meta.clone(),
+        meta: definition.meta.clone().into(),
         port: definition.port,
         weights: definition.weights,
         enable_tag_override: definition.enable_tag_override,

@@ -15,7 +15,7 @@ use crate::error::ApiError;
 use crate::json::node::{NodeJson, NodeServiceListJson, NodeServicesJson};
 use crate::json::registration::{self, DatacenterCommand};
 use crate::json::service::{CatalogServiceJson, ServiceJson};
-use crate::read::blocking::{BlockingQuery, TopicScope, respond_json};
+use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near;
 use crate::read::target::{node_from_path, service_from_path};
 use crate::relay::forward_to_datacenter;
@@ -213,7 +213,7 @@ async fn list_node_services(api: Api, call: ApiCall) -> Result<Response, ApiErro
 async fn respond_with_node(
     api: &Api,
     call: &ApiCall,
-    build_body: impl Fn(Option<(&Node, Vec<ServiceJson<'_>>)>) -> Result<Vec<u8>, ApiError>,
+    build_body: impl Fn(Option<(&Node, Vec<ServiceJson<'_>>)>) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let target = node_from_path(call, |text| resolve_node_name(api, text))?;

@@ -14,6 +14,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::coordinate::{self, DatacenterCoordinatesJson, NodeCoordinateJson};
 use crate::read::blocking::read_view;
+use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, require_local_datacenter};
@@ -47,23 +48,18 @@ async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
 }
 
 async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.parse_read_options(&api.options)?;
-    let topics = vec![Topic::Coordinates];
-    let (view, index) =
-        read_view(&api, options, topics, |view| view.table_revisions().coordinates).await?;
-    let coordinates =
-        view.nodes_with_coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
-    let items: Vec<_> = coordinates
-        .flat_map(|(entry, coordinates)| {
+    let revision_of = |view: &View| view.table_revisions().coordinates;
+    let query =
+        BlockingQuery { topics: vec![Topic::Coordinates], revision_of, scope: TopicScope::Full };
+    respond_json_without_consistency(&api, &call, query, |view| {
+        let coordinates =
+            view.nodes_with_coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
+        let items = coordinates.flat_map(|(entry, coordinates)| {
             coordinates_in_requested_segment(&call, entry.node.name.as_str(), coordinates)
-        })
-        .collect();
-    json_response_with_headers(
-        call.pretty,
-        StatusCode::OK,
-        index.index_and_leader_headers(&call),
-        &items,
-    )
+        });
+        call.serialize_body(&items.collect::<Vec<_>>())
+    })
+    .await
 }
 
 async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {

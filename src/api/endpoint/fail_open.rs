@@ -4,12 +4,14 @@
 use axum::response::Response;
 use lictor_base::model::dns_config::FailOpenReport;
 use lictor_state::acl::Authorizer;
+use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::{FailOpenCounts, InstanceCriteria, NameFilters, Selection};
 use lictor_state::catalog::state::ServiceEntry;
 
 use crate::Api;
 use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
+use crate::read::scan::Scan;
 use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
 use crate::response::json;
@@ -30,13 +32,16 @@ pub(super) async fn list_services_failing_open(
     }
     let (acl, only_passing) = (&Authorizer::allow_all(), is_only_passing(&call, &settings));
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
-    let view = api.services.reader.load();
-    let services = view.services().filter(|service| {
-        policy.fail_open.lookup(service.name.folded()).is_some()
-            && call.acl.can_read_service(&service.name)
-    });
-    let reports = services.flat_map(|service| names_failing_open(service, criteria));
-    json(call.pretty, &reports.collect::<Vec<_>>())
+    let respond = || {
+        let view = api.services.reader.load();
+        let services = view.services().filter(|service| {
+            policy.fail_open.lookup(service.name.folded()).is_some()
+                && call.acl.can_read_service(&service.name)
+        });
+        let reports = services.flat_map(|service| names_failing_open(service, criteria));
+        json(call.pretty, &reports.collect::<Vec<_>>())
+    };
+    Scan::new(&api, &call, &[Topic::Services]).run_alone(respond).await
 }
 
 /// Reports the service if it fails open as a whole, and otherwise each tag and named port that does.

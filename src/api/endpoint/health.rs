@@ -9,7 +9,7 @@ use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
-use crate::read::blocking::{BlockingQuery, TopicScope, respond_json};
+use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near;
 use crate::read::target::{node_from_path, service_from_path};
 use crate::request::call::ApiCall;

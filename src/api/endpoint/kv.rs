@@ -17,13 +17,14 @@ use crate::Api;
 use crate::endpoint::session::parse_lock_session_id;
 use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_with_blocking_query};
+use crate::read::blocking::read_view;
+use crate::read::list::{BlockingQuery, ListRead, TopicScope};
 use crate::request::body::read_kv_value;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
 use crate::request::params::parse_number;
 use crate::response::chunked::{self, ChunkedList};
-use crate::response::{json, json_response_with_headers, not_found_response};
+use crate::response::{JsonBody, json, json_response_with_headers, not_found_response};
 use crate::router::{self, Routes};
 
 pub(crate) fn routes() -> Routes {
@@ -61,26 +62,46 @@ async fn get_kv_tree(
     prefix: &[u8],
 ) -> Result<Response, ApiError> {
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
-    let topics = vec![Topic::KeyPrefix(KvPrefix::new(prefix))];
-    let (view, index) =
-        read_view(api, options, topics, |view| view.kv_prefix_revision(prefix)).await?;
-    let entries = view.kv_pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key));
-    let entries: Vec<&Arc<KvPair>> = entries.collect();
-    if entries.is_empty() {
-        return Ok(not_found_response(index.index_and_leader_headers(call)));
-    }
+    let query = BlockingQuery {
+        topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
+        revision_of: |view: &View| view.kv_prefix_revision(prefix),
+        scope: TopicScope::Full,
+    };
+    // A query with the full scope never compares bodies.
+    let read = ListRead::new(api, call, &query, &|_| Ok(Vec::new()));
+    let (tree, index) =
+        read.collect(options, |view, _| KvTree::collect(view, call, prefix)).await?;
     let headers = index.index_and_leader_headers(call);
-    let bytes: usize = entries.iter().map(|e| e.key.as_bytes().len() + e.value.len()).sum();
-    if bytes < BUFFERED_TREE_BYTES_MAX && entries.len() < BUFFERED_TREE_ENTRIES_MAX {
-        let entries: Vec<_> = entries.into_iter().map(|e| KvPairJson::new(e)).collect();
-        return json_response_with_headers(call.pretty, StatusCode::OK, headers, &entries);
-    }
-    let entries: Vec<Arc<KvPair>> = entries.into_iter().map(Arc::clone).collect();
+    let entries = match tree {
+        KvTree::Buffered(body) if body.is_empty_list => return Ok(not_found_response(headers)),
+        KvTree::Buffered(body) => return Ok(body.into_response(headers)),
+        KvTree::Streamed(entries) => entries,
+    };
     let body = chunked::stream_json_list(call.pretty, entries, |pretty, e| {
         chunked::serialize_as_one_element_list(pretty, KvPairJson::new(e))
     });
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
     Ok((Extension(ChunkedList), headers, json, body).into_response())
+}
+
+/// The result of a recursive read.
+#[derive(Clone)]
+enum KvTree {
+    Buffered(JsonBody),
+    Streamed(Arc<[Arc<KvPair>]>),
+}
+
+impl KvTree {
+    fn collect(view: &View, call: &ApiCall, prefix: &[u8]) -> Result<Self, ApiError> {
+        let entries = view.kv_pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key));
+        let entries: Vec<&Arc<KvPair>> = entries.collect();
+        let bytes: usize = entries.iter().map(|e| e.key.as_bytes().len() + e.value.len()).sum();
+        if BUFFERED_TREE_BYTES_MAX <= bytes || BUFFERED_TREE_ENTRIES_MAX <= entries.len() {
+            return Ok(Self::Streamed(entries.into_iter().map(Arc::clone).collect()));
+        }
+        let entries: Vec<_> = entries.into_iter().map(|e| KvPairJson::new(e)).collect();
+        Ok(Self::Buffered(JsonBody::new(call.serialize_body(&entries)?, false)))
+    }
 }
 
 async fn list_keys(
@@ -103,19 +124,13 @@ async fn list_keys(
     };
     let build_body =
         |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
-    let (view, index) =
-        read_view_with_blocking_query(api, options, read_topics, build_body).await?;
-    let keys = collect_visible_keys(&view, call, prefix, separator);
+    let (body, index) = ListRead::new(api, call, &read_topics, &build_body).render(options).await?;
+    let headers = index.index_and_leader_headers(call);
     // A prefix without matches is a 404, but listing an empty store is not.
-    if keys.is_empty() && !prefix.is_empty() {
-        return Ok(not_found_response(index.index_and_leader_headers(call)));
+    if body.is_empty_list && !prefix.is_empty() {
+        return Ok(not_found_response(headers));
     }
-    json_response_with_headers(
-        call.pretty,
-        StatusCode::OK,
-        index.index_and_leader_headers(call),
-        &keys,
-    )
+    Ok(body.into_response(headers))
 }
 
 /// Returns the keys under `prefix` that the caller may read, each truncated after the first

@@ -4,21 +4,25 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use axum::Extension;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt as _, stream};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::supervise::block_in_place;
 use lictor_state::acl::Authorizer;
+use lictor_state::catalog::View;
+use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
 
 use crate::error::ApiError;
 use crate::json::GoNumber;
 use crate::read::revocation::{can_read_agent, while_allowed};
+use crate::read::scan::{Scan, ScanPurpose};
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{json, to_json_bytes};
+use crate::response::to_json_bytes;
 use crate::router::{Routes, get};
 use crate::{Api, EndlessStream, Metric, MetricSample, MetricsSnapshot, MetricsWindow};
 
@@ -30,19 +34,25 @@ pub(crate) fn routes() -> Routes {
 
 async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
-    let snapshot = |window| readable_metrics(&api, &call.acl, window);
-    if call.params.first_value("format") == Some("prometheus") {
-        if !api.options.prometheus_enabled {
-            return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
-        }
-        let text = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-        return Ok((
-            [(header::CONTENT_TYPE, text)],
-            to_prometheus(&snapshot(MetricsWindow::Cumulative)),
-        )
-            .into_response());
+    let is_prometheus = call.params.first_value("format") == Some("prometheus");
+    if is_prometheus && !api.options.prometheus_enabled {
+        return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
     }
-    json(call.pretty, &MetricsSnapshotJson::new(&snapshot(MetricsWindow::Interval)))
+    let snapshot = |window| readable_metrics(&api, &call.acl, window);
+    let render = |_: &View| {
+        Ok(Bytes::from(if is_prometheus {
+            to_prometheus(&snapshot(MetricsWindow::Cumulative)).into_bytes()
+        } else {
+            call.serialize_body(&MetricsSnapshotJson::new(&snapshot(MetricsWindow::Interval)))?
+        }))
+    };
+    // The gauges of services are computed from the whole catalog.
+    let body = Scan::new(&api, &call, &[Topic::Services])
+        .run_shared(ScanPurpose::Response, render)
+        .await?;
+    let content_type =
+        if is_prometheus { "text/plain; version=0.0.4; charset=utf-8" } else { "application/json" };
+    Ok(([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))], body).into_response())
 }
 
 /// Sends an indented JSON object at the end of each interval, until the client disconnects or
@@ -56,7 +66,7 @@ async fn stream_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     });
     let objects = while_allowed(&api, &call, can_read_agent, intervals).map(move |interval| {
         let ((), acl) = interval?;
-        let snapshot = readable_metrics(&api, &acl, MetricsWindow::Interval);
+        let snapshot = block_in_place(|| readable_metrics(&api, &acl, MetricsWindow::Interval));
         to_json_bytes(true, &MetricsSnapshotJson::new(&snapshot))
     });
     let objects = objects.take_until(stop.cancelled_owned());

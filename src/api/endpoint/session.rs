@@ -1,7 +1,6 @@
 //! Handles `/v1/session/*`, which manages the sessions that clients use to hold locks.
 
 use axum::body::Body;
-use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::session::{Session, SessionId, SessionIdError};
@@ -16,9 +15,10 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::session::{SessionCreatedJson, SessionJson, parse_session};
 use crate::read::blocking::read_view;
+use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
-use crate::response::{QueryMeta, json, json_response_with_headers};
+use crate::response::{QueryMeta, json, response_from_json_bytes};
 use crate::router::{Routes, get, put};
 use crate::telemetry::record_elapsed_ms;
 
@@ -94,16 +94,18 @@ async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiErro
         return empty_sessions_response(&api, &call, options).await;
     };
     let topics = vec![Topic::NodeSessions(node.clone())];
-    let revision = |view: &View| view.node_session_revision(&node);
-    let (view, index) = read_view(&api, options, topics, revision).await?;
-    sessions_response(&call, index, view.sessions_on_node(&node))
+    let revision_of = |view: &View| view.node_session_revision(&node);
+    let query = BlockingQuery { topics, revision_of, scope: TopicScope::Full };
+    let render = |view: &View| render_sessions(&call, view.sessions_on_node(&node));
+    respond_json_without_consistency(&api, &call, query, render).await
 }
 
 async fn list_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.parse_read_options(&api.options)?;
-    let revision = |view: &View| view.table_revisions().sessions;
-    let (view, index) = read_view(&api, options, vec![Topic::Sessions], revision).await?;
-    sessions_response(&call, index, view.sessions())
+    let revision_of = |view: &View| view.table_revisions().sessions;
+    let query =
+        BlockingQuery { topics: vec![Topic::Sessions], revision_of, scope: TopicScope::Full };
+    let render = |view: &View| render_sessions(&call, view.sessions());
+    respond_json_without_consistency(&api, &call, query, render).await
 }
 
 /// Parses the session ID of a lock's `acquire` or `release` operation.
@@ -161,14 +163,17 @@ fn sessions_response<'a>(
     index: QueryMeta,
     sessions: impl IntoIterator<Item = &'a std::sync::Arc<Session>>,
 ) -> Result<Response, ApiError> {
+    let body = render_sessions(call, sessions)?;
+    Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
+}
+
+fn render_sessions<'a>(
+    call: &ApiCall,
+    sessions: impl IntoIterator<Item = &'a std::sync::Arc<Session>>,
+) -> Result<Vec<u8>, ApiError> {
     let visible = sessions
         .into_iter()
         .filter(|found| call.record_if_hidden_by_acl(call.acl.can_read_session(&found.node)));
     let items: Vec<_> = visible.map(|session| SessionJson::new(session)).collect();
-    json_response_with_headers(
-        call.pretty,
-        StatusCode::OK,
-        index.index_and_leader_headers(call),
-        &items,
-    )
+    call.serialize_body(&items)
 }

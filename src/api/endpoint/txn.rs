@@ -8,6 +8,7 @@ use lictor_state::acl::Denial;
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::Transaction;
 use lictor_state::catalog::operation::{TxnFailure, TxnOperation, TxnOutcome};
+use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, Reply, View};
 use lictor_state::cluster::ProposeError;
 
@@ -17,8 +18,10 @@ use crate::json::transaction::{
     ParsedTxnOp, TxnErrorJson, TxnQueryMetaJson, TxnResponseJson, TxnResultJson, parse_txn_ops,
 };
 use crate::read::blocking::read_view;
+use crate::read::scan::Scan;
 use crate::request::body::read_transaction_body;
 use crate::request::call::{ApiCall, ReadOptions};
+use crate::request::rate::{RequestKind, TXN_ROUTE, check_request_rate};
 use crate::response::{QueryMeta, acl_filter_headers, json_response_with_headers};
 use crate::router::{Routes, put};
 use crate::telemetry::record_elapsed_ms;
@@ -44,6 +47,8 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     }
     let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     let is_local = must_fail || operations.iter().all(TxnOperation::is_read_only);
+    let kind = if is_local { RequestKind::Read } else { RequestKind::Write };
+    check_request_rate(&api, kind, TXN_ROUTE, call.peer)?;
     if is_local || !failures.is_empty() {
         // The transaction does not reach the leader, which would authorize it.
         let writer = WriteAuthorizer::resolve(&*api.services.tokens, &call.principal)?;
@@ -103,16 +108,24 @@ async fn dry_run_txn(
     let started = tokio::time::Instant::now();
     let options = ReadOptions { blocking: None, ..options };
     let (view, index) = read_view(api, options, Vec::new(), View::revision).await?;
-    let result = view.dry_run_transaction(operations);
-    record_elapsed_ms("consul.txn.read", started);
-    // Include the index and leader contact metadata only if all operations are reads.
-    let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
-    match &result {
-        Ok(found) => build_txn_response(api, call, Ok(found), index),
-        Err(failed) => {
-            build_txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index)
+    let respond = || {
+        let result = view.dry_run_transaction(operations);
+        record_elapsed_ms("consul.txn.read", started);
+        // Include the index and leader contact metadata only if all operations are reads.
+        let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
+        match &result {
+            Ok(found) => build_txn_response(api, call, Ok(found), index),
+            Err(failed) => {
+                build_txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index)
+            }
         }
-    }
+    };
+    let prefixes = operations.iter().filter_map(|operation| {
+        let TxnOperation::KvGetTree { prefix } = operation else { return None };
+        Some(Topic::KeyPrefix(prefix.clone()))
+    });
+    let scan = Scan::new(api, call, &prefixes.collect::<Vec<_>>());
+    scan.run_alone(respond).await
 }
 
 /// Builds the response to a transaction. `index` holds the read metadata (index and leader

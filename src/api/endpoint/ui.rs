@@ -8,7 +8,6 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::name::ServiceName;
-use lictor_base::supervise::spawn_blocking;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::Verdict;
@@ -24,15 +23,16 @@ use crate::json::service::InstanceJson;
 use crate::json::ui::{
     LostInstanceJson, NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson,
 };
-use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_with_blocking_query};
+use crate::read::blocking::read_view;
+use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
+use crate::read::scan::Scan;
 use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
 use crate::request::params::parse_number;
 use crate::response::{
-    QueryMeta, acl_filter_headers, json_response_with_headers, json_response_without_index,
-    not_found_response, response_from_json_bytes,
+    acl_filter_headers, json_response_with_headers, json_response_without_index, not_found_response,
 };
 use crate::router::{Routes, get};
 use crate::summary::{ClusterSummary, find_lost_instances};
@@ -52,12 +52,12 @@ pub(crate) fn routes() -> Routes {
 async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let per_kind = call.params.non_empty_value("per-kind").map(parse_number).transpose()?;
     let per_kind = per_kind.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
-    let build_body = move |api: &Api, call: &ApiCall, view: &View| {
+    respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let (backend, cluster) = (&*api.services.backend, api.services.proposer.cluster_status());
         let summary =
             ClusterSummary::collect(backend, &cluster, &api.options.node, view, &call.acl);
         let settings = backend.dns_settings();
-        let evaluator = build_evaluator(call, &settings);
+        let evaluator = build_evaluator(&call, &settings);
         let mut overview = OverviewJson::default();
         if let Some(leader) = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader) {
             overview.leader = leader.address.to_string();
@@ -78,15 +78,8 @@ async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             overview.add_service_health(health, std::iter::empty());
         }
         call.serialize_body(&overview.rank_and_truncate(&summary, per_kind))
-    };
-    let compare = |view: &View| build_body(&api, &call, view);
-    let (view, index) = wait_for_catalog(&api, &call, TopicScope::Summary, &compare).await?;
-    // Visiting a million instances would hold up the other tasks of this thread.
-    let respond = spawn_blocking(move || {
-        let body = build_body(&api, &call, &view)?;
-        Ok(response_from_json_bytes(index.index_and_leader_headers(&call), body))
-    });
-    respond.await.map_err(|error| ApiError::Internal(error.to_string()))?
+    })
+    .await
 }
 
 /// Lists all nodes with their service and check counts. Consul has no such endpoint.
@@ -153,7 +146,7 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
     let topics = target.topics.clone();
     let (view, index) =
         read_view(&api, options, topics, |view| view.node_revision(&target.folded)).await?;
-    match target.find_node(&view, &call) {
+    let respond = || match target.find_node(&view, &call) {
         Some(entry) => {
             // Build the body before the headers, because a header reports whether ACLs filtered
             // anything out of the body.
@@ -166,7 +159,8 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
             )
         }
         None => Ok(not_found_response(acl_filter_headers(&call))),
-    }
+    };
+    Scan::new(&api, &call, &target.topics).run_alone(respond).await
 }
 
 /// Lists all services, each with a summary of its instances and their checks. `?lost` also counts
@@ -217,34 +211,20 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
 }
 
 /// Performs a read of nodes, services and checks, which may be a blocking query, and responds with
-/// the JSON from `build_body`. As in Consul, the response has no `X-Consul-Effective-Consistency`
-/// or `X-Cache` header.
+/// the JSON from `build_body`.
 async fn respond_from_catalog(
     api: &Api,
     call: &ApiCall,
     scope: TopicScope,
-    build_body: impl Fn(&View) -> Result<Vec<u8>, ApiError>,
+    build_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
-    let (view, index) = wait_for_catalog(api, call, scope, &build_body).await?;
-    let body = build_body(&view)?;
-    Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
-}
-
-/// Returns the view that a read of nodes, services and checks responds with.
-async fn wait_for_catalog(
-    api: &Api,
-    call: &ApiCall,
-    scope: TopicScope,
-    build_body: &impl Fn(&View) -> Result<Vec<u8>, ApiError>,
-) -> Result<(Arc<View>, QueryMeta), ApiError> {
-    let options = call.parse_read_options(&api.options)?;
     let revision_of = |view: &View| {
         let tables = view.table_revisions();
         tables.nodes.max(tables.services).max(tables.checks)
     };
     let topics = vec![Topic::Nodes, Topic::Services, Topic::Checks];
     let read_topics = BlockingQuery { topics, revision_of, scope };
-    read_view_with_blocking_query(api, options, read_topics, build_body).await
+    respond_json_without_consistency(api, call, read_topics, build_body).await
 }
 
 /// Evaluates services under the selection policy of the agent that was asked.

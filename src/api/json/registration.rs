@@ -199,7 +199,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         tags: map_err_to_invalid_input(parse_tags(&object.get_str_list("Tags")?), "service tags")?,
         address,
         tagged_addresses: parse_tagged_addresses(object)?,
-        meta,
+        meta: meta.into(),
         port: ports.default_port().unwrap_or(port),
         weights: parse_weights(object)?,
         enable_tag_override: object.get_bool("EnableTagOverride")?,

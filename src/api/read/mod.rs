@@ -3,6 +3,8 @@
 
 pub(crate) mod blocking;
 
+pub(crate) mod list;
+
 pub(crate) mod revocation;
 
 pub(crate) mod topics;
@@ -10,3 +12,7 @@ pub(crate) mod topics;
 pub(crate) mod target;
 
 pub(crate) mod near;
+
+pub(crate) mod pool;
+
+pub(crate) mod scan;

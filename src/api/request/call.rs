@@ -23,7 +23,7 @@ use crate::request::cache_control::CacheControl;
 use crate::request::filter::{Filter, FilterSchema};
 use crate::request::params::{QueryParams, decode_percent_bytes};
 use crate::request::principal::{path_ignores_invalid_token, principal_from_params};
-use crate::response::to_json_bytes;
+use crate::response::{gzip, to_json_bytes};
 use crate::{Api, ApiOptions, HttpCaller};
 
 /// A parsed request, without its body.
@@ -31,6 +31,9 @@ pub(crate) struct ApiCall {
     pub params: QueryParams,
     /// The client's address, taken from `X-Forwarded-For` if present.
     pub client: IpAddr,
+    /// The address of the connected client or forwarding agent, which limits apply to.
+    pub peer: IpAddr,
+    pub accepts_gzip: bool,
     path: Box<str>,
     /// The path of the matched route, which is a prefix of `path`.
     route: &'static str,
@@ -134,6 +137,8 @@ impl ApiCall {
             pretty: api.options.pretty || params.has("pretty"),
             prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
             client: client_address(&head.headers, caller.client),
+            peer: caller.client.to_canonical(),
+            accepts_gzip: gzip::client_accepts_gzip(&head.headers),
             // Copy the path: a slice of the head would keep the whole read buffer alive while a
             // query blocks.
             path: Box::from(head.uri.path()),

@@ -19,3 +19,5 @@ pub(crate) mod cross_site;
 pub(crate) mod selection;
 
 pub mod filter;
+
+pub mod rate;

@@ -10,7 +10,7 @@ pub mod guarded_body;
 
 pub(crate) mod budget;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::number::Revision;
@@ -100,6 +100,33 @@ impl QueryMeta {
     }
 }
 
+/// A serialized body that several responses can share.
+#[derive(Clone)]
+pub(crate) struct JsonBody {
+    bytes: Bytes,
+    is_compressed: bool,
+    pub is_empty_list: bool,
+}
+
+impl JsonBody {
+    pub(crate) fn new(json: Vec<u8>, should_compress: bool) -> Self {
+        let is_empty_list = json.starts_with(b"[]");
+        let compressed = should_compress.then(|| gzip::compress_bytes(&json)).flatten();
+        Self {
+            is_compressed: compressed.is_some(),
+            bytes: compressed.unwrap_or(json).into(),
+            is_empty_list,
+        }
+    }
+
+    pub(crate) fn into_response(self, mut headers: HeaderMap) -> Response {
+        if self.is_compressed {
+            gzip::set_gzip_headers(&mut headers);
+        }
+        response_from_json_bytes(headers, self.bytes)
+    }
+}
+
 /// Builds a JSON response: on one line, or if `pretty`, indented by four spaces with a trailing
 /// newline.
 pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, ApiError> {
@@ -137,9 +164,9 @@ pub(crate) fn json_response_with_headers<T: Serialize>(
 }
 
 /// Builds a response from already serialized JSON.
-pub(crate) fn response_from_json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
+pub(crate) fn response_from_json_bytes(mut headers: HeaderMap, bytes: impl Into<Body>) -> Response {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let mut response = Response::new(Body::from(bytes));
+    let mut response = Response::new(bytes.into());
     *response.headers_mut() = headers;
     response
 }

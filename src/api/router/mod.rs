@@ -38,7 +38,7 @@ pub trait HttpService: Send + Sync {
 pub type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
 pub struct Router {
-    api: Api,
+    pub(crate) api: Api,
     routes: Routes,
     /// Length of the longest route path.
     path_bytes_max: usize,
@@ -129,6 +129,10 @@ impl Route {
     pub(crate) fn accepts_dc_param(&self) -> bool {
         self.first_segment_after_v1().is_some_and(|family| family != "agent")
             && !PATHS_IGNORING_DC.contains(&self.path)
+    }
+
+    pub(crate) fn path_after_v1(&self) -> &'static str {
+        self.path.splitn(3, '/').nth(2).unwrap_or_default()
     }
 
     fn first_segment_after_v1(&self) -> Option<&'static str> {

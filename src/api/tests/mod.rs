@@ -24,6 +24,8 @@ mod freshness;
 
 mod revocation;
 
+mod overload;
+
 use std::fmt::Write as _;
 
 use expect_test::Expect;

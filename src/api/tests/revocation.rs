@@ -31,7 +31,7 @@ impl TokenResolver for ChangingToken {
     }
 }
 
-fn start() -> (TestApi, watch::Sender<Option<DefaultPolicy>>) {
+pub(super) fn start() -> (TestApi, watch::Sender<Option<DefaultPolicy>>) {
     let token = watch::Sender::new(Some(DefaultPolicy::Allow));
     (test_api_with_acls(false, Some(1), Arc::new(ChangingToken(token.clone())), &["n1"]), token)
 }

@@ -1,7 +1,7 @@
 //! Limits the number of open connections, in total and per client.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -9,6 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::model::limits::CONNECTIONS_REFUSED_MAX;
 use crate::model::lock::lock;
+use crate::supervise::LogThrottle;
 
 /// Counts and limits the open connections across all listeners of one protocol.
 pub struct ConnectionLimiter {
@@ -23,6 +24,7 @@ pub struct ConnectionLimiter {
     /// Limits how many rejected connections are kept open at once to send them an error response,
     /// since each still uses a file descriptor.
     refusal_permits: Arc<Semaphore>,
+    warnings: LogThrottle,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +34,12 @@ pub struct ConnectionMetrics {
     /// Name of the metric (a counter) for connections that were rejected because of a connection
     /// limit.
     pub refused: &'static str,
+    /// What the warning about a refusal names, such as `HTTP connections`.
+    pub subject: &'static str,
+    /// What that warning advises if all clients together have reached the limit.
+    pub total_hint: &'static str,
+    /// What that warning advises if one client has reached its limit.
+    pub per_client_hint: &'static str,
 }
 
 /// Identifies a client for the connection limit. As in Consul, all Unix socket peers count as a
@@ -40,6 +48,17 @@ pub struct ConnectionMetrics {
 pub enum PeerAddress {
     Ip(IpAddr),
     UnixSocket,
+}
+
+impl PeerAddress {
+    /// Returns the loopback address for a Unix socket.
+    #[must_use]
+    pub fn ip(self) -> IpAddr {
+        match self {
+            Self::Ip(address) => address,
+            Self::UnixSocket => Ipv4Addr::LOCALHOST.into(),
+        }
+    }
 }
 
 /// Counts one connection against the limits until dropped.
@@ -55,7 +74,26 @@ impl ConnectionLimiter {
         let per_client_max = AtomicU32::new(per_client_max);
         let refusal_permits = Arc::new(Semaphore::new(CONNECTIONS_REFUSED_MAX.min(max)));
         let (open, count) = (Mutex::default(), AtomicUsize::new(0));
-        Self { metrics, open, count, per_client_max, max, refusal_permits }
+        Self {
+            metrics,
+            open,
+            count,
+            per_client_max,
+            max,
+            refusal_permits,
+            warnings: LogThrottle::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn total_max(&self) -> usize {
+        self.max
+    }
+
+    /// Returns 0 if there is no limit per client.
+    #[must_use]
+    pub fn per_client_max(&self) -> u32 {
+        self.per_client_max.load(Ordering::Relaxed)
     }
 
     /// Changes the per-client limit. Open connections are not affected.
@@ -66,12 +104,22 @@ impl ConnectionLimiter {
     /// Returns a permit for a new connection, or `None` if the total or the per-client connection
     /// limit has been reached.
     pub fn try_acquire(self: &Arc<Self>, peer: PeerAddress) -> Option<ConnectionPermit> {
-        let per_client_max = self.per_client_max.load(Ordering::Relaxed);
+        let per_client_max = self.per_client_max();
         let mut open = self.lock();
         let peer_count = open.get(&peer).copied().unwrap_or(0);
         let is_full = self.max <= self.count.load(Ordering::Relaxed);
         if is_full || 0 < per_client_max && per_client_max <= peer_count {
             metrics::counter!(self.metrics.refused).increment(1);
+            if self.warnings.should_log() {
+                let (ConnectionMetrics { subject, total_hint, per_client_hint, .. }, client) =
+                    (self.metrics, peer.ip());
+                let (limit, hint) = if is_full {
+                    (self.max, total_hint)
+                } else {
+                    (per_client_max as usize, per_client_hint)
+                };
+                tracing::warn!(%client, limit, "refusing {subject}; {hint}");
+            }
             return None;
         }
         open.insert(peer, peer_count + 1);
@@ -109,10 +157,15 @@ impl Drop for ConnectionPermit {
 mod tests {
     use super::*;
 
-    const METRICS: ConnectionMetrics =
-        ConnectionMetrics { connections: "open", refused: "refused" };
+    const METRICS: ConnectionMetrics = ConnectionMetrics {
+        connections: "open",
+        refused: "refused",
+        subject: "",
+        total_hint: "",
+        per_client_hint: "",
+    };
 
-    const LOCALHOST: PeerAddress = PeerAddress::Ip(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
+    const LOCALHOST: PeerAddress = PeerAddress::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
     #[test]
     fn per_client_limit_frees_up_on_close() {

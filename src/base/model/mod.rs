@@ -109,3 +109,5 @@ pub mod secret_name;
 pub mod invitation;
 
 pub mod redact;
+
+pub mod rate_limit;

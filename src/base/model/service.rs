@@ -107,8 +107,9 @@ pub struct Service {
     /// Addresses keyed by network.
     #[serde(default)]
     pub tagged_addresses: BTreeMap<String, TaggedAddress>,
+    /// Shared between instances, because even one entry takes more memory than all other fields.
     #[serde(default)]
-    pub meta: Meta,
+    pub meta: Arc<Meta>,
     /// 0 if no port was given.
     #[serde(default)]
     pub port: u16,

@@ -14,6 +14,10 @@ mod panic;
 
 pub mod process;
 
+mod throttle;
+
+mod log_throttle;
+
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
@@ -25,8 +29,10 @@ use tokio_util::sync::CancellationToken;
 use crate::model::lock::lock;
 use crate::model::time::GoDuration;
 
+pub use self::log_throttle::LogThrottle;
 pub use self::panic::{CaughtPanic, catch_panic, catch_panic_async, intercept_panic};
-pub use self::process::{in_current_sim_process, spawn_blocking};
+pub use self::process::{block_in_place, in_current_sim_process, spawn_blocking};
+pub use self::throttle::Throttle;
 
 /// Tracks the panics of a long-running component and paces its restarts.
 pub struct TaskSupervisor {

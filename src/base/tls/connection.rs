@@ -10,19 +10,21 @@ use std::time::Duration;
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::Acceptor;
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::model::enrolment::{Digest, ENROLMENT_SERVER_NAME};
 use crate::model::tls_config::{Issuance, TlsFiles};
 use crate::network::TcpConnection;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::TlsContexts;
+use crate::tls::contexts::{ALPN_HTTP1, ALPN_HTTP2, HttpProtocol};
 use crate::tls::{AgentTls, ServerCertNames, clock_skew, issued};
 
 /// A connection between two agents.
@@ -279,9 +281,17 @@ impl AgentTls {
     pub async fn accept_https(
         &self,
         stream: TcpStream,
-    ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
+    ) -> io::Result<(tokio_rustls::server::TlsStream<TcpStream>, HttpProtocol)> {
         let config = config_or_no_certificate_error(self.0.contexts.load().https.as_ref())?;
-        TlsAcceptor::from(config).accept(stream).await
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let offers =
+            |name| start.client_hello().alpn().is_some_and(|mut all| all.any(|it| it == name));
+        let protocol = match (offers(ALPN_HTTP2), offers(ALPN_HTTP1)) {
+            (false, _) => HttpProtocol::Http1,
+            (true, true) => HttpProtocol::Http2,
+            (true, false) => HttpProtocol::OnlyHttp2,
+        };
+        Ok((start.into_stream(config).await?, protocol))
     }
 
     /// Performs the handshake for a DNS over TLS connection.

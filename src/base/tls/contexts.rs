@@ -51,7 +51,7 @@ impl TlsContexts {
         let is_enrolled = config.issuance == Issuance::Enrolled;
         let dns = config.dns.as_ref().map(dns_server_config).transpose()?;
         let mut contexts = Self {
-            https: server_config(&config.https)?.map(|https| with_http_alpn(config, https)),
+            https: server_config(&config.https)?.map(with_http_alpn),
             https_has_dns: config.https_has_dns,
             dns_tls: dns.clone().map(|dns| with_alpn(&[b"dot"], dns)),
             dns_quic: dns.map(|dns| with_alpn(&[b"doq"], dns)),
@@ -101,12 +101,18 @@ fn dns_server_config(files: &TlsFiles) -> Result<ServerConfig, TlsError> {
     )
 }
 
-pub(in crate::tls) fn with_http_alpn(config: &TlsConfig, https: ServerConfig) -> Arc<ServerConfig> {
-    // The server selects the first protocol in this ALPN list that the client also offers.
-    // HTTP/1.1 comes first, so that API clients that support both versions use it and are subject
-    // to its request limits.
-    let http: &[_] = if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
-    with_alpn(http, https)
+/// The negotiated protocol of an HTTP connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpProtocol {
+    Http1,
+    Http2,
+    /// HTTP/2 with a client that did not offer HTTP/1.1, as is usual for DNS clients.
+    OnlyHttp2,
+}
+
+pub(in crate::tls) fn with_http_alpn(https: ServerConfig) -> Arc<ServerConfig> {
+    // The server selects the first protocol in this list that the client also offers.
+    with_alpn(&[ALPN_HTTP2, ALPN_HTTP1], https)
 }
 
 fn with_alpn(protocols: &[&[u8]], mut config: ServerConfig) -> Arc<ServerConfig> {
@@ -195,7 +201,7 @@ pub(in crate::tls) fn key_mismatch_error(files: &TlsFiles, error: &rustls::Error
     TlsError::invalid_content(path, format!("cannot be used with its key: {error}"))
 }
 
-const ALPN_HTTP1: &[u8] = b"http/1.1";
+pub(in crate::tls) const ALPN_HTTP1: &[u8] = b"http/1.1";
 
 /// The ALPN identifier of HTTP/2.
 pub const ALPN_HTTP2: &[u8] = b"h2";

@@ -172,7 +172,7 @@ impl IssuanceSettings {
                 Arc::new(NoClientAuth)
             };
             let config = server_config(https, verifier, state.identity.clone())?;
-            contexts.https = Some(contexts::with_http_alpn(&self.config, config));
+            contexts.https = Some(contexts::with_http_alpn(config));
         }
         Ok(())
     }

@@ -189,7 +189,7 @@ fn print_service(
     let Some(service) = report.services.iter().find(|it| it.service.to_lowercase() == folded)
     else {
         let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/services");
-        let services: BTreeMap<String, IgnoredAny> =
+        let services: BTreeMap<String, Option<IgnoredAny>> =
             client.block_on(fetch_json_or_default(client, &request))?;
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };

@@ -216,8 +216,13 @@ pub(in crate::gossip) enum FrameResponse {
     Datagrams(StreamFrame),
 }
 
-const METRICS: ConnectionMetrics =
-    ConnectionMetrics { connections: "lictor.gossip.streams", refused: "lictor.gossip.refused" };
+const METRICS: ConnectionMetrics = ConnectionMetrics {
+    connections: "lictor.gossip.streams",
+    refused: "lictor.gossip.refused",
+    subject: "gossip streams",
+    total_hint: "too many are open",
+    per_client_hint: "this address has too many open",
+};
 
 /// How long a connection stays open after a protocol version or encryption mismatch, so that the
 /// other agent can read the error response.

@@ -304,7 +304,8 @@ impl CatalogCache {
                 let is_included =
                     changed.is_empty() || changed.iter().any(|(changed_key, _)| changed_key == key);
                 let outcome = self.apply_subscription_response(&request, answer);
-                if outcome == Some(SubscribeOutcome::Cached) {
+                let is_new = request.known.last().is_some_and(|(_, known)| *known == Revision(0));
+                if is_new && outcome == Some(SubscribeOutcome::Cached) {
                     // The blocking subscription call does not include this key yet, so restart it.
                     self.shared.resubscribe.notify_one();
                 }
@@ -422,6 +423,13 @@ impl CatalogCache {
             let Ok(excerpt) = decode_message::<Excerpt>(&excerpt) else { return None };
             let in_flight = request.known.iter().find(|(in_flight, _)| *in_flight == key);
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
+            // After a write, the subscription and the writer's own fetch both deliver the change.
+            if known != Revision(0)
+                && state.excerpts.base_revision_for_request(&key) == excerpt.revision
+            {
+                last = Some(SubscribeOutcome::Cached);
+                continue;
+            }
             // Reject data from a lagging server, which may still list instances that this agent
             // knows are gone.
             if known == Revision(0)

@@ -62,6 +62,10 @@ pub(super) struct SubscribeResponse {
     /// The highest command level that all servers support. Older servers omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<CommandLevel>,
+    /// Whether the server has the capacity for an immediate next call. Otherwise the agent pauses,
+    /// which batches frequent changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) allows_burst: bool,
 }
 
 /// Serializes the body of an RPC request or response.
@@ -117,6 +121,7 @@ mod tests {
             SubscribeResponse {
                 changed,
                 is_behind: false,
+                allows_burst: false,
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,

@@ -49,7 +49,9 @@ pub use self::proposer::{RemoteProposer, handle_client_request};
 pub use self::replication::{ReplicationClient, ReplicationRequest};
 pub use self::resolve::{CrossDcQuery, ResolveRequest};
 pub use self::route::ServerRoute;
-pub use self::subscription::{PublisherStatus, SubscriberKind, handle_subscription};
+pub use self::subscription::{
+    PublisherStatus, SubscriberKind, SubscriptionLoad, handle_subscription,
+};
 
 #[cfg(test)]
 mod tests;

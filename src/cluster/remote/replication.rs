@@ -196,6 +196,7 @@ mod tests {
                 if self.is_old {
                     return handle_subscription(
                         &self.reader,
+                        &crate::remote::SubscriptionLoad::default(),
                         SubscriberKind::RemoteDc,
                         &call.body,
                         PublisherStatus::default,

@@ -11,6 +11,8 @@ use lictor_base::model::limits::{
     RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
+use lictor_base::model::rate_limit::TokenBucket;
+use lictor_base::supervise::Throttle;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey, View};
 use lictor_state::cluster::RpcError;
@@ -38,6 +40,23 @@ pub struct PublisherStatus {
     pub level: Option<CommandLevel>,
 }
 
+/// Measures the load that all subscribers put on a server. Below the limit they get each change at
+/// once; above it they batch changes.
+pub struct SubscriptionLoad(Throttle);
+
+impl Default for SubscriptionLoad {
+    fn default() -> Self {
+        Self(Throttle::new(UNBATCHED_RESPONSES))
+    }
+}
+
+impl SubscriptionLoad {
+    /// Counts a response, and returns whether the load is below the limit.
+    fn record_response(&self, keys: usize) -> bool {
+        self.0.charge(u32::try_from(1 + keys / KEYS_PER_RESPONSE_COST).unwrap_or(u32::MAX))
+    }
+}
+
 /// Handles an `RpcMethod::Subscribe` call from this server's catalog.
 ///
 /// The call may block for minutes. Drop the future to cancel it.
@@ -46,6 +65,7 @@ pub struct PublisherStatus {
 /// Returns `RpcError::Refused` if the body is malformed or has too many keys.
 pub async fn handle_subscription(
     reader: &ViewReader,
+    load: &SubscriptionLoad,
     subscriber: SubscriberKind,
     body: &[u8],
     status: impl Fn() -> PublisherStatus + Send,
@@ -91,7 +111,8 @@ pub async fn handle_subscription(
             prefetch,
             must_respond,
         ) {
-            return Ok(encode_message(&SubscribeResponse { age, level, ..response }));
+            let allows_burst = load.record_response(request.known.len());
+            return Ok(encode_message(&SubscribeResponse { age, level, allows_burst, ..response }));
         }
         // Wake up when the catalog would become stale without further contact with the leader. As
         // long as this call is pending, the agent assumes that its cache is current.
@@ -214,6 +235,12 @@ fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.revision_for_cache_key(key);
     Excerpt { revision, is_too_large: true, ..Excerpt::default() }
 }
+
+/// The responses that a server sends before its subscribers batch changes: 1,000 a second.
+const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);
+
+/// Decoding and watching this many keys counts as one more response.
+const KEYS_PER_RESPONSE_COST: usize = 32;
 
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -73,9 +73,17 @@ impl CatalogCache {
                     // A server that has lost its leader responds immediately instead of
                     // long-polling, so wait the maximum delay before the next call.
                     let is_current = response.age.is_none();
+                    let (allows_burst, has_changes) =
+                        (response.allows_burst, !response.changed.is_empty());
                     self.apply_subscription_response(&request, response);
                     behind = 0;
                     delay = if is_current { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
+                    // The server would immediately repeat changes that the cache has not accepted.
+                    let is_stuck =
+                        || has_changes && self.build_subscription_request().known == request.known;
+                    if is_current && allows_burst && !is_stuck() {
+                        continue;
+                    }
                 }
                 Err(error) => {
                     tracing::debug!(error = %error, "a catalog subscription call failed");
@@ -175,7 +183,7 @@ impl CatalogCache {
     }
 }
 
-/// Delay between subscription calls, and the initial backoff after a failure.
+/// Delay between subscription calls to a busy server, and the initial backoff after a failure.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
 
 /// Maximum backoff between failed subscription calls.

@@ -41,8 +41,6 @@ mod serve;
 
 mod enrolment;
 
-mod throttle;
-
 pub mod fixture;
 
 use std::net::SocketAddr;
@@ -57,7 +55,6 @@ pub use self::serve::{
     HttpConnectionHandler, IncomingStream, RPC_CONNECTION_METRICS, RpcServerOptions, serve,
     serve_streams,
 };
-pub use self::throttle::LogThrottle;
 
 /// Called with a peer's RPC address when a connection to or from it breaks, which suggests that the
 /// peer is down. It may be called for several connections at once, and must not block.

@@ -14,6 +14,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::limits::{CHECK_OUTPUT_SETTING_MAX, KV_VALUE_SETTING_MAX, TXN_SETTING_MAX};
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
+use lictor_base::model::rate_limit::{RateLimitMode, RequestRate, RequestRates};
 
 use crate::acl;
 use crate::auto_encrypt;
@@ -34,7 +35,7 @@ use crate::service;
 use crate::settings::Settings;
 use crate::telemetry;
 use crate::tls;
-use crate::value::ConfigValue;
+use crate::value::{ConfigValue, ValueKind};
 use crate::watch;
 use crate::web_ui;
 
@@ -198,6 +199,9 @@ fn read_limits(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut C
         size.and_then(|size| usize::try_from(size).ok()),
     );
     let Some(limits) = root.get("limits") else { return };
+    if let Some(rates) = limits.get("request_limits") {
+        config.limits.rates = read_request_rates(diagnostics, rates);
+    }
     for (key, setting) in [
         ("http_max_conns_per_client", &mut config.limits.http_max_conns_per_client),
         ("rpc_max_conns_per_client", &mut config.limits.rpc_max_conns_per_client),
@@ -222,6 +226,28 @@ fn read_limits(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut C
         &mut config.limits.txn_max_req_len,
         size.and_then(|size| usize::try_from(size).ok()),
     );
+}
+
+fn read_request_rates(diagnostics: &mut Diagnostics, block: &ConfigValue) -> RequestRates {
+    let text = read::get_str(block, "mode");
+    let mode = RateLimitMode::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(text));
+    if mode.is_none() && !text.is_empty() {
+        diagnostics.warn(
+            read::key_location(block, "mode"),
+            "request rates are not limited: `mode` must be `disabled`, `permissive` or `enforcing`",
+        );
+    }
+    let rate = |key| match &block.get(key)?.kind {
+        ValueKind::Number(text) | ValueKind::Text(text) => {
+            RequestRate::from_per_second(text.parse().ok()?)
+        }
+        _ => None,
+    };
+    RequestRates {
+        mode: mode.unwrap_or_default(),
+        read: rate("read_rate"),
+        write: rate("write_rate"),
+    }
 }
 
 fn read_services_and_checks(

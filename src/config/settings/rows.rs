@@ -256,6 +256,12 @@ settings! {
         "limits.https_handshake_timeout": Duration, "`5s`", Restart => https_handshake_timeout: Duration, "HTTPSHandshakeTimeout";
         /// time that an agent has for each handshake on a server's RPC port; 0 selects the default
         "limits.rpc_handshake_timeout": Duration, "`5s`", Restart => rpc_handshake_timeout: Duration, "RPCHandshakeTimeout";
+        /// `permissive` logs and counts the requests above a [rate](limits.md#overload); `enforcing` also refuses them
+        "limits.request_limits.mode": Text, "`disabled`", Reload;
+        /// API reads per second at a server; -1 for no limit
+        "limits.request_limits.read_rate": Number, "-1", Reload;
+        /// API writes per second at a server; -1 for no limit
+        "limits.request_limits.write_rate": Number, "-1", Reload;
         /// maximum size of a KV value, in bytes
         "limits.kv_max_value_size": Integer, "524288", Restart;
         /// maximum size of a transaction body, in bytes

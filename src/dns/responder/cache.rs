@@ -3,10 +3,12 @@
 //! Each entry records the catalog data and the revision that it was built from. A lookup validates
 //! the entry against the current `View`, so catalog changes need no invalidation pass. Only names
 //! in the catalog and common query types get an entry, so a flood of random names cannot fill the
-//! cache. Eviction spares frequently used entries.
+//! cache. Eviction spares frequently used entries, and a periodic sweep removes outdated ones, such as
+//! those of deleted services.
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use foldhash::fast::FixedState;
@@ -44,6 +46,41 @@ pub(super) struct AnswerCache {
     /// The catalog revision at which the cached NXDOMAIN answers were built. Any other revision
     /// invalidates them, because their SOA record contains the catalog's serial.
     denials_revision: Revision,
+    share: BudgetShare,
+    last_sweep: Sweep,
+}
+
+/// One cache's part of the memory that the caches of all threads share.
+struct BudgetShare {
+    total_bytes: &'static AtomicU64,
+    own_bytes: u64,
+}
+
+impl BudgetShare {
+    /// Records this cache's size, and returns the size to which it may grow.
+    fn update(&mut self, bytes: u64) -> u64 {
+        let before = std::mem::replace(&mut self.own_bytes, bytes);
+        let others =
+            self.total_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed) - before;
+        let available = BUDGET_BYTES.saturating_sub(others);
+        // An idle thread returns nothing, so no cache may take the whole budget.
+        (available - available % CAPACITY_STEP_BYTES).clamp(CAPACITY_STEP_BYTES, BUDGET_BYTES / 2)
+    }
+}
+
+impl Drop for BudgetShare {
+    fn drop(&mut self) {
+        self.update(0);
+    }
+}
+
+/// A pass that removed the outdated entries.
+#[derive(Default)]
+struct Sweep {
+    revision: Revision,
+    time: Now,
+    /// The minimum time until the next pass.
+    pause_ms: u64,
 }
 
 /// The cache key of an NXDOMAIN answer: the byte offsets of the domain and of the SOA owner within
@@ -86,7 +123,7 @@ impl AnswerCacheEntry {
 
 impl AnswerCache {
     pub(super) fn new() -> Self {
-        let weight = u64::try_from(DNS_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
+        let weight = BUDGET_BYTES / 2;
         let hasher = FixedState::with_seed(0);
         let lifecycle = DefaultLifecycle::default();
         Self {
@@ -94,7 +131,25 @@ impl AnswerCache {
             inputs: None,
             denials: Vec::new(),
             denials_revision: Revision(0),
+            share: BudgetShare { total_bytes: &TOTAL_BYTES, own_bytes: 0 },
+            last_sweep: Sweep::default(),
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn entry_count(&self) -> usize {
+        self.answers.len()
+    }
+
+    #[cold]
+    fn remove_outdated_entries(&mut self, view: &View, now: Now) {
+        let revision = view.revision();
+        self.answers.retain(|_, cached| {
+            cached.validated_at.get() == revision || cached.dependency.has_same_revision(view)
+        });
+        self.share.update(self.answers.weight());
+        let pause_ms = SWEEP_PAUSE_MS_MIN.max(self.answers.len() as u64 / ENTRIES_PER_PAUSE_MS);
+        self.last_sweep = Sweep { revision, time: now, pause_ms };
     }
 
     /// Returns the cached answer for a question, if it is still valid.
@@ -111,12 +166,20 @@ impl AnswerCache {
         });
         if !is_current {
             self.answers.clear();
+            self.share.update(0);
             self.denials.clear();
             let (config, zones) = (Arc::clone(context.config), Arc::downgrade(context.zones));
             self.inputs = Some((config, zones, context.acl.clone()));
         }
         if context.catalog_error().is_some() {
             return None;
+        }
+        let sweep = &self.last_sweep;
+        // The wall clock can also step back.
+        if sweep.revision != view.revision()
+            && sweep.pause_ms <= sweep.time.0.abs_diff(context.now.0)
+        {
+            self.remove_outdated_entries(view, context.now);
         }
         let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };
         let cached = self
@@ -179,6 +242,10 @@ impl AnswerCache {
             key,
             AnswerCacheEntry { encoded, dependency, validated_at, created_at: context.now },
         );
+        let capacity = self.share.update(self.answers.weight());
+        if capacity != self.answers.capacity() {
+            self.answers.set_capacity(capacity);
+        }
     }
 }
 
@@ -235,21 +302,25 @@ impl CacheDependency {
 
     /// Returns whether the catalog data that the cached answer depends on is unchanged in `view`.
     fn is_valid_in(&self, view: &View) -> bool {
+        // Comparing revisions is not enough on a client agent: it may have evicted this service
+        // from its catalog cache, and hold only some of the instances.
+        let is_complete = match self {
+            Self::Service(name, _) => view.can_answer_for_service(name.folded()),
+            Self::Node(name, _) => view.can_answer_for_node(name.folded()),
+            Self::Prepared(..) | Self::View(_) => true,
+        };
+        is_complete && self.has_same_revision(view)
+    }
+
+    /// Unlike `is_valid_in`, this does not mark the data as used in a client agent's catalog cache.
+    fn has_same_revision(&self, view: &View) -> bool {
         match self {
-            // Comparing revisions is not enough on a client agent: it may have evicted this service
-            // from its catalog cache, and hold only some of the instances.
-            Self::Service(name, revision) => {
-                view.can_answer_for_service(name.folded())
-                    && view.service_revision(name.folded()) == *revision
-            }
+            Self::Service(name, revision) => view.service_revision(name.folded()) == *revision,
             Self::Prepared(queries, name, revision) => {
                 view.table_revisions().prepared_queries == *queries
                     && view.service_revision(name.folded()) == *revision
             }
-            Self::Node(name, revision) => {
-                view.can_answer_for_node(name.folded())
-                    && view.node_revision(name.folded()) == *revision
-            }
+            Self::Node(name, revision) => view.node_revision(name.folded()) == *revision,
             Self::View(revision) => view.revision() == *revision,
         }
     }
@@ -321,3 +392,30 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
 const DENIALS_PER_OFFSET_MAX: usize = 8;
 
 const INITIAL_ENTRIES: usize = 1_024;
+
+/// The size of the answer caches of all threads.
+static TOTAL_BYTES: AtomicU64 = AtomicU64::new(0);
+
+const BUDGET_BYTES: u64 = DNS_CACHE_BYTES_MAX as u64;
+
+/// The unit of a cache's capacity. Each cache gets one, even if the budget is exhausted.
+const CAPACITY_STEP_BYTES: u64 = 512 * 1024;
+
+const SWEEP_PAUSE_MS_MIN: u64 = 250;
+
+/// The pause between sweeps grows with the cache, so that they take a constant share of the time.
+const ENTRIES_PER_PAUSE_MS: u64 = 4;
+
+#[test]
+fn caches_share_one_budget() {
+    static TOTAL: AtomicU64 = AtomicU64::new(0);
+    let [mut first, mut second, mut third] =
+        [(); 3].map(|()| BudgetShare { total_bytes: &TOTAL, own_bytes: 0 });
+    assert_eq!(first.update(BUDGET_BYTES / 2), BUDGET_BYTES / 2);
+    second.update(BUDGET_BYTES / 4);
+    assert_eq!(third.update(1), BUDGET_BYTES / 4);
+    second.update(BUDGET_BYTES / 2);
+    assert_eq!(third.update(0), CAPACITY_STEP_BYTES);
+    drop(first);
+    assert_eq!(third.update(0), BUDGET_BYTES / 2);
+}

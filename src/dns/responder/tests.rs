@@ -32,7 +32,7 @@ pub(super) fn test_service(name: &str) -> Service {
         tags: Vec::new(),
         address: None,
         tagged_addresses: BTreeMap::new(),
-        meta: BTreeMap::new(),
+        meta: Arc::default(),
         port: 80,
         weights: Weights::default(),
         enable_tag_override: false,
@@ -219,6 +219,27 @@ fn udp_query_from_port_zero_is_ignored() {
     // like any others.
     assert!(check(DnsTransport::Udp, 7));
     assert!(check(DnsTransport::Udp, 53));
+}
+
+#[test]
+fn answer_of_a_deleted_service_leaves_the_cache() {
+    let config = Arc::new(ResponderConfig::new(test_config()));
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    let mut count_entries_after = |name, view: &View, now| {
+        let bytes = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
+        let incoming = IncomingQuery {
+            bytes: &bytes,
+            transport: DnsTransport::Udp,
+            source: client_address(53),
+        };
+        let context = QueryContext { now: Now(now), ..query_context(view, &config) };
+        let _ = respond(&context, &incoming, &mut worker, &mut Vec::new());
+        worker.cache.as_ref().unwrap().entry_count()
+    };
+    let (with_service, without) = (view_with_instances(3), view_with_instances(0));
+    assert_eq!(count_entries_after("web.service.consul", &with_service, 1_000), 1);
+    assert_eq!(count_entries_after("other.service.consul", &without, 1_001), 1);
+    assert_eq!(count_entries_after("other.service.consul", &without, 2_000), 0);
 }
 
 #[test]

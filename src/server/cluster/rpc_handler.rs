@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use lictor_cluster::raft::RaftNode;
-use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind};
+use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind, SubscriptionLoad};
 use lictor_state::cluster::{
     Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
 };
@@ -25,6 +25,7 @@ pub(super) struct ServerRpcHandler {
     /// calls, so that they use another server.
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
+    subscription_load: SubscriptionLoad,
     datacenters: Option<DatacenterRouter>,
     dns: DnsHandler,
     diagnostics: Arc<ClusterDiagnostics>,
@@ -46,6 +47,7 @@ impl ServerRpcHandler {
             raft: raft.clone(),
             shedding: raft.subscribe_should_redirect_clients(),
             reader: catalog.reader.clone(),
+            subscription_load: SubscriptionLoad::default(),
             datacenters: catalog.datacenters.clone(),
             dns: dns.handler.clone(),
             diagnostics: Arc::clone(&catalog.diagnostics),
@@ -68,15 +70,20 @@ impl ServerRpcHandler {
             level: Some(self.raft.command_level()),
         };
         let mut shedding = self.shedding.clone();
+        let responding = remote::handle_subscription(
+            &self.reader,
+            &self.subscription_load,
+            subscriber,
+            &body,
+            status,
+        );
         tokio::select! {
             biased;
             () = self.stop.cancelled() => {
                 Err(RpcError::Refused("this agent is about to stop".to_owned()))
             }
             Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(disk_unavailable_error()),
-            response = remote::handle_subscription(&self.reader, subscriber, &body, status) => {
-                response
-            }
+            response = responding => response,
         }
     }
 

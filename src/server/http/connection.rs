@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 use std::future::{self, Ready, poll_fn};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -25,11 +25,12 @@ use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_api::{EndlessStream, HttpCaller};
 use lictor_base::accept::{ConnectionPermit, PeerAddress, shutdown_and_discard_input};
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
+use lictor_base::tls::HttpProtocol;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::blocking::may_block;
 use crate::http::timeouts::{IdleTimer, RequestPhase, StreamingGuard, TimeoutStream};
-use crate::http::{HttpServerContext, HttpStream, IncomingConnection};
+use crate::http::{HttpServerContext, HttpStream, IncomingConnection, http2};
 
 /// Serves one connection until it closes, then releases its permit.
 pub(super) async fn serve_connection(
@@ -41,7 +42,10 @@ pub(super) async fn serve_connection(
     // Boxed, so that the state of the TLS handshake is freed once the connection is open.
     let opening = Box::pin(server.stop.run_until_cancelled(incoming.handshake_for_api()));
     let stream = match opening.await {
-        Some(Ok(Some(stream))) => stream,
+        Some(Ok(Some((stream, HttpProtocol::Http1)))) => stream,
+        Some(Ok(Some((stream, HttpProtocol::Http2 | HttpProtocol::OnlyHttp2)))) => {
+            return Box::pin(http2::serve(Box::new(stream), peer_address, &server)).await;
+        }
         Some(Err(error)) => {
             return tracing::debug!(error = %error, whose = ?peer_address, "a connection was not opened");
         }
@@ -104,13 +108,9 @@ struct ApiService {
 
 impl ApiService {
     fn new(peer_address: PeerAddress, server: &HttpServerContext) -> Self {
-        let client = match peer_address {
-            PeerAddress::Ip(address) => address,
-            PeerAddress::UnixSocket => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        };
         Self {
             api: Arc::clone(&server.api),
-            client,
+            client: peer_address.ip(),
             phase: Arc::default(),
             stop: server.stop.clone(),
         }

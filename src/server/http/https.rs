@@ -1,8 +1,7 @@
 //! Serves the API over HTTPS, and DNS at `/dns-query` if that is enabled.
 //!
-//! HTTP/2 is used only for DNS, and is negotiated only with clients that do not offer HTTP/1.1. An
-//! API connection therefore carries one request at a time, so the connection limits also bound the
-//! number of concurrent API requests.
+//! If it is enabled, a client that offers only HTTP/2 is taken for a DNS client, and gets the limits
+//! of DNS connections instead of the API.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +12,7 @@ use axum::extract::Request;
 use lictor_api::HttpCaller;
 use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_base::accept::Accept;
-use lictor_base::tls::{ALPN_HTTP2, AgentTls};
+use lictor_base::tls::{AgentTls, HttpProtocol};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
@@ -48,7 +47,7 @@ impl HttpService for HttpsService {
     fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture {
         if DnsStreamService::is_doh_request(&request) && self.tls.https_has_dns() {
             let is_blocked = self.api.is_endpoint_blocked(request.uri().path());
-            return Box::pin(Arc::clone(&self.dns).answer_http1(
+            return Box::pin(Arc::clone(&self.dns).answer_api_connection(
                 request,
                 caller.client,
                 is_blocked,
@@ -73,16 +72,16 @@ impl Accept for HttpsListener {
 impl IncomingConnection for (TcpStream, Arc<HttpsService>) {
     type Stream = TlsStream<TcpStream>;
 
-    async fn handshake(self) -> io::Result<Self::Stream> {
-        let stream = self.0.handshake().await?;
+    async fn handshake(self) -> io::Result<(Self::Stream, HttpProtocol)> {
+        let (stream, _) = self.0.handshake().await?;
         timeout(self.1.handshake_timeout, self.1.tls.accept_https(stream)).await?
     }
 
-    async fn handshake_for_api(self) -> io::Result<Option<Self::Stream>> {
+    async fn handshake_for_api(self) -> io::Result<Option<(Self::Stream, HttpProtocol)>> {
         let (client, service) = (self.0.peer_addr()?, Arc::clone(&self.1));
-        let stream = self.handshake().await?;
-        if stream.get_ref().1.alpn_protocol() != Some(ALPN_HTTP2) {
-            return Ok(Some(stream));
+        let (stream, protocol) = self.handshake().await?;
+        if protocol != HttpProtocol::OnlyHttp2 || !service.tls.https_has_dns() {
+            return Ok(Some((stream, protocol)));
         }
         Box::pin(service.dns.serve_http2(stream, client, || {
             service.api.is_endpoint_blocked(DnsStreamService::HTTPS_PATH)

@@ -5,7 +5,8 @@
 //! head, and for the client to read the response. The API covers request bodies and blocking
 //! queries.
 //!
-//! Start reading at [`mod@connection`] (requests and responses), then [`mod@timeouts`].
+//! Start reading at [`mod@connection`] (requests and responses), then [`mod@timeouts`] and
+//! [`mod@http2`].
 
 mod timeouts;
 
@@ -16,6 +17,8 @@ mod blocking;
 mod connection;
 
 mod https;
+
+mod http2;
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +31,7 @@ use lictor_base::accept::{
     shutdown_and_discard_input, wait_for_connections_to_close,
 };
 use lictor_base::supervise::in_current_sim_process;
-use lictor_base::tls::AgentTls;
+use lictor_base::tls::{AgentTls, HttpProtocol};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
@@ -46,6 +49,8 @@ use crate::sockets::UnixSocketListener;
 pub(crate) struct HttpServerContext {
     api: Arc<dyn HttpService>,
     limiter: Arc<ConnectionLimiter>,
+    /// Counts the requests in progress on all HTTP/2 connections.
+    streams: Arc<ConnectionLimiter>,
     /// Maximum size of a request head.
     head_bytes_max: usize,
     stop: CancellationToken,
@@ -60,7 +65,8 @@ impl HttpServerContext {
         stop: &CancellationToken,
     ) -> Self {
         let (limiter, stop) = (Arc::clone(limiter), stop.clone());
-        Self { api, limiter, head_bytes_max, stop }
+        let streams = http2::new_stream_limiter(&limiter);
+        Self { api, limiter, streams, head_bytes_max, stop }
     }
 
     /// Serves plaintext HTTP.
@@ -118,12 +124,14 @@ trait IncomingConnection: Sized + Send + 'static {
     type Stream: HttpStream;
 
     /// Sets socket options and performs the TLS handshake, if there is one.
-    fn handshake(self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    fn handshake(self) -> impl Future<Output = io::Result<(Self::Stream, HttpProtocol)>> + Send;
 
     /// Performs the handshake for a connection that is within the connection limits, and returns
-    /// the stream for API requests. If the client negotiates HTTP/2, which is only used for DNS,
-    /// serves the connection until it closes and returns `None`.
-    fn handshake_for_api(self) -> impl Future<Output = io::Result<Option<Self::Stream>>> + Send {
+    /// the stream for API requests. Serves a DNS client's connection until it closes, and returns
+    /// `None`.
+    fn handshake_for_api(
+        self,
+    ) -> impl Future<Output = io::Result<Option<(Self::Stream, HttpProtocol)>>> + Send {
         async { self.handshake().await.map(Some) }
     }
 }
@@ -131,10 +139,10 @@ trait IncomingConnection: Sized + Send + 'static {
 impl IncomingConnection for TcpStream {
     type Stream = Self;
 
-    async fn handshake(self) -> io::Result<Self> {
+    async fn handshake(self) -> io::Result<(Self, HttpProtocol)> {
         // Disable Nagle's algorithm, so that responses are sent immediately.
         self.set_nodelay(true)?;
-        Ok(self)
+        Ok((self, HttpProtocol::Http1))
     }
 }
 
@@ -142,16 +150,16 @@ impl IncomingConnection for TcpStream {
 impl IncomingConnection for tokio::io::DuplexStream {
     type Stream = Self;
 
-    async fn handshake(self) -> io::Result<Self> {
-        Ok(self)
+    async fn handshake(self) -> io::Result<(Self, HttpProtocol)> {
+        Ok((self, HttpProtocol::Http1))
     }
 }
 
 impl IncomingConnection for UnixStream {
     type Stream = Self;
 
-    async fn handshake(self) -> io::Result<Self> {
-        Ok(self)
+    async fn handshake(self) -> io::Result<(Self, HttpProtocol)> {
+        Ok((self, HttpProtocol::Http1))
     }
 }
 
@@ -219,9 +227,15 @@ async fn reject_connection_with_429(
     stop: CancellationToken,
 ) {
     let write = async {
-        let mut stream = incoming.handshake().await?;
-        stream.write_all(TOO_MANY_CONNECTIONS.as_bytes()).await?;
-        stream.flush().await?;
+        let (mut stream, protocol) = incoming.handshake().await?;
+        if protocol == HttpProtocol::Http1 {
+            stream.write_all([REJECTION_HEAD, TOO_MANY_CONNECTIONS].concat().as_bytes()).await?;
+            stream.flush().await?;
+        } else {
+            Box::pin(http2::reject(&mut stream, TOO_MANY_CONNECTIONS))
+                .await
+                .map_err(io::Error::other)?;
+        }
         Ok::<_, io::Error>(stream)
     };
     let written = stop.run_until_cancelled(timeout(REJECT_TIMEOUT, write)).await;
@@ -231,8 +245,13 @@ async fn reject_connection_with_429(
 }
 
 /// The metric names for HTTP connections.
-pub(crate) const CONNECTION_METRICS: ConnectionMetrics =
-    ConnectionMetrics { connections: "lictor.http.connections", refused: "lictor.http.refused" };
+pub(crate) const CONNECTION_METRICS: ConnectionMetrics = ConnectionMetrics {
+    connections: "lictor.http.connections",
+    refused: "lictor.http.refused",
+    subject: "HTTP connections",
+    total_hint: "raise the open-file limit",
+    per_client_hint: "raise `limits.http_max_conns_per_client`",
+};
 
 /// Timeout for the handshake and the 429 response of a rejected connection.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -241,9 +260,11 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REJECT_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The response to a client that exceeds the per-client connection limit.
-const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\n\
-    Content-Type: text/plain\r\nConnection: close\r\n\r\n\
-    this address has too many open connections (limits.http_max_conns_per_client)\n";
+const REJECTION_HEAD: &str = "HTTP/1.1 429 Too Many Requests\r\n\
+    Content-Type: text/plain\r\nConnection: close\r\n\r\n";
+
+const TOO_MANY_CONNECTIONS: &str =
+    "this address has too many open connections (limits.http_max_conns_per_client)\n";
 
 #[cfg(test)]
 mod tests;

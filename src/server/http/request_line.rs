@@ -32,23 +32,29 @@ impl RequestLineEncoder {
         let end = arrived.iter().position(|byte| *byte == b'\n');
         self.is_in_first_line = end.is_none();
         let (line, rest) = arrived.split_at(end.unwrap_or(arrived.len()));
-        if !line.iter().any(|byte| needs_percent_encoding(*byte)) {
-            return Vec::new();
-        }
-        let mut encoded = Vec::with_capacity(arrived.len() * 2);
-        for &byte in line {
-            if needs_percent_encoding(byte) {
-                encoded.extend_from_slice(format!("%{byte:02X}").as_bytes());
-            } else {
-                encoded.push(byte);
-            }
-        }
+        let Some(mut encoded) = encode_illegal_bytes(line) else { return Vec::new() };
         encoded.extend_from_slice(rest);
         buffer.set_filled(before);
         let overflow = encoded.split_off(encoded.len().min(buffer.remaining()));
         buffer.put_slice(&encoded);
         overflow
     }
+}
+
+/// Returns `None` if `url` needs no encoding.
+pub(super) fn encode_illegal_bytes(url: &[u8]) -> Option<Vec<u8>> {
+    if !url.iter().any(|byte| needs_percent_encoding(*byte)) {
+        return None;
+    }
+    let mut encoded = Vec::with_capacity(url.len() * 2);
+    for &byte in url {
+        if needs_percent_encoding(byte) {
+            encoded.extend_from_slice(format!("%{byte:02X}").as_bytes());
+        } else {
+            encoded.push(byte);
+        }
+    }
+    Some(encoded)
 }
 
 /// Returns whether hyper would reject a URL containing this byte, or truncate the URL at it.

@@ -35,7 +35,7 @@ fn connect_with_buffer(
     client
 }
 
-fn test_server() -> HttpServerContext {
+pub(super) fn test_server() -> HttpServerContext {
     let large = || async { "no".repeat(1_000_000) };
     let wait = || async {
         tokio::time::sleep(WAIT).await;
@@ -84,7 +84,7 @@ impl HttpService for TestApi {
 }
 
 /// How long the `/wait` handler sleeps.
-const WAIT: Duration = Duration::from_secs(300);
+pub(super) const WAIT: Duration = Duration::from_secs(300);
 
 /// Returns how long the server takes to close a connection on which nothing more is sent.
 async fn time_until_close(client: &mut DuplexStream) -> Duration {

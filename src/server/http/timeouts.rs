@@ -181,6 +181,11 @@ impl<S> TimeoutStream<S> {
         }
     }
 
+    /// Applies only the write timeout, for a protocol other than HTTP/1.
+    pub(super) fn for_writes(stream: S) -> Self {
+        Self::new(stream, Arc::default())
+    }
+
     /// Queues `bytes` to be read before any other data.
     fn prepend_unread_bytes(&mut self, mut bytes: Vec<u8>) {
         if bytes.is_empty() {

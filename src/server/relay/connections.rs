@@ -13,7 +13,8 @@ use lictor_api::response::guarded_body::hold_guard_until_sent;
 use lictor_base::model::limits::{
     RELAY_CONNECTIONS_MAX, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
-use lictor_cluster::rpc::{Dialer, LogThrottle, connect_http};
+use lictor_base::supervise::LogThrottle;
+use lictor_cluster::rpc::{Dialer, connect_http};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 

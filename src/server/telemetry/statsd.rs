@@ -8,6 +8,7 @@ use std::time::Duration;
 use lictor_api::{MetricSample, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::address::wildcard_bind_address;
 use lictor_base::model::terminal::is_terminal_control;
+use lictor_base::supervise::block_in_place;
 use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use tokio::task::JoinSet;
@@ -57,7 +58,8 @@ impl StatsdSink {
             None => handle.metrics.clone(),
         };
         while stop.run_until_cancelled(interval_ended.changed()).await.is_some() {
-            let snapshot = collect_metrics(&handle, &recorder, MetricsWindow::Interval);
+            let snapshot =
+                block_in_place(|| collect_metrics(&handle, &recorder, MetricsWindow::Interval));
             let datagrams = pack_lines_into_datagrams(&self.format_lines(&snapshot));
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
             let (sent, address) =

@@ -15,9 +15,16 @@ impl Catalog {
     /// a bug.
     #[must_use]
     pub fn audit(&self) -> Vec<String> {
+        let mut violations = self.audit_loaded();
+        self.check_service_invariants(&mut violations);
+        violations
+    }
+
+    /// Audits a catalog that was just loaded from rows in their order. This omits the indexes of
+    /// instances, which loading has derived, and which take seconds to check in a large catalog.
+    pub(in crate::catalog) fn audit_loaded(&self) -> Vec<String> {
         let mut violations = Vec::new();
         self.check_node_invariants(&mut violations);
-        self.check_service_invariants(&mut violations);
         self.check_session_invariants(&mut violations);
         self.check_lock_invariants(&mut violations);
         self.check_prepared_query_invariants(&mut violations);
@@ -44,13 +51,6 @@ impl Catalog {
                 violations.push(format!("address {ip} does not belong to node {name}"));
             }
         }
-        for (ip, name, node, id) in &self.service_addresses {
-            let service = self.nodes.get(node).and_then(|entry| entry.services.get(id));
-            let matching = service.filter(|service| service.name == *name);
-            if matching.and_then(|service| service.address.as_ref()?.ip()) != Some(*ip) {
-                violations.push(format!("address {ip} does not belong to service {id} on {node}"));
-            }
-        }
         if let Some(staged) = &self.staged
             && (staged.parts.is_empty()
                 || !staged.parts.keys().copied().eq(0..staged.uploaded_chunk_count()))
@@ -68,11 +68,6 @@ impl Catalog {
             if !entry.node.id.is_empty() && self.node_ids.get(&entry.node.id) != Some(name) {
                 violations.push(format!("node {name} is not indexed by its id"));
             }
-            for id in entry.services.keys() {
-                if self.instance(name, id).is_none() {
-                    violations.push(format!("service {id} on {name} is not indexed by its name"));
-                }
-            }
             for check in entry.checks.values() {
                 let service = check.service.as_ref();
                 if service.is_some_and(|checked| !entry.services.contains_key(&checked.id)) {
@@ -88,6 +83,20 @@ impl Catalog {
     }
 
     fn check_service_invariants(&self, violations: &mut Vec<String>) {
+        for (name, entry) in &self.nodes {
+            for id in entry.services.keys() {
+                if self.instance(name, id).is_none() {
+                    violations.push(format!("service {id} on {name} is not indexed by its name"));
+                }
+            }
+        }
+        for (ip, name, node, id) in &self.service_addresses {
+            let service = self.nodes.get(node).and_then(|entry| entry.services.get(id));
+            let matching = service.filter(|service| service.name == *name);
+            if matching.and_then(|service| service.address.as_ref()?.ip()) != Some(*ip) {
+                violations.push(format!("address {ip} does not belong to service {id} on {node}"));
+            }
+        }
         for (service_name, service_entry) in &self.services {
             if service_entry.instances.is_empty() {
                 violations.push(format!("service {service_name} has no instance"));

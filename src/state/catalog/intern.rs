@@ -7,7 +7,7 @@ use lictor_base::model::service::Service;
 use crate::catalog::state::Catalog;
 
 impl Catalog {
-    /// Makes `service` share its name and tag strings with existing instances of the same service.
+    /// Makes `service` share its name, tags and metadata with existing instances of the same service.
     /// Only identical strings are shared, so letter case is preserved.
     pub(in crate::catalog) fn intern_service_strings(&self, service: &mut Service) {
         let Some(service_entry) = self.services.get(&service.name) else { return };
@@ -19,6 +19,9 @@ impl Catalog {
         let Some(other) = service_entry.instances.values().next() else { return };
         if service.locality == other.service.locality {
             service.locality.clone_from(&other.service.locality);
+        }
+        if service.meta == other.service.meta {
+            service.meta.clone_from(&other.service.meta);
         }
         for tag in &mut service.tags {
             let same = other.service.tags.iter().find(|other| other.as_str() == tag.as_str());
@@ -85,7 +88,8 @@ mod tests {
 
     /// Builds a command that registers one service instance.
     fn register(node: &str, id: &str, name: &str, tag: &str) -> Command {
-        let service = serde_json::json!({"id": id, "name": name, "tags": [tag]});
+        let service =
+            serde_json::json!({"id": id, "name": name, "tags": [tag], "meta": {"a": "b"}});
         let node_info = serde_json::json!({"address": Address::new("10.0.0.1").unwrap()});
         Command::Register(Box::new(Registration {
             node: NodeName::new(node).unwrap(),
@@ -115,13 +119,16 @@ mod tests {
 
     #[test]
     fn instances_share_repeated_strings() {
+        // Short names are stored inline.
+        let (name, tag) = (&"web".repeat(20), &"v1".repeat(20));
         let catalog =
-            build_catalog(&[register("n1", "a", "web", "v1"), register("n2", "b", "web", "v1")]);
+            build_catalog(&[register("n1", "a", name, tag), register("n2", "b", name, tag)]);
         // Strings must also be shared after the catalog is reloaded, as on a restart.
         let restored = backup::decode(&backup::encode(&catalog)).unwrap();
         for catalog in [&catalog, &restored] {
             assert!(is_shared(catalog, |service| service.name.as_str()));
             assert!(is_shared(catalog, |service| service.tags[0].as_str()));
+            assert!(is_shared(catalog, |service| &service.meta["a"]));
         }
     }
 

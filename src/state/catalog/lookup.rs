@@ -11,6 +11,7 @@ use lictor_base::model::name::{KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionId};
 
+use crate::catalog::reply::Topic;
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, StagedRestore};
 
 impl Catalog {
@@ -34,6 +35,35 @@ impl Catalog {
             + self.tombstones.len()
             + self.sessions.len()
             + self.prepared_queries.len()
+    }
+
+    /// Returns whether a list of everything in `topic` visits more than `limit` rows. The cost of
+    /// the answer depends only on `limit`.
+    #[must_use]
+    pub fn has_more_rows_than(&self, limit: usize, topic: &Topic) -> bool {
+        let node_rows = |entry: &Arc<NodeEntry>| 1 + entry.services.len() + entry.checks.len();
+        let rows = match topic {
+            Topic::Nodes | Topic::Coordinates => self.nodes.len(),
+            Topic::Services | Topic::Checks => self.nodes().take(limit + 1).map(node_rows).sum(),
+            Topic::Node(name) => self.nodes.get(name).map_or(0, node_rows),
+            Topic::Service(name) => self.services.get(name).map_or(0, |it| it.instances.len()),
+            Topic::KeyPrefix(prefix) | Topic::KeyTree(prefix) => {
+                self.kv_pairs_with_prefix(prefix.as_bytes()).take(limit + 1).count()
+                    + self.tombstones_with_prefix(prefix.as_bytes()).take(limit + 1).count()
+            }
+            Topic::Sessions => self.sessions.len(),
+            Topic::NodeSessions(node) => self.sessions_on_node(node).take(limit + 1).count(),
+            Topic::PreparedQueries => self.prepared_queries.len(),
+            Topic::Acl => self.acl.tokens.len() + self.acl.policies.len() + self.acl.roles.len(),
+            Topic::Zones => self.zones.values().map(|zone| zone.record_count).sum(),
+            Topic::Pki => self.pki.row_count(),
+            Topic::Key(_)
+            | Topic::NodeCoordinates(_)
+            | Topic::Session(_)
+            | Topic::PreparedQuery(_)
+            | Topic::Restore => 1,
+        };
+        limit < rows
     }
 
     #[must_use]

@@ -75,7 +75,7 @@ impl AgentFleet {
             tags: Vec::new(),
             address: None,
             tagged_addresses: BTreeMap::new(),
-            meta: BTreeMap::new(),
+            meta: Arc::default(),
             port,
             weights: Weights::default(),
             enable_tag_override: false,

@@ -54,13 +54,15 @@ class Encrypted(Place):
             (f"{post} @query", "200 private, max-age=30"), (f"{post} x", "400 "), (f"{post} @large", "413 "),
             ("/dns-query -d x", "415 "), ("/dns-query?dns=!", "400 "), ("/dns-query", "400 "), ("/dns-query -X PUT", "405 "),
         ]:
-            self.assertEqual(self.curl(server, words), f"1.1 {expected}", words)
+            self.assertEqual(self.curl(server, words), f"2 {expected}", words)
+            self.assertEqual(self.curl(server, f"{words} --http1.1"), f"1.1 {expected}", words)
 
-        # The API stays with HTTP/1.1 and its limits, although curl offers HTTP/2.
-        self.assertEqual(self.curl(server, "/v1/status/leader"), "1.1 200 ")
+        self.assertEqual(self.curl(server, "/v1/status/leader"), "2 200 ")
+        # curl sends the quotes as they are.
+        self.assertEqual(self.curl(server, """'/v1/catalog/nodes?filter=Meta.env=="qa"'"""), "2 200 ")
         self.write("conf/a.hcl", self.settings.replace("https = true", "https = false"))
         server.run("reload")
-        self.assertEqual(self.curl(server, get("web.service.consul")), "1.1 404 ")
+        self.assertEqual(self.curl(server, get("web.service.consul")), "2 404 ")
         self.assertNotIn("10.0.0.2", self.sh(server, f"{KDIG} -p 8501 +https web.service.consul", code=None))
 
     def curl(self, server, words):

@@ -170,7 +170,7 @@ impl Builder {
             tags: tags.iter().map(|tag| Tag::new(tag).unwrap()).collect(),
             address: address.map(|address| Address::new(address).unwrap()),
             tagged_addresses: BTreeMap::new(),
-            meta: BTreeMap::new(),
+            meta: Arc::default(),
             port: 8080,
             weights: Weights { passing: 3, warning: 1 },
             enable_tag_override: false,

@@ -473,7 +473,7 @@ fn build_service(line: &ServiceLine) -> Result<Service, String> {
         tags: line.tags.iter().map(|tag| Tag::new(tag)).collect::<Result<_, _>>().map_err(error)?,
         address: address.map_err(|error| error.to_string())?,
         tagged_addresses: build_tagged_addresses(&line.tagged_addresses, line.port),
-        meta: line.meta.iter().cloned().collect(),
+        meta: Arc::new(line.meta.iter().cloned().collect()),
         port: line.port,
         weights: Weights { passing, warning },
         enable_tag_override: false,

@@ -452,7 +452,7 @@ mod files {
         filter_bad filter_endpoints filter_instances filter_nodes hand_written hand_written_ours health_reads
         held_back_body indexes internal_ui keyring kv_basic kv_bytes kv_cas kv_limits kv_lock kv_lock_delay
         kv_raw kv_recurse_keys long_texts mesh mesh_kept mesh_newer methods not_unicode null_values operator
-        operator_ours overview prepared_peers prepared_queries pretty read_parameters select selection_fields session_blocking session_checks
+        operator_ours overview prepared_peers prepared_queries pretty read_parameters request_limits select selection_fields session_blocking session_checks
         session_life session_numbers session_refused session_type_checks skip_node_update snapshot status tagged_addresses txn
         txn_errors txn_newer typed_addresses unread_body
     }

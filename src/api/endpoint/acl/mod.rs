@@ -42,6 +42,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, expect_array, parse_json};
 use crate::read::blocking::read_view;
+use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
@@ -119,6 +120,19 @@ fn require_acls_enabled(api: &Api) -> Result<(), ApiError> {
 fn require_acl_read(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
     require_acls_enabled(api)?;
     call.acl.can_read_acl().or_deny("acl:read", "")
+}
+
+/// Checks for `acl:read`, then responds with the list of ACL objects that `render_body` produces.
+async fn respond_with_acl_list(
+    api: &Api,
+    call: &ApiCall,
+    render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
+) -> Result<Response, ApiError> {
+    require_acl_read(api, call)?;
+    let options = call.parse_read_options(&api.options)?;
+    let revision_of = |view: &View| view.table_revisions().acl;
+    let query = BlockingQuery { topics: vec![Topic::Acl], revision_of, scope: TopicScope::Full };
+    respond_json(api, call, options, query, render_body).await
 }
 
 /// Checks for `acl:read`, then performs a (possibly blocking) read of the ACL tables.

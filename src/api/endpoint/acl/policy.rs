@@ -15,7 +15,7 @@ use crate::endpoint::acl::links::{
     require_body_id_matches_path, validate_policy_name,
 };
 use crate::endpoint::acl::primary::{ReplicatedAclKind, is_secondary_datacenter};
-use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
+use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write, respond_with_acl_list};
 use crate::error::ApiError;
 use crate::json::acl::PolicyJson;
 use crate::json::acl::input::{PolicyInput, read_policy_input};
@@ -23,15 +23,17 @@ use crate::request::call::ApiCall;
 use crate::response::json;
 
 pub(super) async fn list_policies(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = authorize_and_read_acls(&api, &call).await?;
-    let mut policies = view.acl_policies();
-    if let Some(read_only) = view.unstored_read_only_policy() {
-        // The list always starts with `global-management`.
-        policies.insert(1, read_only);
-    }
-    let items: Vec<_> =
-        policies.iter().map(|policy| PolicyJson::for_list_response(policy)).collect();
-    index.json_response(&call, &items)
+    respond_with_acl_list(&api, &call, |view| {
+        let mut policies = view.acl_policies();
+        if let Some(read_only) = view.unstored_read_only_policy() {
+            // The list always starts with `global-management`.
+            policies.insert(1, read_only);
+        }
+        let items: Vec<_> =
+            policies.iter().map(|policy| PolicyJson::for_list_response(policy)).collect();
+        call.serialize_body(&items)
+    })
+    .await
 }
 
 pub(super) async fn get_policy(api: Api, call: ApiCall) -> Result<Response, ApiError> {

@@ -18,7 +18,7 @@ use crate::endpoint::acl::links::{
 use crate::endpoint::acl::primary::{
     ReplicatedAclKind, is_secondary_datacenter, wait_for_acl_replication,
 };
-use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
+use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write, respond_with_acl_list};
 use crate::error::ApiError;
 use crate::json::acl::RoleJson;
 use crate::json::acl::input::{RoleInput, read_role_input};
@@ -26,14 +26,16 @@ use crate::request::call::ApiCall;
 use crate::response::{json, not_found_response};
 
 pub(super) async fn list_roles(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = authorize_and_read_acls(&api, &call).await?;
-    let policy = call.params.non_empty_value("policy");
-    let has_policy = |role: &&std::sync::Arc<AclRole>| {
-        policy.is_none_or(|policy| role.policies.iter().any(|id| id.eq_str(policy)))
-    };
-    let items: Vec<_> =
-        view.acl_roles().filter(has_policy).map(|role| RoleJson::new(&view, role)).collect();
-    index.json_response(&call, &items)
+    respond_with_acl_list(&api, &call, |view| {
+        let policy = call.params.non_empty_value("policy");
+        let has_policy = |role: &&std::sync::Arc<AclRole>| {
+            policy.is_none_or(|policy| role.policies.iter().any(|id| id.eq_str(policy)))
+        };
+        let items: Vec<_> =
+            view.acl_roles().filter(has_policy).map(|role| RoleJson::new(view, role)).collect();
+        call.serialize_body(&items)
+    })
+    .await
 }
 
 pub(super) async fn get_role(api: Api, call: ApiCall) -> Result<Response, ApiError> {

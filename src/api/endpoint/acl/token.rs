@@ -28,6 +28,7 @@ use crate::endpoint::acl::links::{
 };
 use crate::endpoint::acl::{
     authorize_and_read_acls, primary, require_acl_read, require_acl_write, require_acls_enabled,
+    respond_with_acl_list,
 };
 use crate::error::ApiError;
 use crate::json::acl::input::{TokenInput, read_bootstrap_secret, read_token_input};
@@ -71,23 +72,25 @@ pub(super) async fn bootstrap_acl(
 }
 
 pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = authorize_and_read_acls(&api, &call).await?;
-    let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
-    let (policy, role) =
-        (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
-    let service = call.params.non_empty_value("servicename");
-    let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
-    let mut tokens = view.acl_tokens();
-    tokens.retain(|token| {
-        policy.is_none_or(|policy| has(&token.policies, policy))
-            && role.is_none_or(|role| has(&token.roles, role))
-            && service.is_none_or(|service| is_for_service(&token.identities, service))
-            && method.is_none_or(|method| was_issued_by_auth_method(token, method))
-    });
-    let visibility = secret_visibility_for_caller(&call);
-    let items: Vec<_> =
-        tokens.iter().map(|token| TokenJson::new(&view, token, visibility)).collect();
-    index.json_response(&call, &items)
+    respond_with_acl_list(&api, &call, |view| {
+        let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
+        let (policy, role) =
+            (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
+        let service = call.params.non_empty_value("servicename");
+        let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
+        let mut tokens = view.acl_tokens();
+        tokens.retain(|token| {
+            policy.is_none_or(|policy| has(&token.policies, policy))
+                && role.is_none_or(|role| has(&token.roles, role))
+                && service.is_none_or(|service| is_for_service(&token.identities, service))
+                && method.is_none_or(|method| was_issued_by_auth_method(token, method))
+        });
+        let visibility = secret_visibility_for_caller(&call);
+        let items: Vec<_> =
+            tokens.iter().map(|token| TokenJson::new(view, token, visibility)).collect();
+        call.serialize_body(&items)
+    })
+    .await
 }
 
 /// Returns whether a service identity or the `builtin/service` template names `service`.

@@ -14,6 +14,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::operator::{UsageCountsJson, UsageJson};
 use crate::read::blocking::read_view;
+use crate::read::scan::Scan;
 use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
@@ -27,7 +28,9 @@ pub(crate) async fn get_usage(api: Api, call: ApiCall) -> Result<Response, ApiEr
     let revision = |view: &View| view.table_revisions().nodes.max(view.table_revisions().services);
     let (view, index) = read_view(&api, options, topics, revision).await?;
     let datacenter = api.options.datacenter.folded().to_owned();
-    let mut usage = BTreeMap::from([(datacenter, UsageCountsJson::new(&view))]);
+    let scan = Scan::new(&api, &call, &[Topic::Services]);
+    let counts = scan.run_alone(|| Ok(UsageCountsJson::new(&view))).await?;
+    let mut usage = BTreeMap::from([(datacenter, counts)]);
     // Do not retain this version of the catalog while other datacenters respond.
     drop(view);
     if call.params.has("global") {

@@ -30,7 +30,10 @@ use crate::json::prepared_query::{
 };
 use crate::json::service::InstanceJson;
 use crate::read::blocking::read_view;
+use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near::build_near_context;
+use crate::read::scan::Scan;
+use crate::read::topics::service_key_and_topics;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadOptions, parse_bool};
 use crate::request::guard::deny_unless;
@@ -47,11 +50,18 @@ pub(crate) fn routes() -> Routes {
 
 async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
-    let revision = |view: &View| view.table_revisions().prepared_queries;
-    let (view, index) = read_view(&api, options, vec![Topic::PreparedQueries], revision).await?;
-    let items = view.prepared_queries().filter(|query| call.can_see_query(query));
-    let items: Vec<_> = items.map(|query| PreparedQueryJson::new(query, &call)).collect();
-    index.json_response(&call, &items)
+    let revision_of = |view: &View| view.table_revisions().prepared_queries;
+    let query = BlockingQuery {
+        topics: vec![Topic::PreparedQueries],
+        revision_of,
+        scope: TopicScope::Full,
+    };
+    respond_json(&api, &call, options, query, |view| {
+        let items = view.prepared_queries().filter(|query| call.can_see_query(query));
+        let items: Vec<_> = items.map(|query| PreparedQueryJson::new(query, &call)).collect();
+        call.serialize_body(&items)
+    })
+    .await
 }
 
 /// Stores a prepared query under a newly generated ID.
@@ -219,31 +229,38 @@ impl QueryExecution<'_> {
         let query_auth =
             has_token.then(|| api.services.tokens.authorizer(&query_auth)).transpose()?;
         let acl = query_auth.as_ref().unwrap_or(&call.acl);
-        let mut instances = view.matching_instances(self.filter);
-        instances.retain(|i| {
-            call.record_if_hidden_by_acl(acl.can_read_instance(&i.node.name, &i.service.name))
-        });
-        shuffle_instances(&mut instances);
-        if let Some(near) = view.resolve_near_parameter(self.near, &build_near_context(api, call)) {
-            view.sort_by_proximity(&mut instances, &near);
-        }
-        instances.truncate(self.limit);
-        let mut buffer = Vec::new();
-        let translated = translate::translate_instance_addresses(call, instances, &mut buffer);
-        let datacenter = api.options.datacenter.folded();
-        let items =
-            translated.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
-        let name = ServiceName::new(&query.service.service);
-        let is_service_visible = call.record_if_hidden_by_acl(
-            name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)),
-        );
-        let executed = QueryResultJson::new(query, items, datacenter, query_meta_json(index));
-        let executed = executed.with_failover_count(self.failovers);
-        let executed = if is_service_visible { executed } else { executed.without_service_name() };
-        Ok(QueryResponse {
-            response: index.json_response(call, &executed)?,
-            is_empty: translated.is_empty(),
-        })
+        let respond = || {
+            let mut instances = view.matching_instances(self.filter);
+            instances.retain(|i| {
+                call.record_if_hidden_by_acl(acl.can_read_instance(&i.node.name, &i.service.name))
+            });
+            shuffle_instances(&mut instances);
+            if let Some(near) =
+                view.resolve_near_parameter(self.near, &build_near_context(api, call))
+            {
+                view.sort_by_proximity(&mut instances, &near);
+            }
+            instances.truncate(self.limit);
+            let mut buffer = Vec::new();
+            let translated = translate::translate_instance_addresses(call, instances, &mut buffer);
+            let datacenter = api.options.datacenter.folded();
+            let items =
+                translated.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
+            let name = ServiceName::new(&query.service.service);
+            let is_service_visible = call.record_if_hidden_by_acl(
+                name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)),
+            );
+            let executed = QueryResultJson::new(query, items, datacenter, query_meta_json(index));
+            let executed = executed.with_failover_count(self.failovers);
+            let executed =
+                if is_service_visible { executed } else { executed.without_service_name() };
+            Ok(QueryResponse {
+                response: index.json_response(call, &executed)?,
+                is_empty: translated.is_empty(),
+            })
+        };
+        let (_, topics) = service_key_and_topics(&query.service.service);
+        Scan::new(api, call, &topics).run_alone(respond).await
     }
 }
 

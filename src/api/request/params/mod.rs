@@ -54,6 +54,11 @@ impl QueryParams {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
+    pub(crate) fn without(&self, names: &[&str]) -> Self {
+        let pairs = self.pairs.iter().filter(|(name, _)| !names.contains(&name.as_str()));
+        Self { pairs: pairs.cloned().collect() }
+    }
+
     /// Formats the parameters as a query string sorted by name, as Consul does when it reports
     /// conflicting flags.
     pub(crate) fn to_query_string(&self) -> String {

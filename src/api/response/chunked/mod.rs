@@ -1,13 +1,18 @@
 //! Streams a long JSON list in chunks, each serialized once the client has read the previous ones.
 //!
 //! Serializing the whole list at once could hold a copy of the entire KV store in memory for every
-//! slow client, and would block other requests on the same thread.
+//! slow client.
+
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use lictor_base::supervise::in_current_sim_process;
 use serde::Serialize;
-use tokio::task::yield_now;
+use tokio::task::JoinSet;
 
+use crate::Api;
 use crate::error::ApiError;
 use crate::response::to_json_bytes;
 
@@ -19,24 +24,24 @@ pub(crate) struct ChunkedList;
 /// Streams `items` as a JSON list, with the same bytes that `to_json_bytes` would produce.
 /// `serialize` must encode one item as a one-element list, so that it has the right indentation.
 /// The brackets are then stripped.
-pub(crate) fn stream_json_list<T: Send + 'static>(
+pub(crate) fn stream_json_list<T: Send + Sync + 'static>(
     pretty: bool,
-    items: Vec<T>,
+    items: Arc<[T]>,
     serialize: fn(bool, &T) -> Result<Vec<u8>, ApiError>,
 ) -> Body {
     let closing: &[u8] = if pretty { b"\n]\n" } else { b"]" };
-    let mut items = Some(items.into_iter());
+    let mut positions = Some(0..);
     let mut separator = b'[';
     let chunks = std::iter::from_fn(move || {
-        let rest = items.as_mut()?;
+        let rest = positions.as_mut()?;
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         while chunk.len() < CHUNK_BYTES {
-            let Some(item) = rest.next() else {
+            let Some(item) = rest.next().and_then(|position: usize| items.get(position)) else {
                 chunk.extend_from_slice(closing);
-                items = None;
+                positions = None;
                 break;
             };
-            let serialized = match serialize(pretty, &item) {
+            let serialized = match serialize(pretty, item) {
                 Ok(serialized) => serialized,
                 Err(error) => return Some(Err(error)),
             };
@@ -46,12 +51,23 @@ pub(crate) fn stream_json_list<T: Send + 'static>(
         }
         Some(Ok(Bytes::from(chunk)))
     });
-    // Yield to other tasks between chunks.
-    let chunks = stream::iter(chunks).then(|chunk| async {
-        yield_now().await;
-        chunk
-    });
-    Body::from_stream(chunks)
+    Body::from_stream(stream::iter(chunks))
+}
+
+/// Makes the read pool serialize and compress each chunk of a [`ChunkedList`], whose stream is
+/// always ready.
+pub(crate) fn produce_chunks_on_read_pool(api: Api, client: IpAddr, body: Body) -> Body {
+    Body::from_stream(stream::try_unfold(body.into_data_stream(), move |mut chunks| {
+        let api = api.clone();
+        // A task of its own, because a body is not polled while its client does not read, and
+        // could then hold a turn indefinitely.
+        let mut task = JoinSet::new();
+        task.spawn(in_current_sim_process(async move {
+            let chunk = api.read_pool.resume(client, || chunks.next().now_or_never()).await;
+            Ok::<_, axum::Error>(chunk.flatten().transpose()?.map(|chunk| (chunk, chunks)))
+        }));
+        async move { task.join_next().await.unwrap_or(Ok(Ok(None))).map_err(axum::Error::new)? }
+    }))
 }
 
 /// Serializes an item as a one-element JSON list, as `stream_json_list` requires.

@@ -4,8 +4,9 @@ use super::*;
 
 async fn check(pretty: bool, texts: Vec<String>) {
     let expected = to_json_bytes(pretty, &texts).unwrap();
-    let body =
-        stream_json_list(pretty, texts, |pretty, text| serialize_as_one_element_list(pretty, text));
+    let body = stream_json_list(pretty, texts.into(), |pretty, text| {
+        serialize_as_one_element_list(pretty, text)
+    });
     assert_eq!(read(body, usize::MAX).await.unwrap(), expected);
 }
 
@@ -22,5 +23,5 @@ async fn chunks_concatenate_to_the_unchunked_json() {
 #[tokio::test]
 async fn serialization_error_aborts_the_body() {
     let serialize: fn(bool, &u8) -> _ = |_, _| Err(ApiError::Internal("no".to_owned()));
-    assert!(read(stream_json_list(false, vec![1], serialize), usize::MAX).await.is_err());
+    assert!(read(stream_json_list(false, [1].into(), serialize), usize::MAX).await.is_err());
 }

@@ -62,7 +62,7 @@ pub(crate) async fn compress_response(response: Response) -> Response {
     Response::from_parts(parts, Body::from(compressed))
 }
 
-fn set_gzip_headers(headers: &mut HeaderMap) {
+pub(super) fn set_gzip_headers(headers: &mut HeaderMap) {
     headers.remove(header::CONTENT_LENGTH);
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
@@ -99,7 +99,7 @@ fn response_with_empty_body(parts: axum::http::response::Parts) -> Response {
     Response::from_parts(parts, Body::empty())
 }
 
-fn compress_bytes(plain: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn compress_bytes(plain: &[u8]) -> Option<Vec<u8>> {
     let buffer = Vec::with_capacity(plain.len() / 4 + 32);
     let mut encoder = GzEncoder::new(buffer, Compression::fast());
     encoder.write_all(plain).ok()?;

@@ -54,7 +54,7 @@ async fn small_and_large_bodies_round_trip() {
 async fn chunked_body_is_compressed_incrementally() {
     let texts: Vec<String> = (0..5000).map(|number: u32| number.to_string().repeat(20)).collect();
     let plain = serde_json::to_vec(&texts).unwrap();
-    let body = chunked::stream_json_list(false, texts, |pretty, text| {
+    let body = chunked::stream_json_list(false, texts.into(), |pretty, text| {
         chunked::serialize_as_one_element_list(pretty, text)
     });
     let mut response = Response::new(body);

@@ -62,6 +62,30 @@ pub const HTTP_CLIENT_UNREAD_BYTES_MAX: u64 = HTTP_UNREAD_BYTES_MAX / 4;
 /// memory limit for responses that clients have not read yet.
 pub const HTTP_UNREAD_EXEMPT_BYTES: u64 = 64 * 1024;
 
+/// Maximum number of concurrent requests on one HTTP/2 connection.
+pub const HTTP2_STREAMS_MAX: u32 = 1_000;
+
+/// Maximum number of concurrent HTTP/2 requests of one client address, unless
+/// `limits.http_max_conns_per_client` allows more connections than that.
+pub const HTTP2_CLIENT_STREAMS_MAX: u32 = 4_096;
+
+/// Maximum number of concurrent HTTP/2 requests of all clients, unless the open-file limit allows
+/// more connections than that.
+pub const HTTP2_TOTAL_STREAMS_MAX: usize = 16_384;
+
+/// Maximum number of streams that a client may reset on one HTTP/2 connection, at once and per
+/// second. A reset frees a stream at no cost to the client (CVE-2023-44487).
+pub const HTTP2_RESETS_MAX: u32 = 2 * HTTP2_STREAMS_MAX;
+
+/// A read that visits more rows than this is large, and runs on the read pool.
+pub const SMALL_READ_ROWS_MAX: usize = 256;
+
+/// Maximum number of distinct large reads that wait for the read pool.
+pub const LARGE_READS_QUEUED_MAX: usize = 2_048;
+
+/// The share of `LARGE_READS_QUEUED_MAX` that one client address may use.
+pub const CLIENT_LARGE_READS_QUEUED_MAX: usize = 256;
+
 /// A connection that exceeds a connection limit is kept open briefly to send it an error response.
 /// This is the maximum number of such connections at a time, per protocol. Further ones are closed
 /// without a response.

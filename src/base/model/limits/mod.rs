@@ -132,8 +132,8 @@ pub const UDP_ANSWER_BYTES_PLAIN: u16 = 512;
 /// Maximum number of records in a DNS answer over TCP, as in Consul.
 pub const TCP_ANSWER_RECORDS_MAX: usize = 4_096;
 
-/// Capacity of each thread's DNS answer cache.
-pub const DNS_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maximum size of the answer caches of all DNS threads together.
+pub const DNS_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// How long a DNS answer is cached if it contains only a random subset of a service's instances,
 /// because they do not all fit in one message. A new subset is chosen afterwards.

@@ -12,7 +12,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use smol_str::SmolStr;
 
 use crate::model::limits::{
     CHECK_ID_BYTES_MAX, NAME_BYTES_MAX, SERVICE_ID_BYTES_MAX, TAG_BYTES_MAX,
@@ -48,20 +49,19 @@ impl std::error::Error for NameError {}
 /// for comparison.
 #[derive(Clone)]
 struct FoldedName {
-    original: Arc<str>,
-    /// The lowercase form. Shares its allocation with `original` if that is already lowercase.
-    folded: Arc<str>,
+    /// The lowercase form.
+    folded: SmolStr,
+    /// `None` if it equals `folded`.
+    original: Option<Arc<SmolStr>>,
 }
 
 impl FoldedName {
     fn new(text: &str) -> Self {
-        let shown: Arc<str> = Arc::from(text);
-        let folded = if text.chars().any(char::is_uppercase) {
-            Arc::from(text.to_lowercase())
+        if text.chars().any(char::is_uppercase) {
+            Self { folded: text.to_lowercase().into(), original: Some(Arc::new(text.into())) }
         } else {
-            Arc::clone(&shown)
-        };
-        Self { original: shown, folded }
+            Self { folded: text.into(), original: None }
+        }
     }
 }
 
@@ -91,8 +91,8 @@ fn validate_name(text: &str, bytes_max: usize, allowed: AllowedChars) -> Result<
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident($bytes_max:expr, $characters:expr);)*) => {$(
         $(#[$doc])*
-        #[derive(Clone, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
+        #[derive(Clone, Deserialize)]
+        #[serde(try_from = "String")]
         pub struct $name(FoldedName);
 
         impl $name {
@@ -108,14 +108,22 @@ macro_rules! names {
 
             /// Returns the name in its original case.
             #[must_use]
+            #[inline]
             pub fn as_str(&self) -> &str {
-                &self.0.original
+                self.0.original.as_deref().unwrap_or(&self.0.folded)
             }
 
             /// Returns the lowercase form used for comparisons.
             #[must_use]
+            #[inline]
             pub fn folded(&self) -> &str {
                 &self.0.folded
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.as_str())
             }
         }
 
@@ -157,6 +165,7 @@ macro_rules! compared_folded {
         }
 
         impl Borrow<str> for $name {
+            #[inline]
             fn borrow(&self) -> &str {
                 self.folded()
             }
@@ -177,6 +186,7 @@ macro_rules! compared_folded {
         }
 
         impl Ord for $name {
+            #[inline]
             fn cmp(&self, other: &Self) -> Ordering {
                 self.folded().cmp(other.folded())
             }

@@ -15,6 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
 use futures_util::future::Either;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::Span;
@@ -151,6 +152,16 @@ pub fn spawn_blocking<T: Send + 'static>(
     match SimProcess::current() {
         Some(process) => tokio::spawn(process.run(async { work() })),
         None => tokio::task::spawn_blocking(work),
+    }
+}
+
+/// Runs long `work` on this thread, after moving the thread's other tasks to another one. Unlike
+/// with [`spawn_blocking`], `work` may borrow. A single-threaded runtime simply calls it.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }
 

@@ -173,7 +173,7 @@ fn build_consul_service(member: &Member) -> Option<Service> {
         tags: Vec::new(),
         address: None,
         tagged_addresses: BTreeMap::new(),
-        meta,
+        meta: meta.into(),
         port,
         weights: Weights::default(),
         enable_tag_override: false,

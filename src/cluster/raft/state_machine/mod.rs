@@ -15,11 +15,13 @@ mod log_sizes;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use lictor_state::catalog::Reply;
+use lictor_base::supervise::block_in_place;
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::reply::Changes;
+use lictor_state::catalog::reply::{Changes, Topic};
+use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::publish::ViewPublisher;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
@@ -105,8 +107,14 @@ impl StateMachine {
             EntryPayload::Normal(encoded) => {
                 let (catalog, now) = (&mut self.state.catalog, encoded.timestamp());
                 let started = Instant::now();
-                let (reply, changes) = apply(catalog, revision, now, encoded.command());
-                if let Some(names) = encoded.command().metrics() {
+                let command = encoded.command();
+                let (reply, changes) = if matches!(command, Command::Restore(_)) {
+                    free_in_background(catalog);
+                    block_in_place(|| apply(catalog, revision, now, command))
+                } else {
+                    apply(catalog, revision, now, command)
+                };
+                if let Some(names) = command.metrics() {
                     record_apply_time(names, started.elapsed());
                 }
                 self.state
@@ -195,6 +203,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         state.position.membership = meta.last_membership.clone();
         state.position.index_base = snapshot.index_base;
         self.mirror_writer.install_snapshot(state.clone()).await?;
+        free_in_background(&self.state.catalog);
         self.state = state;
         if self.is_publishing {
             self.publisher.publish_and_wake_all(self.state.view());
@@ -237,6 +246,25 @@ impl Replica {
         Snapshot { meta, snapshot: CatalogSnapshot { catalog, index_base: position.index_base } }
     }
 }
+
+/// Holds a large catalog that is about to be replaced until its readers have finished. Freeing it
+/// takes seconds, which would otherwise stall the last reader: Raft, or a DNS thread.
+fn free_in_background(catalog: &Catalog) {
+    if LARGE_CATALOG_ROWS < catalog.object_count()
+        || catalog.has_more_rows_than(LARGE_CATALOG_ROWS, &Topic::Services)
+    {
+        let catalog = catalog.clone();
+        // Without a thread, the last reader frees the catalog.
+        let _ = std::thread::Builder::new().name("free-catalog".to_owned()).spawn(move || {
+            std::thread::sleep(READERS_GRACE);
+            drop(catalog);
+        });
+    }
+}
+
+const LARGE_CATALOG_ROWS: usize = 20_000;
+
+const READERS_GRACE: Duration = Duration::from_secs(5);
 
 /// The maximum number of entries applied before their changes become visible to readers and their
 /// replies are sent. It bounds the latency of the first write in a batch.

@@ -62,6 +62,7 @@ struct FakeServer {
     publisher: ViewPublisher,
     reader: ViewReader,
     is_up: watch::Sender<bool>,
+    load: SubscriptionLoad,
 }
 
 struct TestClientAgent {
@@ -87,7 +88,10 @@ impl FakeCluster {
         let server = |number| {
             let ((publisher, reader), is_up) = (view_channel(), watch::Sender::new(true));
             publisher.publish_and_wake_all(View::new(Catalog::default()));
-            (server_address(number), FakeServer { publisher, reader, is_up })
+            (
+                server_address(number),
+                FakeServer { publisher, reader, is_up, load: SubscriptionLoad::default() },
+            )
         };
         let servers = BTreeMap::from([server(1), server(2)]);
         Arc::new(Self {
@@ -214,7 +218,7 @@ impl RpcTransport for FakeTransport {
                     let reason = "it is gone".to_owned();
                     Err(RpcError::Unanswered { to, reason })
                 }
-                answer = handle_subscription(&server.reader, subscriber, &body, status) => {
+                answer = handle_subscription(&server.reader, &server.load, subscriber, &body, status) => {
                     let bytes = answer.as_ref().map_or(0, Bytes::len);
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -493,6 +497,27 @@ async fn refresh_gives_read_your_writes() {
         agent.cache.fetch_at_least_revision(&node_key("own"), revision).await,
         Ok(SubscribeOutcome::Cached)
     );
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_are_batched_only_while_the_server_is_busy() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    let mut waiter = agent.cache.reader().register_waiter(vec![Topic::Checks]);
+    let mut time_changes = async |count| {
+        let started = Instant::now();
+        for status in ["passing", "critical"].into_iter().cycle().take(count) {
+            cluster.register("own", "web", status);
+            waiter.changed().await;
+        }
+        started.elapsed()
+    };
+    assert_eq!(time_changes(100).await, Duration::ZERO);
+    assert!(Duration::from_millis(500) < time_changes(2_600).await);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(time_changes(100).await, Duration::ZERO);
     agent.stop().await;
 }
 

@@ -9,6 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::network::{Network, TcpConnection};
 use lictor_base::platform::net::set_tcp_user_timeout;
+use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::{AgentConnection, AgentTls};
 use lictor_state::cluster::RpcLane;
 use socket2::{SockRef, TcpKeepalive};
@@ -17,7 +18,6 @@ use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::outbound;
-use crate::rpc::LogThrottle;
 use crate::rpc::client::queue::CallQueue;
 use crate::rpc::handshake::{HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
 

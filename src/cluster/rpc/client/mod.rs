@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
+use lictor_base::supervise::{LogThrottle, TaskSupervisor, in_current_sim_process};
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
@@ -28,7 +28,7 @@ use self::queue::{CallQueue, PendingCall};
 use crate::rpc::frame::RpcFrame;
 use crate::rpc::framed::FramedStream;
 use crate::rpc::handshake::RpcHello;
-use crate::rpc::{DisconnectCallback, LIVENESS_TICK, LogThrottle};
+use crate::rpc::{DisconnectCallback, LIVENESS_TICK};
 
 pub struct RpcClient<D = TcpDialer> {
     shared: Arc<RpcClientInner<D>>,

@@ -17,7 +17,7 @@ use lictor_base::accept::{
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
 use lictor_base::network::TcpConnection;
-use lictor_base::supervise::in_current_sim_process;
+use lictor_base::supervise::{LogThrottle, in_current_sim_process};
 use lictor_base::tls::{self, AgentConnection, AgentTls, PeerRestriction};
 use lictor_state::cluster::{RpcHandler, RpcLane, RpcMethod};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -26,10 +26,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::connection::RpcServerConnection;
+use crate::rpc::DisconnectCallback;
 use crate::rpc::client::configure_socket;
 use crate::rpc::enrolment::{self, EnrolmentHandler, EnrolmentRateLimiter};
 use crate::rpc::handshake::{self, HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
-use crate::rpc::{DisconnectCallback, LogThrottle};
 
 #[derive(Clone)]
 pub struct RpcServerOptions {
@@ -107,7 +107,7 @@ pub async fn serve_streams<L>(
     L: Accept<Stream: IncomingStream, Peer = SocketAddr>,
 {
     let shared = Arc::new(RpcListenerContext::new(handler, options, stop.clone()));
-    let (mut connections, limit_warning) = (JoinSet::new(), LogThrottle::default());
+    let mut connections = JoinSet::new();
     accept_until_stopped(&listener, "RPC", &mut connections, &stop, |connections, stream, peer| {
         let shared = Arc::clone(&shared);
         let limiter = &shared.options.limiter;
@@ -119,14 +119,12 @@ pub async fn serve_streams<L>(
             }));
             return;
         }
-        if limit_warning.should_log() {
-            tracing::warn!(
-                %peer,
-                "refused an RPC connection: too many are open from this address (limits.rpc_max_conns_per_client), or in total (the limit of open files)"
-            );
-        }
         if let Some(permit) = limiter.try_acquire_error_response_permit() {
-            connections.spawn(in_current_sim_process(refuse_excess_connection(stream, permit, stop.clone())));
+            connections.spawn(in_current_sim_process(refuse_excess_connection(
+                stream,
+                permit,
+                stop.clone(),
+            )));
         }
     })
     .await;
@@ -309,8 +307,13 @@ impl RpcListenerContext {
     }
 }
 
-pub const RPC_CONNECTION_METRICS: ConnectionMetrics =
-    ConnectionMetrics { connections: "lictor.rpc.connections", refused: "lictor.rpc.refused" };
+pub const RPC_CONNECTION_METRICS: ConnectionMetrics = ConnectionMetrics {
+    connections: "lictor.rpc.connections",
+    refused: "lictor.rpc.refused",
+    subject: "RPC connections",
+    total_hint: "raise the open-file limit",
+    per_client_hint: "raise `limits.rpc_max_conns_per_client`",
+};
 
 /// How long a refused connection stays open so that the client can read the reason.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);

@@ -111,6 +111,7 @@ impl Calls for LoopbackTransport {
                 RpcMethod::Subscribe => {
                     handle_subscription(
                         &server.reader,
+                        &lictor_cluster::remote::SubscriptionLoad::default(),
                         SubscriberKind::LocalDc,
                         &call.body,
                         Default::default,

@@ -43,8 +43,8 @@ impl DnsStreamService {
         request.uri().path() == PATH
     }
 
-    /// Answers an HTTP/1.1 request. The HTTP API's limits apply to its connection.
-    pub(crate) async fn answer_http1(
+    /// Answers a request on a connection to the HTTP API, whose limits apply.
+    pub(crate) async fn answer_api_connection(
         self: Arc<Self>,
         request: Request<Body>,
         client: IpAddr,
@@ -139,9 +139,10 @@ fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'st
         .get(CONTENT_TYPE)
         .and_then(|content_type| content_type.to_str().ok()?.split(';').next());
     match head.method {
-        _ if head.uri.path() != PATH => {
-            Err((StatusCode::NOT_FOUND, "HTTP/2 serves only /dns-query; the API speaks HTTP/1.1"))
-        }
+        _ if head.uri.path() != PATH => Err((
+            StatusCode::NOT_FOUND,
+            "this connection serves only /dns-query; for the API, also offer HTTP/1.1",
+        )),
         _ if BODY_BYTES_MAX < body.len() => Err(TOO_LARGE),
         Method::GET => {
             let mut parameters = head.uri.query().unwrap_or_default().split('&');

@@ -329,7 +329,7 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             tags: tags.into_iter().map(|tag| Tag::new(tag).unwrap()).collect(),
             address: None,
             tagged_addresses: BTreeMap::new(),
-            meta: meta("v", version),
+            meta: meta("v", version).into(),
             port: 80,
             weights: Weights::default(),
             enable_tag_override: false,

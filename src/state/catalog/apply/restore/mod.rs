@@ -61,7 +61,7 @@ pub(super) fn restore(
     let decoded = staged.decoder.clone();
     let decode_result =
         decoded.and_then(|decoder| decoder.finish().map_err(|error| error.to_string()));
-    let audited = decode_result.and_then(|restored| match restored.audit().first() {
+    let audited = decode_result.and_then(|restored| match restored.audit_loaded().first() {
         None => Ok(restored),
         Some(violation) => Err(violation.clone()),
     });

@@ -13,7 +13,10 @@ use crate::catalog::archive::records::packed::{ConsulCodec as _, is_go_zero, is_
 /// and ends at the first lost field, because the keys below that field may be user data.
 pub(super) fn find_lost_fields(label: &str, record: &Value, stored: &Value) -> BTreeSet<String> {
     let mut comparison = FieldComparison { label, path: Vec::new(), lost: BTreeSet::new() };
-    comparison.compare(record, stored);
+    // Most records that lictor has written are encoded again without any difference.
+    if record != stored {
+        comparison.compare(record, stored);
+    }
     comparison.lost
 }
 

@@ -61,7 +61,9 @@ pub(super) fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
 
 /// Returns the value of a map entry, or nil if it is missing.
 pub(super) fn map_entry<'a>(map: &'a Value, name: &str) -> &'a Value {
-    let found = map.as_map().and_then(|map| map.iter().find(|(key, _)| key.as_str() == Some(name)));
+    let found = map
+        .as_map()
+        .and_then(|map| map.iter().find(|(key, _)| key.as_slice() == Some(name.as_bytes())));
     found.map_or(&Value::Nil, |(_, value)| value)
 }
 

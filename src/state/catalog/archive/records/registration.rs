@@ -86,12 +86,12 @@ record!(ExternalCheckDefinition {
 
 struct NodeUuid(String);
 
-struct ServiceMeta(Meta);
+struct ServiceMeta(Arc<Meta>);
 
 packed! {
     NodeUuid: |it| pack_under_consul_or_lictor_key("ID", &it.0, consul_compat::consul_accepts_node_id(&it.0)), |node| unpack_from_lictor_or_consul_key(node, "ID").map(Self);
-    ServiceMeta: |it| pack_under_consul_or_lictor_key("Meta", &it.0, consul_compat::consul_accepts_service_meta(&it.0)),
-        |service| unpack_from_lictor_or_consul_key(service, "Meta").map(Self);
+    ServiceMeta: |it| pack_under_consul_or_lictor_key("Meta", &*it.0, consul_compat::consul_accepts_service_meta(&it.0)),
+        |service| unpack_from_lictor_or_consul_key(service, "Meta").map(Arc::new).map(Self);
     // Services registered before Consul 1.2.3 have no weights, so use the defaults.
     Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
         |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());

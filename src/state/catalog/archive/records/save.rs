@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use lictor_base::model::check::Check;
-use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::name::Datacenter;
 use rmpv::Value;
 
 use crate::acl::stored::AclPolicy;
@@ -12,12 +12,12 @@ use crate::catalog::archive::records::packed::{ConsulCodec, map};
 use crate::catalog::archive::records::{ACL_BOOTSTRAP_INDEX, consul_compat, record_type};
 use crate::catalog::chunk_reader::ChunkReader;
 use crate::catalog::row::RowKey;
-use crate::catalog::state::Catalog;
+use crate::catalog::state::{Catalog, NodeEntry};
 
 /// Returns a reader that generates `state.bin` lazily.
-pub(in crate::catalog::archive) fn state_file_reader(
-    catalog: &Catalog,
-    datacenter: &Datacenter,
+pub(in crate::catalog::archive) fn state_file_reader<'a>(
+    catalog: &'a Catalog,
+    datacenter: &'a Datacenter,
 ) -> impl Read {
     let tables = catalog.tables;
     let header = map([("LastIndex", tables.applied.pack()), ("Lictor", true.into())]);
@@ -29,45 +29,59 @@ pub(in crate::catalog::archive) fn state_file_reader(
     });
     let built_in = (!catalog.acl.tokens.is_empty())
         .then(|| (record_type::POLICY, AclPolicy::global_management().pack()));
-    let rows = catalog.row_keys().filter_map(|key| {
-        to_consul_record(catalog, datacenter, &key)
-            .or_else(|| embed_row_in_index_record(catalog, &key))
+    let encode = |(kind, value)| encode_record(&[kind], &value);
+    let mut registrations = RegistrationEncoder { catalog, datacenter, node: None };
+    let rows = catalog.row_keys().filter_map(move |key| {
+        registrations.encode(&key).or_else(|| {
+            to_consul_record(catalog, &key)
+                .or_else(|| embed_row_in_index_record(catalog, &key))
+                .map(encode)
+        })
     });
-    let records = built_in.into_iter().chain(rows).chain(bootstrap);
-    let records = records.map(|(kind, value)| encode_record(&[kind], &value));
+    let records = built_in.map(encode).into_iter().chain(rows).chain(bootstrap.map(encode));
     ChunkReader::new(std::iter::once(encode_record(&[], &header)).chain(records))
 }
 
-/// Converts a row to a Consul record, or returns `None` if Consul has no equivalent.
-fn to_consul_record(
-    catalog: &Catalog,
-    datacenter: &Datacenter,
-    key: &RowKey,
-) -> Option<(u8, Value)> {
-    let on_node = |node: &NodeName, part: (&str, Value)| {
-        let node = catalog.nodes.get(node)?.node.pack();
-        Some((
-            record_type::REGISTRATION,
-            map([("", node), ("Datacenter", datacenter.as_str().into()), part]),
-        ))
-    };
+/// Encodes the records of nodes, services and checks. Each repeats the fields of its node.
+struct RegistrationEncoder<'a> {
+    catalog: &'a Catalog,
+    datacenter: &'a Datacenter,
+    /// The node of the previous record, with its packed fields. Rows are ordered by node.
+    node: Option<(&'a NodeEntry, Value)>,
+}
+
+impl RegistrationEncoder<'_> {
+    /// Returns `None` for the rows of other tables.
+    fn encode(&mut self, key: &RowKey) -> Option<io::Result<Bytes>> {
+        let (RowKey::Node(name) | RowKey::Service(name, _) | RowKey::Check(name, _)) = key else {
+            return None;
+        };
+        if self.node.as_ref().is_none_or(|(entry, _)| entry.node.name != *name) {
+            let entry = self.catalog.nodes.get(name)?;
+            let datacenter = ("Datacenter", self.datacenter.as_str().into());
+            self.node = Some((entry, map([("", entry.node.pack()), datacenter])));
+        }
+        let (entry, node_fields) = self.node.as_ref()?;
+        let own_fields = match key {
+            RowKey::Service(_, id) => map([("Service", entry.services.get(id)?.pack())]),
+            RowKey::Check(_, id) => {
+                let check = entry.checks.get(id)?;
+                // Consul rejects a check whose node name differs in case from the node's.
+                let accepted = Check { node: entry.node.name.clone(), ..Check::clone(check) };
+                map([("Check", accepted.pack()), ("LictorNode", check.node.pack())])
+            }
+            _ => map([("LictorIndex", entry.revision.pack())]),
+        };
+        let mut bytes = Vec::with_capacity(TYPICAL_RECORD_BYTES);
+        bytes.push(record_type::REGISTRATION);
+        let written = write_map(&mut bytes, &[node_fields.as_map()?, own_fields.as_map()?]);
+        Some(written.map(|()| bytes.into()))
+    }
+}
+
+/// Converts any other row to a Consul record, or returns `None` if Consul has no equivalent.
+fn to_consul_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     Some(match key {
-        RowKey::Node(node) => {
-            on_node(node, ("LictorIndex", catalog.nodes.get(node)?.revision.pack()))?
-        }
-        RowKey::Service(node, id) => {
-            on_node(node, ("Service", catalog.nodes.get(node)?.services.get(id)?.pack()))?
-        }
-        RowKey::Check(node, id) => {
-            let entry = catalog.nodes.get(node)?;
-            let check = entry.checks.get(id)?;
-            // Consul rejects a check whose node name differs in case from the node's.
-            let accepted = Check { node: entry.node.name.clone(), ..Check::clone(check) };
-            on_node(
-                node,
-                ("", map([("Check", accepted.pack()), ("LictorNode", check.node.pack())])),
-            )?
-        }
         RowKey::Coordinates(node) => {
             let coordinates = catalog.coordinates.get(node)?;
             let segments = coordinates.segments.iter().map(|(segment, coordinate)| {
@@ -138,20 +152,24 @@ fn encode_record(prefix: &[u8], value: &Value) -> io::Result<Bytes> {
 /// Writes MessagePack, encoding binary data with the `str` type as Consul does. Consul panics if a
 /// key/value key is encoded with MessagePack's newer `bin` type.
 fn write_msgpack(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
-    let count = |items| u32::try_from(items).map_err(io::Error::other);
-    match value {
-        Value::Binary(bytes) => {
-            rmp::encode::write_str_len(out, count(bytes.len())?)?;
-            out.extend_from_slice(bytes);
-        }
-        Value::Map(entries) => {
-            rmp::encode::write_map_len(out, count(entries.len())?)?;
-            for (key, value) in entries {
-                write_msgpack(out, key)?;
-                write_msgpack(out, value)?;
-            }
-        }
-        _ => rmpv::encode::write_value(out, value)?,
+    if let Some(bytes) = value.as_slice() {
+        rmp::encode::write_str_len(out, u32::try_from(bytes.len()).map_err(io::Error::other)?)?;
+        out.extend_from_slice(bytes);
+        Ok(())
+    } else if let Value::Map(entries) = value {
+        write_map(out, &[entries])
+    } else {
+        Ok(rmpv::encode::write_value(out, value)?)
+    }
+}
+
+/// Writes one map with the entries of all `parts`.
+fn write_map(out: &mut Vec<u8>, parts: &[&[(Value, Value)]]) -> io::Result<()> {
+    let count: usize = parts.iter().map(|part| part.len()).sum();
+    rmp::encode::write_map_len(out, u32::try_from(count).map_err(io::Error::other)?)?;
+    for (key, value) in parts.iter().copied().flatten() {
+        write_msgpack(out, key)?;
+        write_msgpack(out, value)?;
     }
     Ok(())
 }

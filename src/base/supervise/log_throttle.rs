@@ -3,11 +3,12 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
 use tokio::time::Instant;
 
+use crate::model::lock::lock;
+
 /// Allows at most one log line per interval.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {

@@ -1,0 +1,235 @@
+//! Serves the reads that list many rows. As blocking queries, they return only once their response
+//! has changed.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use axum::response::Response;
+use lictor_base::model::number::Revision;
+use lictor_state::catalog::View;
+use lictor_state::catalog::reply::Topic;
+use tokio::time::Instant;
+
+use crate::Api;
+use crate::error::ApiError;
+use crate::read::blocking::{revision_for_index_header, wait_until_readable};
+use crate::read::scan::{Scan, ScanPurpose};
+use crate::request::call::{ApiCall, ReadOptions};
+use crate::response::{JsonBody, QueryMeta};
+
+/// Describes which catalog data a read depends on, so that a blocking query can wait for that data
+/// to change.
+pub(crate) struct BlockingQuery<R> {
+    /// The parts of the catalog to watch, such as one service or one node. A change to any of them
+    /// wakes the query.
+    pub topics: Vec<Topic>,
+    /// Returns the revision at which the queried data last changed.
+    pub revision_of: R,
+    pub scope: TopicScope,
+}
+
+/// Whether every change to the catalog data that a blocking query watches also changes its
+/// response. If not, the query renders the response after each wake-up and keeps waiting while it
+/// is the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicScope {
+    /// Every change to the watched data changes the response, so the query returns as soon as the
+    /// index advances.
+    Full,
+    /// The response contains only part of the watched data, so the query keeps waiting until the
+    /// rendered response differs.
+    Partial,
+    /// Like `Partial`, but rendering the response scans the whole catalog, so the query sleeps
+    /// between renderings to limit its CPU use.
+    Summary,
+}
+
+impl TopicScope {
+    pub(crate) fn partial_if(is_partial: bool) -> Self {
+        if is_partial { Self::Partial } else { Self::Full }
+    }
+}
+
+type RevisionFn<'a> = dyn Fn(&View) -> Revision + Sync + 'a;
+
+type RenderFn<'a> = dyn Fn(&View) -> Result<Vec<u8>, ApiError> + Sync + 'a;
+
+/// Runs a possibly blocking read and responds with the JSON that `render_body` produces.
+///
+/// # Errors
+/// Returns an error if the requested consistency cannot be met, the read pool's queue is full, or
+/// rendering fails.
+pub(crate) async fn respond_json(
+    api: &Api,
+    call: &ApiCall,
+    options: ReadOptions,
+    query: BlockingQuery<impl Fn(&View) -> Revision + Sync>,
+    render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
+) -> Result<Response, ApiError> {
+    let (body, meta) = ListRead::new(api, call, &query, &render_body).render(options).await?;
+    // Build the headers last: only rendering reveals whether ACLs filtered any results.
+    Ok(body.into_response(meta.headers_with_consistency(call)))
+}
+
+/// Like [`respond_json`], for the endpoints at which Consul omits `X-Consul-Effective-Consistency`
+/// and `X-Cache`.
+pub(crate) async fn respond_json_without_consistency(
+    api: &Api,
+    call: &ApiCall,
+    query: BlockingQuery<impl Fn(&View) -> Revision + Sync>,
+    render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
+) -> Result<Response, ApiError> {
+    let options = call.parse_read_options(&api.options)?;
+    let (body, meta) = ListRead::new(api, call, &query, &render_body).render(options).await?;
+    Ok(body.into_response(meta.index_and_leader_headers(call)))
+}
+
+/// One request's read of a list.
+pub(crate) struct ListRead<'a> {
+    api: &'a Api,
+    call: &'a ApiCall,
+    topics: &'a [Topic],
+    scope: TopicScope,
+    revision_of: &'a RevisionFn<'a>,
+    render_body: &'a RenderFn<'a>,
+}
+
+/// The state of a blocking query's data in one `View`. A waiting query holds no `View`, which would
+/// keep an old version of the catalog in memory.
+#[derive(Clone, Copy)]
+struct Observation {
+    revision: Revision,
+    catalog_revision: Revision,
+    /// The hash of the response, if it was rendered.
+    digest: Option<u64>,
+    cost: Duration,
+}
+
+impl<'a> ListRead<'a> {
+    pub(crate) fn new(
+        api: &'a Api,
+        call: &'a ApiCall,
+        query: &'a BlockingQuery<impl Fn(&View) -> Revision + Sync>,
+        render_body: &'a RenderFn<'a>,
+    ) -> Self {
+        let BlockingQuery { topics, revision_of, scope } = query;
+        Self { api, call, topics, scope: *scope, revision_of, render_body }
+    }
+
+    /// Waits as `options` require, then renders the body.
+    pub(crate) async fn render(
+        &self,
+        options: ReadOptions,
+    ) -> Result<(JsonBody, QueryMeta), ApiError> {
+        self.collect(options, |view, scan| {
+            let json = (self.render_body)(view)?;
+            // Compress here, so that the requests that share the body also share that work.
+            Ok(JsonBody::new(json, scan.is_large && self.call.accepts_gzip))
+        })
+        .await
+    }
+
+    /// Waits as `options` require, then calls `read`.
+    pub(crate) async fn collect<T: Clone + Send + Sync + 'static>(
+        &self,
+        options: ReadOptions,
+        read: impl Fn(&View, Scan<'_>) -> Result<T, ApiError> + Sync,
+    ) -> Result<(T, QueryMeta), ApiError> {
+        let meta =
+            wait_until_readable(self.api, options, |index| self.wait_for_newer(index)).await?;
+        let scan = Scan::new(self.api, self.call, self.topics);
+        let read = |view: &View| {
+            Ok((read(view, scan)?, revision_for_index_header(self.revision_of, view)))
+        };
+        let (result, revision) = scan.run_shared(ScanPurpose::Response, read).await?;
+        Ok((result, QueryMeta { revision: revision.max(meta.revision), ..meta }))
+    }
+
+    async fn wait_for_newer(&self, index: Revision) -> Result<(), ApiError> {
+        // Register before loading the View, so that no change between the two is missed.
+        let mut waiter = self.api.services.reader.register_waiter(self.topics.to_vec());
+        let mut detector = ChangeDetector { index, scope: self.scope, digest: None };
+        loop {
+            let mut seen = self.observe(ScanPurpose::Revision).await?;
+            if detector.needs_digest(seen) {
+                seen = self.observe(ScanPurpose::Digest).await?;
+            }
+            if detector.has_changed(seen) {
+                return Ok(());
+            }
+            if self.scope == TopicScope::Summary {
+                tokio::time::sleep(seen.cost * SUMMARY_BACKOFF_FACTOR).await;
+            }
+            waiter.changed().await;
+        }
+    }
+
+    async fn observe(&self, purpose: ScanPurpose) -> Result<Observation, ApiError> {
+        let renders = purpose == ScanPurpose::Digest;
+        // Only the revision of a key prefix is computed from its rows.
+        let visits_rows = renders || matches!(self.topics, [Topic::KeyPrefix(_)]);
+        let scan = Scan::new(self.api, self.call, if visits_rows { self.topics } else { &[] });
+        scan.run_shared(purpose, |view| {
+            let started = Instant::now();
+            let body = renders.then(|| (self.render_body)(view)).transpose()?;
+            Ok(Observation {
+                revision: revision_for_index_header(self.revision_of, view),
+                catalog_revision: view.revision(),
+                digest: body.map(|body| BuildHasherDefault::<DefaultHasher>::new().hash_one(body)),
+                cost: started.elapsed(),
+            })
+        })
+        .await
+    }
+}
+
+/// Decides whether a blocking query's result has changed since the client's index.
+struct ChangeDetector {
+    index: Revision,
+    scope: TopicScope,
+    /// The hash of the response that the client has. Without it, any newer revision is a change.
+    digest: Option<u64>,
+}
+
+impl ChangeDetector {
+    fn needs_digest(&self, seen: Observation) -> bool {
+        match self.digest {
+            _ if self.scope == TopicScope::Full => false,
+            Some(_) => self.index < seen.revision,
+            // A server that has not reached the client's index, as after a restart, may not have
+            // the client's response.
+            None => (seen.revision..=seen.catalog_revision).contains(&self.index),
+        }
+    }
+
+    fn has_changed(&mut self, seen: Observation) -> bool {
+        if seen.revision <= self.index {
+            self.digest = self.digest.or(seen.digest);
+            return false;
+        }
+        self.digest.is_none() || self.digest != seen.digest
+    }
+}
+
+/// After rendering its response, a blocking query that scans the whole catalog
+/// (`TopicScope::Summary`) sleeps this many times as long as the rendering took. That limits it to
+/// 5% of a core.
+const SUMMARY_BACKOFF_FACTOR: u32 = 20;
+
+#[test]
+fn response_from_before_the_clients_index_does_not_hide_a_change() {
+    // The client has the value of revision 2, which this server skips after a restart.
+    let mut detector =
+        ChangeDetector { index: Revision(2), scope: TopicScope::Partial, digest: None };
+    let results = [1, 3].map(Revision).map(|revision| {
+        let seen = Observation {
+            revision,
+            catalog_revision: revision,
+            digest: None,
+            cost: Duration::ZERO,
+        };
+        detector
+            .has_changed(Observation { digest: detector.needs_digest(seen).then_some(7), ..seen })
+    });
+    assert_eq!(results, [false, true]);
+}

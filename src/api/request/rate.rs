@@ -1,0 +1,110 @@
+//! Enforces `limits.request_limits` on the API requests that a server handles, including those that
+//! client agents forward.
+//!
+//! DNS and the agents' own writes are exempt, so a flood cannot keep a failed instance in DNS.
+
+use std::net::IpAddr;
+
+use axum::http::Method;
+use lictor_base::model::rate_limit::{RateLimitMode, RequestRate, RequestRates};
+use lictor_base::supervise::{LogThrottle, Throttle};
+
+use crate::Api;
+use crate::error::ApiError;
+use crate::router::Route;
+
+/// The allowances that all clients of one server share.
+#[derive(Debug)]
+pub struct RequestLimiter {
+    mode: RateLimitMode,
+    reads: Option<Throttle>,
+    writes: Option<Throttle>,
+    warnings: LogThrottle,
+}
+
+impl RequestLimiter {
+    /// Returns `None` if the limits are disabled.
+    #[must_use]
+    pub fn new(rates: RequestRates) -> Option<Self> {
+        let throttle = |rate: RequestRate| Throttle::new(rate.to_bucket());
+        (rates.mode != RateLimitMode::Disabled).then(|| Self {
+            mode: rates.mode,
+            reads: rates.read.map(throttle),
+            writes: rates.write.map(throttle),
+            warnings: LogThrottle::default(),
+        })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    Read,
+    Write,
+}
+
+/// Counts a request against the rate for its method, unless its route is exempt.
+///
+/// # Errors
+/// See [`check_request_rate`].
+pub(crate) fn check_route_rate(
+    api: &Api,
+    route: &Route,
+    method: &Method,
+    client: IpAddr,
+) -> Result<(), ApiError> {
+    if api.services.rules.load().limiter.is_none()
+        || route.is_served_by_every_agent()
+        || route.path == TXN_ROUTE
+        || EXEMPT_PREFIXES.iter().any(|prefix| route.path_after_v1().starts_with(prefix))
+    {
+        return Ok(());
+    }
+    let kind = if method.is_safe() { RequestKind::Read } else { RequestKind::Write };
+    check_request_rate(api, kind, route.path, client)
+}
+
+/// Counts a request against its rate.
+///
+/// # Errors
+/// If the rate is exceeded and enforced, returns the status and message that Consul's clients match.
+pub(crate) fn check_request_rate(
+    api: &Api,
+    kind: RequestKind,
+    route: &'static str,
+    client: IpAddr,
+) -> Result<(), ApiError> {
+    let rules = api.services.rules.load();
+    let Some(limiter) = &rules.limiter else { return Ok(()) };
+    let (throttle, limit_type, setting) = match kind {
+        RequestKind::Read => (&limiter.reads, "global/read", "read_rate"),
+        RequestKind::Write => (&limiter.writes, "global/write", "write_rate"),
+    };
+    if throttle.as_ref().is_none_or(Throttle::try_take) {
+        return Ok(());
+    }
+    let mode = limiter.mode.as_str();
+    let labels = [("limit_type", limit_type), ("op", route), ("mode", mode)];
+    metrics::counter!("consul.rpc.rate_limit.exceeded", &labels).increment(1);
+    if limiter.warnings.should_log() {
+        tracing::warn!(%client, route, mode, "requests exceed `limits.request_limits.{setting}`");
+    }
+    if limiter.mode != RateLimitMode::Enforcing {
+        Ok(())
+    } else if kind == RequestKind::Write && api.services.proposer.cluster_status().is_leader {
+        Err(ApiError::Busy(RETRY_LATER.to_owned()))
+    } else {
+        Err(ApiError::TooManyRequests(RETRY_ELSEWHERE))
+    }
+}
+
+/// Only its body shows whether a transaction writes, so its handler checks the rate.
+pub(crate) const TXN_ROUTE: &str = "/v1/txn";
+
+/// An operator needs these routes to inspect and repair an overloaded cluster.
+const EXEMPT_PREFIXES: [&str; 4] =
+    ["status/", "operator/raft/", "operator/autopilot/", "internal/ui/overview"];
+
+const RETRY_ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
+
+const RETRY_LATER: &str =
+    "rate limit exceeded for operation that can only be performed by the leader, try again later";

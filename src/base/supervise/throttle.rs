@@ -1,0 +1,32 @@
+//! Shares a token bucket between tasks.
+
+use std::sync::Mutex;
+
+use tokio::time::Instant;
+
+use crate::model::lock::lock;
+use crate::model::rate_limit::TokenBucket;
+
+/// A [`TokenBucket`] on the runtime's clock.
+#[derive(Debug)]
+pub struct Throttle {
+    bucket: Mutex<TokenBucket>,
+    started: Instant,
+}
+
+impl Throttle {
+    #[must_use]
+    pub fn new(bucket: TokenBucket) -> Self {
+        Self { bucket: Mutex::new(bucket), started: Instant::now() }
+    }
+
+    /// See [`TokenBucket::try_take`].
+    pub fn try_take(&self) -> bool {
+        lock(&self.bucket).try_take(self.started.elapsed())
+    }
+
+    /// See [`TokenBucket::charge`].
+    pub fn charge(&self, count: u32) -> bool {
+        lock(&self.bucket).charge(count, self.started.elapsed())
+    }
+}
