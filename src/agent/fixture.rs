@@ -12,6 +12,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Revision, Weights};
@@ -75,6 +76,7 @@ pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefiniti
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        failback: Failback::default(),
         socket_path: String::new(),
         checks: checks.map(with_service).collect(),
         token: String::new(),

@@ -131,7 +131,9 @@ impl ApiError {
             | Self::Token(_)
             | Self::Forbidden(_)
             | Self::Rejected(Rejection::AclBootstrapped(_)) => StatusCode::FORBIDDEN,
-            Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::NotFound(_) | Self::Rejected(Rejection::MaintenanceTargetUnknown(_)) => {
+                StatusCode::NOT_FOUND
+            }
             Self::UnsupportedFormat(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Busy(_) => StatusCode::SERVICE_UNAVAILABLE,

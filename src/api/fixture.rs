@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::must_use_candidate, reason = "only tests call it")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use lictor_base::model::address::Address;
+use lictor_base::model::consumers::ConsumerRecords;
 use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
@@ -21,7 +22,7 @@ use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyr
 use lictor_base::model::history::{HistoryEntry, HistoryLog};
 use lictor_base::model::limits::{CERTIFICATE_TTL_DEFAULT, SESSION_TTL_MIN};
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
@@ -249,6 +250,9 @@ impl AgentBackend for StubBackend {
     fn collect_missing_acl_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(async { Default::default() })
     }
+    fn collect_consumers(&self, _: BTreeSet<ServiceName>) -> FanOutFuture<'_, ConsumerRecords> {
+        Box::pin(async { Default::default() })
+    }
     fn host_info(&self) -> serde_json::Value {
         serde_json::json!({"Host": {"hostname": "secret"}})
     }
@@ -369,6 +373,7 @@ fn build_test_api(
     let stop = CancellationToken::new();
     let rules = Arc::<ArcSwap<HttpRules>>::default();
     let services = ApiServices {
+        consumers: Some(Arc::default()),
         reader: reader.clone(),
         proposer: Arc::clone(&proposer),
         agent,

@@ -65,7 +65,7 @@ mod request_log;
 
 pub mod fixture;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::pin::Pin;
@@ -74,6 +74,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use lictor_base::model::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
@@ -82,7 +83,7 @@ use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::history::HistoryLog;
 use lictor_base::model::locality::Locality;
 use lictor_base::model::member::Member;
-use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel, UiSettings};
@@ -205,6 +206,12 @@ pub trait AgentBackend: Send + Sync + 'static {
     /// tokens lacked. `client` identifies the API caller, so that each server can check its
     /// permissions.
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
+    /// Collects from all servers the consumers of `services` or, if that is empty, of the names that
+    /// do not exist.
+    fn collect_consumers(
+        &self,
+        services: BTreeSet<ServiceName>,
+    ) -> FanOutFuture<'_, ConsumerRecords>;
     /// Returns host information as JSON, for `/v1/agent/host`.
     fn host_info(&self) -> serde_json::Value;
     /// Subscribes to the log.
@@ -342,6 +349,8 @@ pub struct ApiServices {
     pub agent: Agent,
     pub tokens: Arc<dyn TokenResolver>,
     pub backend: Arc<dyn AgentBackend>,
+    /// `None` if consumers are not tracked.
+    pub consumers: Option<Arc<ConsumerLog>>,
     /// The configured HTTP restrictions and response headers, which apply to all endpoints.
     pub rules: Arc<ArcSwap<HttpRules>>,
     /// Cancelled on shutdown to end blocking queries, which would otherwise delay it by minutes.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::{
-    acl, agent, catalog, coordinate, dns, event, health, kv, mesh, metrics, operator, query,
-    session, snapshot, status, txn, ui,
+    acl, agent, catalog, consumers, coordinate, dns, event, health, kv, maintenance, mesh, metrics,
+    operator, query, session, snapshot, status, txn, ui,
 };
 use crate::read::pool::ReadPool;
 use crate::router::{Router, Routes};
@@ -24,6 +24,8 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(status::routes())
         .merge(dns::routes())
         .merge(catalog::routes())
+        .merge(maintenance::routes())
+        .merge(consumers::routes())
         .merge(health::routes())
         .merge(coordinate::routes())
         .merge(event::routes())

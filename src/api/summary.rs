@@ -8,6 +8,7 @@ use std::time::Duration;
 use lictor_base::model::agent_problem::{AgentProblem, ProblemReport};
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::history::{HistoryEntry, HistoryKind, summarize_history};
+use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::severity::{AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind};
 use lictor_state::acl::{Authorizer, NamedResource};
@@ -62,6 +63,8 @@ impl ClusterSummary {
         }
         summary.add_reports(&reports, acl);
         summary.facts.others.extend(find_flapping_checks(backend, acl));
+        let failovers = view.maintenance_records().filter(|it| it.is_failover);
+        summary.facts.others.extend(failovers.filter_map(|it| describe_failover(it, acl)));
         for entry in view.nodes() {
             if entry.node_checks.iter().any(|it| it.is_restored_node_awaiting_agent())
                 && acl.can_read_node(&entry.node.name)
@@ -142,6 +145,20 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
         }
     }
     lost
+}
+
+/// Unlike planned maintenance, a primary that is held back needs an operator's attention.
+fn describe_failover(record: &Maintenance, acl: &Authorizer) -> Option<Problem> {
+    let (node, service) = (record.target.node()?, record.service()?);
+    let cause = format!("a standby has replaced this primary of `{service}`");
+    let next_step =
+        format!("once it may return, run `{}`", record.target.disable_command(record.kind()));
+    let problem = AgentProblem {
+        since: record.since,
+        ..AgentProblem::warning("failover", &cause, &next_step)
+    };
+    acl.can_read_instance(node, service)
+        .then(|| Problem::from_agent(node.as_str(), &problem.about_service(service.as_str())))
 }
 
 fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::api::catalog::{CatalogNode, NodeServices};
 use crate::client::{AgentClient, ApiRequest, endpoint};
+use crate::consumers;
 use crate::error::CliError;
 use crate::listing::{ListResult, ListingFlags};
 use crate::output::Output;
@@ -14,6 +15,9 @@ use crate::table::{self, render_with_header, row};
 /// Subcommands of `lictor catalog`.
 #[derive(Subcommand)]
 pub(super) enum CatalogCommand {
+    /// Lists the clients that look up a service, or without one, names that do not exist
+    #[command(after_help = "lictor catalog consumers web\nlictor catalog consumers")]
+    Consumers(consumers::Flags),
     /// Lists the known datacenters
     #[command(after_help = "lictor catalog datacenters\nlictor catalog datacenters -format json")]
     Datacenters(DatacenterFlags),
@@ -77,6 +81,7 @@ pub(super) struct ServiceFlags {
 
 pub(super) fn run(command: &CatalogCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
+        CatalogCommand::Consumers(flags) => consumers::run(flags, output),
         CatalogCommand::Datacenters(flags) => list_datacenters(flags, output),
         CatalogCommand::Nodes(flags) => list_nodes(flags, output),
         CatalogCommand::Services(flags) => list_services(flags, output),

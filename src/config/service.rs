@@ -11,6 +11,7 @@ use lictor_base::model::limits::{
     ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_SOCKET_PATH_BYTES_MAX, SERVICE_TAGS_MAX,
 };
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::meta;
 use lictor_base::model::name::{ServiceId, ServiceName, Tag};
@@ -65,6 +66,7 @@ pub(crate) fn read_service(
         enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),
         mesh: read_service_mesh_config(diagnostics, value, &name),
         priority: read_priority(diagnostics, value, &name),
+        failback: read::get_bool(value, "failback").map(Failback).unwrap_or_default(),
         locality: read_locality(diagnostics, value),
         ports,
         socket_path: read_socket_path(diagnostics, value),
@@ -435,6 +437,7 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
         supported_key("token", SchemaType::Text),
         supported_key("weights", SchemaType::Object(&WEIGHTS_SCHEMA)),
         supported_key("priority", SchemaType::Integer),
+        supported_key("failback", SchemaType::Bool),
         supported_key("locality", SchemaType::Object(&LOCALITY_SCHEMA)),
         supported_key("enable_tag_override", SchemaType::Bool),
         supported_key("kind", SchemaType::Text),

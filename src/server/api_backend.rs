@@ -1,5 +1,6 @@
 //! Implements `AgentBackend`, through which the HTTP API inspects and controls the running agent.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use lictor_api::{
     AgentBackend, AgentReport, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
     KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
 };
+use lictor_base::model::consumers::ConsumerRecords;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
@@ -17,7 +19,7 @@ use lictor_base::model::explanation::ExplainRequest;
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::history::HistoryLog;
 use lictor_base::model::member::Member;
-use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
@@ -108,6 +110,7 @@ impl RunningAgentHandle {
             proposer: Arc::clone(&self.proposer),
             agent: self.agent.clone(),
             tokens: Arc::clone(&self.tokens),
+            consumers: self.diagnostics.consumers.clone(),
             backend: self,
             rules: Arc::clone(rules),
             stop: stop.clone(),
@@ -320,6 +323,13 @@ impl AgentBackend for RunningAgentHandle {
 
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(self.diagnostics.collect_cluster_missing_rules(&self.identity.node, client))
+    }
+
+    fn collect_consumers(
+        &self,
+        services: BTreeSet<ServiceName>,
+    ) -> FanOutFuture<'_, ConsumerRecords> {
+        Box::pin(self.diagnostics.collect_cluster_consumers(&self.identity.node, services))
     }
 
     fn host_info(&self) -> Value {

@@ -15,6 +15,7 @@ use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper};
+use lictor_state::catalog::command::MaintenanceEnd;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Proposer, SessionRenewals};
@@ -84,6 +85,31 @@ impl LeaderLoop {
                     }
                 }
             }
+        }
+    }
+
+    /// Ends maintenance at its end time whenever this server is the leader. Never returns.
+    pub(crate) async fn end_expired_maintenance(&self) {
+        let mut changed = self.reader.register_waiter(vec![Topic::Maintenance]);
+        loop {
+            let ends: Vec<_> = (self.reader.load().maintenance_records())
+                .filter_map(|it| Some((it.until?, it.target.clone())))
+                .collect();
+            if ends.is_empty() {
+                changed.changed().await;
+                continue;
+            }
+            for (until, target) in ends {
+                if until <= clock::now() && self.term_as_leader().is_some() {
+                    self.propose(Command::MaintenanceEnd(MaintenanceEnd {
+                        target,
+                        only_if_expired: true,
+                    }))
+                    .await;
+                }
+            }
+            // Poll, because neither an election nor a step of the wall clock wakes a waiter.
+            tokio::time::sleep(MAINTENANCE_POLL_INTERVAL).await;
         }
     }
 
@@ -242,6 +268,8 @@ impl LeaderTimers {
         metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
     }
 }
+
+const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 

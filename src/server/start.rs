@@ -255,6 +255,10 @@ fn spawn_catalog_tasks(
             reporter.clone().run(stop)
         });
     }
+    let (diagnostics, own_node) = (Arc::clone(&catalog.diagnostics), node.clone());
+    spawn_with_restart_on_panic("consumers", stop, tasks, move |stop| {
+        Arc::clone(&diagnostics).track_consumers(own_node.clone(), stop)
+    });
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
         spawn_with_restart_on_panic("missing rules", stop, tasks, move |stop| {
@@ -287,6 +291,11 @@ fn spawn_catalog_tasks(
         Arc::clone(&age).track_time_since_leader_contact(stop)
     });
     let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
+    let expiry = Arc::clone(&leader_loop);
+    spawn_with_restart_on_panic("end of maintenance", stop, tasks, move |stop| {
+        let expiry = Arc::clone(&expiry);
+        async move { _ = stop.run_until_cancelled(expiry.end_expired_maintenance()).await }
+    });
     spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
         Arc::clone(&leader_loop).run(stop)
     });

@@ -111,6 +111,7 @@ fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<
         ("ports", before.ports != after.ports),
         ("socket_path", before.socket_path != after.socket_path),
         ("priority", before.priority != after.priority),
+        ("failback", before.failback != after.failback),
         ("locality", before.locality != after.locality),
         ("meta", before.meta != after.meta),
         ("weights", before.weights != after.weights),

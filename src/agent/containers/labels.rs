@@ -11,6 +11,7 @@ use lictor_base::model::check::CONTAINER_CHECK_PREFIX;
 use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::limits::{CONTAINER_CHECK_TIMEOUT_MAX, CONTAINER_SERVICES_MAX};
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::service::CONSUL_SERVICE;
@@ -95,6 +96,7 @@ pub(super) fn build_label_problems(container: &ContainerDetails) -> Vec<AgentPro
             "priority" if parse_priority(text).is_none() => {
                 "is not a number from 0 to 65535".into()
             }
+            "failback" if parse_failback(text).is_none() => "is neither `true` nor `false`".into(),
             "weight" if parse_weight(text).is_none() => "is not a number from 1 to 65535".into(),
             _ => return None,
         };
@@ -109,6 +111,10 @@ pub(super) fn build_label_problems(container: &ContainerDetails) -> Vec<AgentPro
 pub(super) fn find_service_name(container: &ContainerDetails) -> Option<ServiceName> {
     let settings = ContainerSettings::read(container);
     settings.0.values().find_map(|port| ServiceName::new(port.text("name")?).ok())
+}
+
+fn parse_failback(text: &str) -> Option<Failback> {
+    text.to_ascii_lowercase().parse().ok().map(Failback)
 }
 
 fn parse_priority(text: &str) -> Option<Priority> {
@@ -343,6 +349,8 @@ impl ServiceSource<'_> {
         }
         service.priority =
             self.settings.text("priority").and_then(parse_priority).unwrap_or_default();
+        service.failback =
+            self.settings.text("failback").and_then(parse_failback).unwrap_or_default();
         service.weights = self.settings.text("weight").and_then(parse_weight).unwrap_or_default();
         for check in &mut service.checks {
             if let Probe::Http { stays_at_origin, .. } = &mut check.probe {

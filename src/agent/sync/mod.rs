@@ -1,8 +1,9 @@
 //! Implements anti-entropy: compares the local services and checks with the node's catalog entry,
 //! and plans the commands that [`task`] proposes.
 //!
-//! The agent is authoritative for its node, with three exceptions. The leader owns `serfHealth` and
-//! the service `consul`, unless the agent registers its own. For the tags of a service with
+//! The agent is authoritative for its node, with some exceptions. The servers own `serfHealth`, the
+//! service `consul` and the checks of cluster maintenance, unless the agent registers its own.
+//! For the tags of a service with
 //! `enable_tag_override`, the last writer wins: re-registering the service counts as a write, but a
 //! sync does not. The agent adopts tags written by other clients into its own definition.
 //!
@@ -374,6 +375,7 @@ fn plan_deregistrations(
             None => false,
         };
         !check.is_leader_managed()
+            && !check.is_cluster_maintenance()
             && !is_removed_with_service
             && !local.checks.contains_key(&check.id)
     });
@@ -423,6 +425,7 @@ fn to_catalog_service(
         enable_tag_override: definition.enable_tag_override,
         mesh: definition.mesh.clone(),
         priority: definition.priority,
+        failback: definition.failback,
         locality: definition.locality.clone(),
         ports: definition.ports.clone(),
         socket_path: definition.socket_path.clone(),

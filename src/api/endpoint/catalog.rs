@@ -11,6 +11,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
+use crate::endpoint::consumers::ServiceRead;
 use crate::error::ApiError;
 use crate::json::node::{NodeJson, NodeServiceListJson, NodeServicesJson};
 use crate::json::registration::{self, DatacenterCommand};
@@ -139,6 +140,7 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = InstanceSelection::new(&call);
     let target = service_from_path(&call)?;
+    let _read = ServiceRead::begin(&api, &call, &target.folded, options.blocking.is_some());
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();

@@ -1,4 +1,4 @@
-//! Handles `/v1/dns/drain`, which reports the effect of taking one or all of this agent's instances
+//! Handles `/v1/dns/drain`, which reports the effect of taking an instance, a node or a service
 //! out of DNS: which services would have no instance left, and how long resolvers may cache the old
 //! answers.
 //!
@@ -10,7 +10,7 @@ use axum::response::Response;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::drain::DrainReport;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
-use lictor_base::model::name::ServiceId;
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::{InstanceCriteria, Selection};
@@ -20,14 +20,13 @@ use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::endpoint::dns::{is_only_passing, selection_policy};
+use crate::endpoint::maintenance::parse_target;
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
-use crate::request::guard::{PermissionExt as _, deny_unless};
 use crate::response::json;
 
-/// Reports the effect of taking the instance `?service=ID` out of DNS, or all of this node's
-/// instances if that parameter is absent.
+/// Reports the effect of taking the request's target out of DNS, by default this agent's node.
 pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let settings = api.services.backend.dns_settings();
@@ -57,30 +56,27 @@ async fn build_drain_report(
     call: &ApiCall,
     settings: &DnsSettings,
 ) -> Result<DrainReport, ApiError> {
-    let node = call.origin_agent_node(&api.options);
-    let id = call.params.non_empty_value("service").map(ServiceId::new).transpose();
-    let id = id.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))?;
+    let target = parse_target(api, call)?;
     api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
     let view = api.services.reader.load();
     // Require the same permissions as for enabling maintenance mode.
-    match &id {
-        None => call.acl.can_write_node(node).or_deny("node:write", node.as_str())?,
-        Some(id) => deny_unless(match view.instance(node, id) {
-            Some(instance) => call.acl.can_write_service(&instance.service.name),
-            // The service ID is unknown, which the report would reveal. Reveal it only to callers
-            // with some `service:write` permission, who could also find out by trying to register
-            // that ID.
-            None => call.acl.has_any_service_write(),
-        })?,
+    // The report reveals that a service ID is unknown. A caller with some `service:write` permission
+    // could also find that out by trying to register the ID.
+    let service = view.registered_service_of(&target);
+    let is_unknown_id = matches!(target, MaintenanceTarget::Instance(..)) && service.is_none();
+    if !(is_unknown_id && call.acl.has_any_service_write()) {
+        call.acl.require_maintenance(&target, service)?;
     }
-    let is_drained =
-        |it: &Instance| it.node.name == *node && id.as_ref().is_none_or(|id| it.service.id == *id);
+    let is_drained = |it: &Instance| match &target {
+        MaintenanceTarget::Node(node) => it.node.name == *node,
+        MaintenanceTarget::Instance(node, id) => it.node.name == *node && it.service.id == *id,
+        MaintenanceTarget::Service(name) => it.service.name == *name,
+    };
     let (acl, only_passing) = (&Authorizer::allow_all(), is_only_passing(call, settings));
     let policy = selection_policy(call, settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
-    let ids = view.node(node.folded()).into_iter().flat_map(|entry| entry.services.keys());
-    for instance in ids.filter_map(|id| view.instance(node, id)).filter(|it| is_drained(it)) {
+    for instance in view.instances_of(&target) {
         report.is_out &= instance.checks().any(|check| check.is_maintenance());
         report.services.insert(instance.service.name.folded().to_owned());
     }

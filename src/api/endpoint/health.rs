@@ -6,6 +6,7 @@ use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
+use crate::endpoint::consumers::ServiceRead;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
@@ -55,6 +56,7 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let target = service_from_path(&call)?;
+    let _read = ServiceRead::begin(&api, &call, &target.folded, options.blocking.is_some());
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
@@ -82,6 +84,7 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = InstanceSelection::from_health_params(&call)?;
     let target = service_from_path(&call)?;
+    let _read = ServiceRead::begin(&api, &call, &target.folded, options.blocking.is_some());
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();

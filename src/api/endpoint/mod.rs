@@ -38,3 +38,7 @@ pub(crate) mod snapshot;
 pub(crate) mod operator;
 
 pub(crate) mod metrics;
+
+pub(crate) mod maintenance;
+
+pub(crate) mod consumers;

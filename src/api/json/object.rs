@@ -92,9 +92,13 @@ impl<'a> JsonObject<'a> {
 
     /// Returns a boolean field, or `false` if it is absent.
     pub(crate) fn get_bool(&self, key: &str) -> Result<bool, ApiError> {
+        Ok(self.get_optional_bool(key)?.unwrap_or_default())
+    }
+
+    pub(crate) fn get_optional_bool(&self, key: &str) -> Result<Option<bool>, ApiError> {
         match self.find_field(key) {
-            None => Ok(false),
-            Some(Value::Bool(flag)) => Ok(*flag),
+            None => Ok(None),
+            Some(Value::Bool(flag)) => Ok(Some(*flag)),
             Some(other) => Err(self.field_type_error(key, other, "bool")),
         }
     }

@@ -13,6 +13,7 @@ use lictor_base::model::limits::{
     CHECK_TEXT_BYTES_MAX, CHECKS_MAX, NAME_BYTES_MAX, SERVICE_SOCKET_PATH_BYTES_MAX,
 };
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
@@ -211,6 +212,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
             )?
         },
         priority: map_err_to_invalid_input(priority, "Priority")?.unwrap_or_default(),
+        failback: object.get_optional_bool("Failback")?.map(Failback).unwrap_or_default(),
         locality: parse_locality(object)?,
         ports,
         socket_path: socket_path.to_owned(),
@@ -480,6 +482,7 @@ pub(crate) const SERVICE_KEYS: &[&str] = &[
     "Port",
     "Ports",
     "Priority",
+    "Failback",
     "SocketPath",
     "Weights",
     "EnableTagOverride",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use lictor_base::model::address::Address;
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::name::Tag;
 use lictor_base::model::named_port::NamedPorts;
@@ -178,6 +179,8 @@ pub(crate) struct ServiceJson<'a> {
     socket_path: &'a str,
     #[serde(skip_serializing_if = "Priority::is_default")]
     priority: Priority,
+    #[serde(skip_serializing_if = "Failback::is_default")]
+    failback: Failback,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<LocalityJson<'a>>,
     weights: WeightsJson,
@@ -204,6 +207,7 @@ impl<'a> ServiceJson<'a> {
             ports: PortsJson(&service.ports),
             socket_path: &service.socket_path,
             priority: service.priority,
+            failback: service.failback,
             locality: service.locality.as_deref().map(LocalityJson::new),
             weights: WeightsJson::new(service.weights),
             enable_tag_override: service.enable_tag_override,
@@ -247,6 +251,8 @@ pub(crate) struct CatalogServiceJson<'a> {
     service_socket_path: &'a str,
     #[serde(skip_serializing_if = "Priority::is_default")]
     service_priority: Priority,
+    #[serde(skip_serializing_if = "Failback::is_default")]
+    service_failback: Failback,
     #[serde(skip_serializing_if = "Option::is_none")]
     service_locality: Option<LocalityJson<'a>>,
     /// If true, tags in the catalog take precedence over the agent's.
@@ -280,6 +286,7 @@ impl<'a> CatalogServiceJson<'a> {
             service_ports: PortsJson(&service.ports),
             service_socket_path: &service.socket_path,
             service_priority: service.priority,
+            service_failback: service.failback,
             service_locality: service.locality.as_deref().map(LocalityJson::new),
             service_enable_tag_override: service.enable_tag_override,
             service_proxy: ProxyJson(mesh),
@@ -339,6 +346,8 @@ pub(crate) struct AgentServiceJson<'a> {
     socket_path: &'a str,
     #[serde(skip_serializing_if = "Priority::is_default")]
     priority: Priority,
+    #[serde(skip_serializing_if = "Failback::is_default")]
+    failback: Failback,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<LocalityJson<'a>>,
     address: ServiceAddressJson<'a>,
@@ -376,6 +385,7 @@ impl<'a> AgentServiceJson<'a> {
             ports: PortsJson(&service.ports),
             socket_path: &service.socket_path,
             priority: service.priority,
+            failback: service.failback,
             locality: service.locality.as_deref().or(agent_locality).map(LocalityJson::new),
             address: ServiceAddressJson(service.address.as_ref()),
             tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),

@@ -41,8 +41,8 @@ pub(crate) struct ScanKey {
     params: QueryParams,
     accepts_gzip: bool,
     wants_wan_addresses: bool,
-    /// The meanings of `?near=_agent` and `?near=_ip`.
-    near: Option<(NodeName, IpAddr)>,
+    /// The meanings of `_agent` and `_ip` in `?near` and `?node`.
+    origin: Option<(NodeName, IpAddr)>,
     dns_selection: Option<Arc<SelectionPolicy>>,
     dns_only_passing: Option<bool>,
     permissions: Permissions,
@@ -108,7 +108,7 @@ impl<'a> Scan<'a> {
     /// missing rules.
     fn key(self, purpose: ScanPurpose) -> Option<ScanKey> {
         let Self { api, call, .. } = self;
-        let near = || (call.origin_agent_node(&api.options).clone(), call.client);
+        let origin = || (call.origin_agent_node(&api.options).clone(), call.client);
         let dns_profile = call.agent().and_then(|agent| agent.dns_profile.as_ref());
         (!api.options.logs_missing_rules).then(|| ScanKey {
             purpose,
@@ -116,7 +116,7 @@ impl<'a> Scan<'a> {
             params: call.params.without(&["index", "wait", "token"]),
             accepts_gzip: call.accepts_gzip,
             wants_wan_addresses: call.wants_wan_addresses(),
-            near: call.params.has("near").then(near),
+            origin: (call.params.has("near") || call.params.has("node")).then(origin),
             dns_selection: dns_profile.map(|profile| Arc::clone(&profile.selection)),
             dns_only_passing: call.agent().and_then(|agent| agent.dns_only_passing),
             permissions: Permissions(call.acl.clone()),

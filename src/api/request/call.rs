@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, header};
+use lictor_base::model::consumers::TOOL_HEADER;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
@@ -34,6 +35,8 @@ pub(crate) struct ApiCall {
     /// The address of the connected client or forwarding agent, which limits apply to.
     pub peer: IpAddr,
     pub accepts_gzip: bool,
+    /// Whether one of lictor's commands or the web UI sent the request.
+    pub is_from_tool: bool,
     path: Box<str>,
     /// The path of the matched route, which is a prefix of `path`.
     route: &'static str,
@@ -138,6 +141,7 @@ impl ApiCall {
             prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
             client: client_address(&head.headers, caller.client),
             peer: caller.client.to_canonical(),
+            is_from_tool: head.headers.contains_key(const { HeaderName::from_static(TOOL_HEADER) }),
             accepts_gzip: gzip::client_accepts_gzip(&head.headers),
             // Copy the path: a slice of the head would keep the whole read buffer alive while a
             // query blocks.

@@ -97,6 +97,12 @@ impl Check {
         id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
     }
 
+    /// Returns whether this check shows a maintenance that the cluster stores. Agents leave it alone.
+    #[must_use]
+    pub fn is_cluster_maintenance(&self) -> bool {
+        self.name == CLUSTER_MAINTENANCE_NAME && self.is_maintenance()
+    }
+
     /// Returns whether this is the `serfHealth` check of a node that was restored from a snapshot
     /// and whose agent has not joined the cluster yet.
     #[must_use]
@@ -239,6 +245,9 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 
 /// ID prefix of the check that marks a service as in maintenance.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
+
+/// The name of a maintenance check that the cluster has created.
+pub const CLUSTER_MAINTENANCE_NAME: &str = "Cluster Maintenance Mode";
 
 /// Returns whether a check of `service` uses an ID that belongs to the node: `serfHealth`, or the
 /// maintenance check of the node or of another service.

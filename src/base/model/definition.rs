@@ -11,6 +11,7 @@ use crate::model::address::Address;
 use crate::model::check::CheckSettings;
 use crate::model::health::HealthStatus;
 use crate::model::locality::Locality;
+use crate::model::maintenance::Failback;
 use crate::model::mesh::MeshConfig;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::named_port::NamedPorts;
@@ -48,6 +49,8 @@ pub struct ServiceDefinition {
     pub mesh: Option<Box<MeshConfig>>,
     #[serde(default, skip_serializing_if = "Priority::is_default")]
     pub priority: Priority,
+    #[serde(default, skip_serializing_if = "Failback::is_default")]
+    pub failback: Failback,
     /// `None` if the service inherits the agent's locality.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locality: Option<Arc<Locality>>,

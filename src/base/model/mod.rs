@@ -111,3 +111,7 @@ pub mod invitation;
 pub mod redact;
 
 pub mod rate_limit;
+
+pub mod maintenance;
+
+pub mod consumers;

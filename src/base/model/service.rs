@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::address::Address;
 use crate::model::limits::{SERVICE_TAGS_BYTES_MAX, SERVICE_TAGS_MAX};
 use crate::model::locality::Locality;
+use crate::model::maintenance::Failback;
 use crate::model::mesh::MeshConfig;
 use crate::model::name::{NameError, ServiceId, ServiceName, Tag};
 use crate::model::named_port::NamedPorts;
@@ -124,6 +125,8 @@ pub struct Service {
     pub mesh: Option<Box<MeshConfig>>,
     #[serde(default, skip_serializing_if = "Priority::is_default")]
     pub priority: Priority,
+    #[serde(default, skip_serializing_if = "Failback::is_default")]
+    pub failback: Failback,
     /// `None` if the instance has its node's locality.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locality: Option<Arc<Locality>>,

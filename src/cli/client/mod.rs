@@ -5,6 +5,7 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::consumers::TOOL_HEADER;
 use lictor_base::model::http::{HINT_HEADER, UNKNOWN_PATH_MESSAGE};
 use lictor_base::model::limits;
 use lictor_base::model::redact::redact;
@@ -272,6 +273,16 @@ impl AgentClient {
         self.block_on(self.send_and_read_body(request, http))?.into_body(request.context)
     }
 
+    /// Fetches additional information, which must neither fail a command nor delay it for long.
+    pub(super) fn try_fetch_json<T: serde::de::DeserializeOwned>(
+        &self,
+        request: &ApiRequest<'_>,
+    ) -> Option<T> {
+        let http = self.build_request(request).timeout(OPTIONAL_REQUEST_TIMEOUT);
+        let response = self.block_on(self.send_and_read_body(request, http)).ok()?;
+        serde_json::from_slice(&response.into_body(request.context).ok()?).ok()
+    }
+
     fn build_request(&self, request: &ApiRequest<'_>) -> reqwest::RequestBuilder {
         self.build_request_with_body(request, request.body.clone().into())
     }
@@ -287,7 +298,8 @@ impl AgentClient {
             request.path,
             self.build_query_string(request)
         );
-        let mut http = self.http.request(request.method.clone(), url).body(body);
+        let mut http =
+            self.http.request(request.method.clone(), url).header(TOOL_HEADER, "cli").body(body);
         if let Some(token) = &self.endpoint.token {
             http = http.header("X-Consul-Token", token);
         }
@@ -435,3 +447,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest time that a blocking query without a `wait` parameter can take: the default wait
 /// time plus the maximum jitter that the agent adds.
 const WAIT_MAX: Duration = Duration::from_secs(320);
+
+/// Slightly longer than a server waits for the diagnostics of another.
+const OPTIONAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);

@@ -88,7 +88,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     let server = server::find_dns_server(flags, output)?;
     let edns =
-        EdnsOptions { udp_size: flags.bufsize, dnssec_ok: flags.dnssec, ..EdnsOptions::default() };
+        EdnsOptions { udp_size: flags.bufsize, dnssec_ok: flags.dnssec, ..EdnsOptions::for_tool() };
     let edns = (!flags.noedns).then_some(edns);
     let options = QueryOptions { edns, ..QueryOptions::default() };
     #[expect(

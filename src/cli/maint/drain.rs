@@ -10,7 +10,9 @@ use lictor_base::model::drain::DrainReport;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::client::{AgentClient, ApiRequest};
+use crate::consumers;
 use crate::error::CliError;
+use crate::maint::Flags;
 use crate::output::Output;
 
 #[derive(Args)]
@@ -38,13 +40,17 @@ impl DrainFlags {
 /// service from DNS. Without a terminal, that case is an error. `-force` skips the confirmation.
 pub(super) fn confirm_draining_last_instance(
     client: &AgentClient,
-    id: &str,
-    flags: &DrainFlags,
+    flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let names: Vec<String> =
-        fetch_drain_report(client, id)?.last_of.iter().map(|name| format!("`{name}`")).collect();
-    if names.is_empty() || flags.force {
+    let report = fetch_drain_report(client, flags)?;
+    // The output of an agent's drain changes only where it asks for confirmation.
+    let shown = report.services.iter().filter(|name| {
+        flags.is_stored_in_cluster() || (report.last_of.contains(*name) && !flags.drain.force)
+    });
+    consumers::print_summary(client, shown.map(String::as_str), output)?;
+    let names: Vec<String> = report.last_of.iter().map(|name| format!("`{name}`")).collect();
+    if names.is_empty() || flags.drain.force {
         return Ok(());
     }
     let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
@@ -64,19 +70,19 @@ pub(super) fn confirm_draining_last_instance(
 /// too.
 pub(super) fn wait_until_drained(
     client: &AgentClient,
-    id: &str,
-    flags: &DrainFlags,
+    flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
     for _ in 0..POLLS_MAX {
-        let report = fetch_drain_report(client, id)?;
+        let report = fetch_drain_report(client, flags)?;
         if report.is_out {
             let ttl = Duration::from_secs(report.ttl.into());
-            let [total, ttl] = [ttl + flags.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
+            let [total, ttl] =
+                [ttl + flags.drain.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
             output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
             sleep(total.0);
             // The maintenance may have been disabled in the meantime.
-            if fetch_drain_report(client, id)?.is_out {
+            if fetch_drain_report(client, flags)?.is_out {
                 return output.print_line("Drained: the process may be stopped now");
             }
             break;
@@ -89,11 +95,8 @@ pub(super) fn wait_until_drained(
     })
 }
 
-fn fetch_drain_report(client: &AgentClient, id: &str) -> Result<DrainReport, CliError> {
-    client.fetch_json(
-        &ApiRequest::get("Error draining", "/v1/dns/drain")
-            .with_param("service", Some(id.to_owned())),
-    )
+fn fetch_drain_report(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {
+    client.fetch_json(&flags.with_target(ApiRequest::get("Error draining", "/v1/dns/drain")))
 }
 
 const GRACE_DEFAULT: Duration = Duration::from_secs(5);

@@ -1,16 +1,22 @@
 //! Implements `lictor maint`, which enables, disables or shows maintenance mode for a node or its
 //! services.
 
+mod cluster;
+
 mod drain;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use lictor_base::model::maintenance::MaintenanceKind;
+use lictor_base::model::time::parse_duration;
 use serde_json::Value;
 
+pub(crate) use self::cluster::explain_missing_endpoint;
 use crate::api::catalog::HealthCheck;
-use crate::arguments::warn_ignored_args;
+use crate::arguments::{reject_extra_args, warn_ignored_args};
 use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::error::CliError;
 use crate::output::Output;
@@ -27,9 +33,21 @@ pub(super) struct Flags {
     /// Reason for the maintenance, shown in its health check
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
-    /// ID of one of the agent's services; the whole node by default
-    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
-    service: String,
+    /// ID of one of the node's services; the whole node by default
+    #[arg(long, value_name = "ID")]
+    service: Option<String>,
+    /// Stores the maintenance in the cluster, for this node; it may be down or have no agent
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Stores the maintenance in the cluster, for every instance of this service
+    #[arg(long, value_name = "SERVICE")]
+    name: Option<String>,
+    /// With `-node` or `-name`: ends the maintenance after this time
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
+    duration: Option<Duration>,
+    /// Lists the maintenance of the whole cluster
+    #[arg(long)]
+    list: bool,
     #[command(flatten)]
     drain: drain::DrainFlags,
     /// Ignored, as in Consul: `maint -enable web` puts the whole node into maintenance.
@@ -40,9 +58,60 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
+impl Flags {
+    /// Returns an empty string for the whole node.
+    fn service_id(&self) -> &str {
+        self.service.as_deref().unwrap_or_default()
+    }
+
+    fn is_stored_in_cluster(&self) -> bool {
+        self.node.is_some() || self.name.is_some()
+    }
+
+    /// Adds the parameters that select the node, the instance or the service.
+    fn with_target<'a>(&self, request: ApiRequest<'a>) -> ApiRequest<'a> {
+        if self.name.is_some() {
+            return request.with_param("name", self.name.clone());
+        }
+        let request =
+            request.with_param("node", Some(self.node.as_deref().unwrap_or("_agent").to_owned()));
+        if self.service_id().is_empty() {
+            request
+        } else {
+            request.with_param("service", self.service.clone())
+        }
+    }
+
+    /// Returns the error for an invalid use of the flags that Consul does not have.
+    fn find_cluster_flag_error(&self) -> Option<&'static str> {
+        let (is_stored, has_action) = (self.is_stored_in_cluster(), self.enable || self.disable);
+        let has_empty_name =
+            [&self.node, &self.name, &self.service].iter().any(|it| it.as_deref() == Some(""));
+        Some(match () {
+            () if self.list && (has_action || is_stored) => "-list takes no action and no target",
+            () if self.name.is_some() && (self.node.is_some() || self.service.is_some()) => {
+                "-name may not be combined with -node or -service"
+            }
+            () if self.duration.is_some() && !(is_stored && self.enable) => {
+                "-for requires -enable, and -node or -name"
+            }
+            () if is_stored && !has_action => "-node and -name require either -enable or -disable",
+            () if is_stored && has_empty_name => "-node, -name and -service must not be empty",
+            () => return None,
+        })
+    }
+}
+
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    if let Some(message) = flags.find_cluster_flag_error() {
+        return Err(CliError::Message(message.to_owned()));
+    }
+    if flags.is_stored_in_cluster() {
+        reject_extra_args(&flags.operands)?;
+    }
     warn_ignored_args(&flags.operands, output);
-    if let (true, [id, ..]) = (flags.service.is_empty() && flags.enable, flags.operands.as_slice())
+    if let (true, [id, ..]) =
+        (flags.service_id().is_empty() && flags.enable, flags.operands.as_slice())
     {
         output.print_diagnostic(&format!(
             "hint: this applies to the whole node; `-service {id}` selects one service"
@@ -60,8 +129,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         _ if flags.drain.has_options_without_drain_flag() => {
             return refused("-grace and -force may only be provided with -drain");
         }
-        (false, false) if !flags.service.is_empty() => {
+        (false, false) if !flags.service_id().is_empty() => {
             return refused("Service requires either -enable or -disable");
+        }
+        (false, false) if flags.list => {
+            return cluster::list(&AgentClient::new(&flags.client, output)?, output);
         }
         (false, false) => {
             return print_maintenance_status(&AgentClient::new(&flags.client, output)?, output);
@@ -69,15 +141,30 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (is_enabled, _) => is_enabled,
     };
     let client = AgentClient::new(&flags.client, output)?;
+    match (flags.is_stored_in_cluster(), is_enabled) {
+        (true, true) => cluster::enable(&client, flags, output),
+        (true, false) => cluster::disable(&client, flags, output),
+        (false, _) => set_agent_maintenance(&client, flags, output),
+    }
+}
+
+fn set_agent_maintenance(
+    client: &AgentClient,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let is_enabled = flags.enable;
     let (doing, done) =
         if is_enabled { ("enabling", "enabled") } else { ("disabling", "disabled") };
-    let (doing, path, done) = if flags.service.is_empty() {
+    let (doing, path, done) = if flags.service_id().is_empty() {
         let doing = format!("Error {doing} node maintenance");
         (doing, "/v1/agent/maintenance".to_owned(), format!("Node maintenance is now {done}"))
     } else {
-        let path =
-            format!("/v1/agent/service/maintenance/{}", endpoint::percent_encode(&flags.service));
-        let done = format!("Service maintenance is now {done} for {:?}", flags.service);
+        let path = format!(
+            "/v1/agent/service/maintenance/{}",
+            endpoint::percent_encode(flags.service_id())
+        );
+        let done = format!("Service maintenance is now {done} for {:?}", flags.service_id());
         (format!("Error {doing} service maintenance"), path, done)
     };
     let mut request =
@@ -86,14 +173,16 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         request = request.with_param("reason", Some(flags.reason.clone()));
     }
     if flags.drain.drain {
-        drain::confirm_draining_last_instance(&client, &flags.service, &flags.drain, output)?;
+        drain::confirm_draining_last_instance(client, flags, output)?;
     }
-    let before = fetch_reason(&client, &flags.service);
-    client.fetch(&request).map_err(|error| suggest_service_ids(&client, &flags.service, error))?;
+    let before = fetch_reason(client, flags.service_id());
+    client
+        .fetch(&request)
+        .map_err(|error| suggest_service_ids(client, flags.service_id(), error))?;
     output.print_line(&done)?;
     let note = match before {
         Ok(None) if !is_enabled => Some("already disabled; nothing changed"),
-        Ok(Some(old)) if is_enabled => match fetch_reason(&client, &flags.service) {
+        Ok(Some(old)) if is_enabled => match fetch_reason(client, flags.service_id()) {
             Ok(Some(new)) if new == old => Some("already enabled; nothing changed"),
             Ok(Some(_)) => Some("already enabled; only the reason changed"),
             _ => None,
@@ -103,11 +192,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(note) = note {
         output.print_diagnostic(&format!("note: maintenance was {note}"));
     }
-    if flags.drain.drain {
-        drain::wait_until_drained(&client, &flags.service, &flags.drain, output)
-    } else {
-        Ok(())
+    if !is_enabled {
+        cluster::print_remaining(client, flags, |it| it.kind != MaintenanceKind::Agent, output);
     }
+    if flags.drain.drain { drain::wait_until_drained(client, flags, output) } else { Ok(()) }
 }
 
 /// Returns the maintenance reason of the service, or of the node if `service` is empty. Returns

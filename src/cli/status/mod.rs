@@ -15,6 +15,7 @@ use crate::api::agent::AgentSelf;
 use crate::arguments::too_many_args_error;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::color::Palette;
+use crate::consumers;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::status::fetch::{
@@ -143,6 +144,9 @@ fn print_cluster(
             output.render_and_print_colored(&report, |(summary, details), palette| {
                 render::render_report(summary, details.as_ref(), terminal::width(), palette)
             })?;
+            let down =
+                report.0.problems.iter().filter(|it| it.kind == ProblemKind::Down && !flags.check);
+            consumers::print_summary(client, down.map(|it| it.service.as_str()), output)?;
         }
     }
     Ok(result)
@@ -214,6 +218,7 @@ fn print_service(
             format!("{}\n\n{table}", render_headline(service, palette))
         }
     })?;
+    consumers::print_summary(client, (!flags.check).then_some(name), output)?;
     Ok(result)
 }
 

@@ -85,6 +85,8 @@ settings! {
         "leave_on_terminate": Bool, "`false` on servers", Reload;
         /// exit on SIGINT without leaving the cluster
         "skip_leave_on_interrupt": Bool, "`true` on servers", Reload;
+        /// do not record the [consumers](deploys.md#who-uses-a-service) of services
+        "disable_consumer_tracking": Bool, "`false`", Restart => disable_consumer_tracking: bool, "DisableConsumerTracking";
         /// do not publish this agent's network coordinates
         "disable_coordinates": Bool, "`false`", Restart => disable_coordinates: bool, "DisableCoordinates";
         /// `false` allows [remote execution](commands.md#remote-execution) on this node

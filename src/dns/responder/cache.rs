@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 
 use foldhash::fast::FixedState;
 use hickory_proto::rr::RecordType;
+use lictor_base::model::consumers::LookupName;
 use lictor_base::model::limits::{DNS_CACHE_BYTES_MAX, DNS_SAMPLE_AGE_MAX};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
@@ -106,6 +107,8 @@ pub(super) enum CacheDependency {
 
 struct AnswerCacheEntry {
     encoded: EncodedAnswer,
+    /// The service or prepared query whose consumers ask this question.
+    name: Option<LookupName>,
     dependency: CacheDependency,
     /// The latest catalog revision for which the entry is known to be valid.
     validated_at: Cell<Revision>,
@@ -157,7 +160,7 @@ impl AnswerCache {
         &mut self,
         question: &QuestionSection<'_>,
         context: &QueryContext<'_>,
-    ) -> Option<&EncodedAnswer> {
+    ) -> Option<(&EncodedAnswer, Option<&LookupName>)> {
         let view = context.view;
         let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
             Arc::ptr_eq(config, context.config)
@@ -193,7 +196,7 @@ impl AnswerCache {
             }
             cached.validated_at.set(revision);
         }
-        Some(&cached.encoded)
+        Some((&cached.encoded, cached.name.as_ref()))
     }
 
     /// Returns the cached NXDOMAIN answer for `key`, with `reason` as its extended error.
@@ -229,7 +232,7 @@ impl AnswerCache {
     pub(super) fn insert(
         &mut self,
         question: &QuestionSection<'_>,
-        encoded: EncodedAnswer,
+        (encoded, name): (EncodedAnswer, Option<LookupName>),
         dependency: CacheDependency,
         context: &QueryContext<'_>,
     ) {
@@ -240,7 +243,7 @@ impl AnswerCache {
         let validated_at = Cell::new(context.view.revision());
         self.answers.insert(
             key,
-            AnswerCacheEntry { encoded, dependency, validated_at, created_at: context.now },
+            AnswerCacheEntry { encoded, name, dependency, validated_at, created_at: context.now },
         );
         let capacity = self.share.update(self.answers.weight());
         if capacity != self.answers.capacity() {

@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
+use lictor_base::model::consumers::LookupRecorder;
 use lictor_base::model::dns_config::{STALE_AGE_MIN, SelectionPolicy};
 use lictor_base::model::time::Now;
 pub use lictor_base::model::transport::DnsTransport;
@@ -105,6 +106,8 @@ mod cookie;
 
 mod cache;
 
+mod consumers;
+
 pub mod primary;
 
 pub mod explain;
@@ -117,8 +120,9 @@ pub mod text;
 
 use self::answer::{Answer, AnswerContext};
 use self::cache::{AnswerCache, DenialKey};
-use self::chain::NoObserver;
+use self::chain::LookupObserver as _;
 pub use self::config::ResponderConfig;
+use self::consumers::ConsumerObserver;
 pub use self::cookie::CookieSecret;
 use self::message::{ResponseEnvelope, ScratchBuffers};
 pub use self::query::{BuildQueryError, QueryOptions, build_query};
@@ -195,6 +199,8 @@ pub struct DnsWorker {
     /// The random number generator for shuffling answer records. The order also decides which
     /// records a truncated response omits.
     pub rng: fastrand::Rng,
+    /// Set for the workers that answer DNS clients.
+    pub recorder: Option<LookupRecorder>,
     cache: Option<AnswerCache>,
     scratch: ScratchBuffers,
 }
@@ -203,13 +209,18 @@ impl DnsWorker {
     /// Creates a worker with an answer cache.
     #[must_use]
     pub fn new(rng: fastrand::Rng) -> Self {
-        Self { rng, cache: Some(AnswerCache::new()), scratch: ScratchBuffers::default() }
+        Self {
+            rng,
+            recorder: None,
+            cache: Some(AnswerCache::new()),
+            scratch: ScratchBuffers::default(),
+        }
     }
 
     /// Creates a worker without an answer cache. It produces the same responses.
     #[must_use]
     pub fn without_cache(rng: fastrand::Rng) -> Self {
-        Self { rng, cache: None, scratch: ScratchBuffers::default() }
+        Self { rng, recorder: None, cache: None, scratch: ScratchBuffers::default() }
     }
 }
 
@@ -308,8 +319,10 @@ fn respond_with_lookup(
     out: &mut Vec<u8>,
 ) -> QueryDisposition {
     let (section, context) = (&question.section, envelope.context);
-    let DnsWorker { rng, cache, scratch } = worker;
-    if let Some(encoded) = cache.as_mut().and_then(|cache| cache.get(section, context)) {
+    let DnsWorker { rng, recorder, cache, scratch } = worker;
+    let mut observer = ConsumerObserver { recorder: recorder.as_mut(), envelope, name: None };
+    if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(section, context)) {
+        observer.record(name, true);
         let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
         let stats = envelope.stats(encoded, is_truncated);
         return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
@@ -317,20 +330,21 @@ fn respond_with_lookup(
     let target = target::classify_name(section, context);
     let outcome =
         resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
+    let answer_context = AnswerContext { question: section, target: &target, context };
     let denial = nxdomain_cache_key(&target, &outcome, section, context);
     if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denial)
         && let Some(encoded) = cache.get_nxdomain(key, reason, context.view)
     {
+        observer.on_lookup(&answer_context, &outcome);
         let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
-    let answer_context = AnswerContext { question: section, target: &target, context };
     let (answer, dependency) = chain::build_answer_and_follow_cnames(
         &answer_context,
         &outcome,
         question,
         rng,
-        &mut NoObserver,
+        &mut observer,
     );
     if !answer.pending.is_empty() {
         return QueryDisposition::Fetch(answer.pending);
@@ -342,7 +356,9 @@ fn respond_with_lookup(
     let is_truncated = message::write_message(envelope, &encoded, scratch, rng, out);
     let stats = envelope.stats(&encoded, is_truncated);
     match (cache, dependency, denial) {
-        (Some(cache), Some(dependency), _) => cache.insert(section, encoded, dependency, context),
+        (Some(cache), Some(dependency), _) => {
+            cache.insert(section, (encoded, observer.name), dependency, context);
+        }
         (Some(cache), None, Some((key, _))) => cache.insert_nxdomain(key, encoded),
         (Some(_), None, None) | (None, _, _) => {}
     }

@@ -3,6 +3,7 @@
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
+use lictor_base::model::consumers::TOOL_EDNS_OPTION;
 use lictor_base::model::limits::EDNS_UDP_SIZE;
 
 use crate::zone;
@@ -51,6 +52,14 @@ impl Default for QueryOptions {
             class: 1,
             edns: Some(EdnsOptions::default()),
         }
+    }
+}
+
+impl EdnsOptions {
+    /// Returns the options for lictor's own commands, which do not count as consumers of a service.
+    #[must_use]
+    pub fn for_tool() -> Self {
+        Self { options: vec![(TOOL_EDNS_OPTION, Vec::new())], ..Self::default() }
     }
 }
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
+use lictor_base::model::consumers::TOOL_EDNS_OPTION;
 
 use crate::responder::cookie;
 use crate::responder::cursor::MessageCursor;
@@ -60,6 +61,8 @@ pub(super) struct ClientEdnsOptions<'q> {
     pub(super) cookie: Option<&'q [u8]>,
     /// Whether the client requested the server's identifier (NSID, RFC 5001 §2.1).
     pub(super) wants_server_id: bool,
+    /// Whether one of lictor's own commands sent the query.
+    pub(super) is_from_tool: bool,
     /// Whether the client requested the connection's idle timeout (RFC 7828 §3.1).
     pub(super) wants_keepalive: bool,
     /// Whether the query has a padding option (RFC 7830 §3).
@@ -341,6 +344,7 @@ fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
             OPTION_COOKIE | OPTION_SUBNET => return None,
             // RFC 5001 §2.1: the NSID payload of a query is ignored.
             OPTION_SERVER_ID => options.wants_server_id = true,
+            TOOL_EDNS_OPTION => options.is_from_tool = true,
             OPTION_KEEPALIVE => options.wants_keepalive = true,
             OPTION_PADDING => options.is_padded = true,
             _ => {}

@@ -5,7 +5,9 @@ use std::sync::LazyLock;
 use expect_test::{Expect, expect};
 use lictor_base::fixture::scaled;
 use lictor_base::model::address::Address;
+use lictor_base::model::consumers::ConsumerLog;
 use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::node::Meta;
@@ -40,6 +42,7 @@ pub(super) fn test_service(name: &str) -> Service {
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        failback: Failback::default(),
         socket_path: String::new(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
@@ -435,6 +438,7 @@ fn count_allocations(view: &View, name: &str, qtype: &str) -> (u64, u64) {
     let incoming =
         IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source: client_address(5353) };
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    worker.recorder = Some(LookupRecorder::new(Arc::default()));
     let mut out = Vec::with_capacity(1_232);
     // Warm up the worker, so that one-time allocations and buffer growth are not counted.
     let other = build_query("n1.node.consul", "A", &QueryOptions::default(), 7).unwrap();
@@ -444,12 +448,47 @@ fn count_allocations(view: &View, name: &str, qtype: &str) -> (u64, u64) {
         &mut worker,
         &mut out,
     );
-    let mut count = || {
+    // Each query comes from a new consumer, which must be recorded.
+    let mut count = |client| {
+        let incoming = IncomingQuery { source: ([127, 0, 0, client], 5353).into(), ..incoming };
         let mut once = || respond(&query_context(view, &config), &incoming, &mut worker, &mut out);
         allocation_counter::measure(|| assert!(matches!(once(), QueryDisposition::Reply(_))))
             .count_total
     };
-    (count(), count())
+    (count(2), count(3))
+}
+
+#[test]
+fn lookups_of_services_are_recorded() {
+    let (view, config) = (view_with_instances(3), Arc::new(ResponderConfig::new(test_config())));
+    let log = Arc::<ConsumerLog>::default();
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    worker.recorder = Some(LookupRecorder::new(Arc::clone(&log)));
+    let mut client = 0;
+    for (name, expected) in [
+        ("WEB.service.consul", "web"),
+        ("_web._tcp.service.consul", "web"),
+        ("other.web.service.consul", "web"),
+        ("wbe.service.consul", "wbe"),
+        ("near.query.consul", "near"),
+        ("_tcp.service.consul", ""),
+        ("n1.node.consul", ""),
+    ] {
+        // The first query fills the cache.
+        for (edns, expected) in [(Some(EdnsOptions::for_tool()), ""), (None, expected)] {
+            let bytes =
+                build_query(name, "A", &QueryOptions { edns, ..QueryOptions::default() }, 7)
+                    .unwrap();
+            client += 1;
+            let source = ([127, 0, 0, client], 53).into();
+            let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
+            let _ =
+                respond(&query_context(&view, &config), &incoming, &mut worker, &mut Vec::new());
+            let recorded: String =
+                log.take_queued().iter().map(|(it, _)| it.name.as_str()).collect();
+            assert_eq!(recorded, expected, "{name}");
+        }
+    }
 }
 
 #[test]

@@ -37,16 +37,10 @@ impl ClusterDiagnostics {
                 metrics::counter!("lictor.acl.missing_rules").increment(*count);
             }
             if !rules.is_empty() && !self.reader.load().has_entire_catalog() {
-                stop.run_until_cancelled(self.send_missing_rules_to_server(rules)).await;
-            }
-        }
-    }
-
-    async fn send_missing_rules_to_server(&self, rules: Vec<MissingRule>) {
-        let report = DiagnosticsRequest::Report(rules);
-        for server in self.proposer.cluster_status().peers {
-            if self.query_server::<()>(server.address, &report).await.is_ok() {
-                return;
+                stop.run_until_cancelled(
+                    self.report_to_any_server(&DiagnosticsRequest::Report(rules)),
+                )
+                .await;
             }
         }
     }

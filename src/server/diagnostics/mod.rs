@@ -1,8 +1,11 @@
 //! Collects diagnostics that are not part of the catalog: the history of recent changes, the
-//! agents' problems, and the ACL rules that tokens would need if the default policy were `deny`.
+//! agents' problems, the consumers of services, and the ACL rules that tokens would need if the
+//! default policy were `deny`.
 //!
 //! The data is kept in memory only. Servers observe different events and start at different times,
 //! so all of them are queried.
+
+mod consumers;
 
 mod history;
 
@@ -10,17 +13,20 @@ mod missing_rules;
 
 pub(crate) mod problems;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use lictor_base::model::consumers::{ConsumerLog, ConsumerRecord};
 use lictor_base::model::history::ChangeHistory;
-use lictor_base::model::name::NodeName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::RemotePrincipal;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
+use lictor_config::Config;
 use lictor_state::acl::{MissingRule, MissingRules, TokenResolver};
 use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::ViewReader;
@@ -32,6 +38,7 @@ use crate::cluster::RpcEndpoint;
 
 pub(crate) struct ClusterDiagnostics {
     started: Now,
+    is_server: bool,
     /// Member and leader changes. They are separate from the catalog's history, so that a flapping
     /// check cannot evict them.
     member_history: ChangeHistory,
@@ -39,6 +46,8 @@ pub(crate) struct ClusterDiagnostics {
     local_missing: MissingRules,
     /// Missing ACL rules that client agents have reported to this server.
     reported_missing: MissingRules,
+    /// `None` if tracking is disabled.
+    pub(crate) consumers: Option<Arc<ConsumerLog>>,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
@@ -55,10 +64,16 @@ enum DiagnosticsRequest {
     MissingRules(RemotePrincipal),
     /// Reports a client agent's missing ACL rules, with the counts since its last report.
     Report(Vec<MissingRule>),
+    /// Requests the consumers of these services or, if there are none, of the names that do not
+    /// exist. The calling server checks the token.
+    Consumers(BTreeSet<ServiceName>),
+    /// Reports the DNS lookups at a client agent since its last report.
+    Lookups(Vec<ConsumerRecord>),
 }
 
 impl ClusterDiagnostics {
     pub(crate) fn new(
+        config: &Config,
         reader: &ViewReader,
         proposer: Arc<dyn Proposer>,
         local_missing: MissingRules,
@@ -66,9 +81,11 @@ impl ClusterDiagnostics {
     ) -> Arc<Self> {
         Arc::new(Self {
             started: clock::now(),
+            is_server: config.server,
             member_history: ChangeHistory::default(),
             local_missing,
             reported_missing: MissingRules::default(),
+            consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),
             reader: reader.clone(),
             proposer,
             transport: Arc::clone(&endpoint.transport),
@@ -85,6 +102,14 @@ impl ClusterDiagnostics {
             DiagnosticsRequest::History => Ok(encode_message(&self.local_history())),
             DiagnosticsRequest::MissingRules(principal) => {
                 Ok(encode_message(&self.serve_missing_rules(tokens, (&principal).into()).await?))
+            }
+            DiagnosticsRequest::Consumers(services) => {
+                let disabled = || RpcError::Refused("consumers are not tracked".to_owned());
+                Ok(encode_message(&self.local_consumers(&services).ok_or_else(disabled)?))
+            }
+            DiagnosticsRequest::Lookups(records) => {
+                self.store_lookups(records);
+                Ok(encode_message(&()))
             }
             DiagnosticsRequest::Report(rules) => {
                 self.record_rules_from_client_agent(rules);
@@ -107,6 +132,16 @@ impl ClusterDiagnostics {
         let unreachable = servers.into_iter().zip(&results).filter(|(_, result)| result.is_err());
         let unreachable = unreachable.map(|(server, _)| server.node).collect();
         (results.into_iter().flatten().collect(), unreachable)
+    }
+
+    /// Returns whether a server has accepted the report.
+    async fn report_to_any_server(&self, report: &DiagnosticsRequest) -> bool {
+        for server in self.proposer.cluster_status().peers {
+            if self.query_server::<()>(server.address, report).await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     async fn query_server<T: DeserializeOwned>(

@@ -141,8 +141,11 @@ impl DnsServer {
         let problems = catalog.problems.clone();
         problems.set(ProblemSource::Zones, zone_files.problems());
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
+        let consumers = catalog.diagnostics.consumers.clone();
         let (catalog, tokens) = (catalog.dns_catalog(), Arc::clone(&catalog.resolver));
-        let responder = DnsResponder::new(catalog, tokens, dns, zones, Arc::clone(&forwarder), rng);
+        let mut responder =
+            DnsResponder::new(catalog, tokens, dns, zones, Arc::clone(&forwarder), rng);
+        responder.consumers = consumers;
         let handler = DnsHandler::new(responder, rng);
         let stream = stream::start_listeners(
             sockets.tcp,

@@ -16,6 +16,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::enrolment::Digest;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
@@ -296,4 +297,20 @@ pub struct Enrolment {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MachineRemove {
     pub node: NodeName,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MaintenanceStart {
+    pub target: MaintenanceTarget,
+    pub reason: String,
+    pub accessor: Option<UuidText>,
+    /// Counts from the leader's timestamp.
+    pub duration: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MaintenanceEnd {
+    pub target: MaintenanceTarget,
+    /// Set by the leader, so that it does not end a maintenance that has just been extended.
+    pub only_if_expired: bool,
 }

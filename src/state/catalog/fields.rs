@@ -44,6 +44,7 @@ impl VersionedRow for Service {
         field!(ports, SELECTION, Refuse),
         field!(locality, SELECTION, Drop),
         field!(socket_path, EXTENDED_FIELDS, Drop),
+        field!(failback, MAINTENANCE, Refuse),
     ];
 }
 

@@ -33,8 +33,10 @@ impl CommandLevel {
     /// Adds the fields of Consul 1.9 and later in checks, services, prepared queries and ACLs, and
     /// session checks.
     pub const EXTENDED_FIELDS: Self = Self(6);
+    /// Adds maintenance that the cluster stores, and `failback`.
+    pub const MAINTENANCE: Self = Self(7);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::EXTENDED_FIELDS;
+    pub const CURRENT: Self = Self::MAINTENANCE;
 }
 
 impl Command {
@@ -84,6 +86,7 @@ impl Command {
             | Self::JoinTokenRevoke(_)
             | Self::Enrol(_)
             | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
+            Self::MaintenanceStart(_) | Self::MaintenanceEnd(_) => CommandLevel::MAINTENANCE,
             Self::Restore(CommitRestore { level: Some(level), .. }) => *level,
             Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
             Self::ZoneUpdate(update) if legacy::has_record_case(update) => {

@@ -56,6 +56,7 @@ impl Catalog {
             Topic::PreparedQueries => self.prepared_queries.len(),
             Topic::Acl => self.acl.tokens.len() + self.acl.policies.len() + self.acl.roles.len(),
             Topic::Zones => self.zones.values().map(|zone| zone.record_count).sum(),
+            Topic::Maintenance => self.maintenance.len(),
             Topic::Pki => self.pki.row_count(),
             Topic::Key(_)
             | Topic::NodeCoordinates(_)

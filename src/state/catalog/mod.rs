@@ -52,6 +52,8 @@ pub mod prepared;
 
 pub mod pki;
 
+mod maintenance;
+
 pub mod selection;
 
 pub mod severity;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use lictor_base::model::enrolment::EnrolmentError;
 use lictor_base::model::history::HistoryEntry;
-use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
+use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, MAINTENANCE_RECORDS_MAX};
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
@@ -77,7 +78,10 @@ pub enum Rejection {
     /// create the node.
     NodeUnknown(NodeName),
     /// A check refers to a service that is not registered on its node.
-    ServiceUnknown { node: NodeName, service_id: ServiceId },
+    ServiceUnknown {
+        node: NodeName,
+        service_id: ServiceId,
+    },
     /// The node has coordinates in too many network segments.
     CoordinateSegments(NodeName),
     /// The node name belongs to a live node with a different UUID.
@@ -126,6 +130,8 @@ pub enum Rejection {
     AclBootstrapped(Revision),
     /// An enrolment or a change to the join tokens was refused.
     Enrolment(EnrolmentError),
+    MaintenanceTargetUnknown(MaintenanceTarget),
+    MaintenanceLimit,
 }
 
 impl fmt::Display for Rejection {
@@ -186,6 +192,8 @@ impl fmt::Display for Rejection {
                 out,
                 "Permission denied: ACL bootstrap no longer allowed (reset index: {revision})"
             ),
+            Self::MaintenanceTargetUnknown(target) => write!(out, "Unknown {target}"),
+            Self::MaintenanceLimit => write!(out, "the cluster already stores {MAINTENANCE_RECORDS_MAX} maintenance records, which is the maximum"),
             Self::Enrolment(error) => write!(out, "{error}"),
         }
     }
@@ -233,6 +241,8 @@ pub enum Topic {
     Zones,
     /// The cluster CA, a join token, a machine or a revoked key changed.
     Pki,
+    /// A maintenance that the cluster stores has started, changed or ended.
+    Maintenance,
 }
 
 /// What a command changed: the rows to write to disk, the blocking queries to wake, and the events

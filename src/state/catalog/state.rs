@@ -12,9 +12,10 @@ use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
 use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
-use lictor_base::model::number::Revision;
+use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::service::Service;
 use lictor_base::model::session::{Session, SessionId};
@@ -74,6 +75,10 @@ pub struct Catalog {
     /// The lowercase prepared query names that contain dots, with their labels reversed (`db.eu`
     /// becomes `eu.db`). A range scan then finds the queries below a DNS name.
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
+    pub(in crate::catalog) maintenance: OrdMap<MaintenanceTarget, Arc<Maintenance>>,
+    /// Has an entry for each service that uses `failback = false`, with those instances that were
+    /// its primaries when they were last healthy. They may have been deregistered since.
+    pub(in crate::catalog) primaries: OrdMap<ServiceName, Arc<[Primary]>>,
     pub(in crate::catalog) acl: AclTables,
     pub(in crate::catalog) pki: Pki,
     /// Zones that accept dynamic updates, by apex.
@@ -147,6 +152,14 @@ pub struct StagedRestore {
     /// decoded on arrival, because decoding a million rows when the restore is committed would
     /// block all other writes.
     pub(in crate::catalog) decoder: Result<BackupDecoder, String>,
+}
+
+/// An instance with `failback = false` that has had the lowest priority number in DNS.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::catalog) struct Primary {
+    pub node: NodeName,
+    pub id: ServiceId,
+    pub priority: Priority,
 }
 
 /// A node with its services and checks.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_base::model::address::Address;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::NamedPorts;
@@ -83,6 +84,7 @@ impl AgentFleet {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            failback: Failback::default(),
             socket_path: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),

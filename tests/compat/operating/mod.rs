@@ -14,6 +14,12 @@ fn deploys_lose_no_requests() {
 }
 
 #[test]
+fn cluster_maintenance_and_failovers_keep_instances_out_of_dns() {
+    require_program("pg_lsclusters", "postgresql");
+    run_python_tests("test_maintenance");
+}
+
+#[test]
 fn agents_report_history_and_missing_acl_rules() {
     run_python_tests("test_recall");
 }

@@ -44,14 +44,20 @@ class Actions(PageTest):
     def test_other_agent_gets_a_command_and_is_removed_after_it_fails(self):
         agent = self.example(FAST_GOSSIP)
         client = self.agent(LICTOR, 2, f'retry_join = ["{address(1)}"]').start().ready()
-        self.open("dc1/nodes/m2", "m2 alive")
-        self.browser.click("Start maintenance")
-        self.browser.sees("Run this command on node m2: lictor maint -enable")
-        self.browser.click("Copy lictor maint -enable")
+        client.run("maint", "-enable")
+        self.open("dc1/nodes/m2", "m2 maintenance")
+        self.browser.click("End maintenance")
+        self.browser.sees("Run this command on node m2: lictor maint -disable")
+        self.browser.click("Copy lictor maint -disable")
         self.browser.sees("Copied")
         self.browser.click("Close")
+        client.run("maint", "-disable")
+        self.browser.sees("m2 alive")
         client.kill()
         self.browser.sees("m2 failed")
+        self.confirm("Start maintenance", "Start maintenance of node m2?", "Yes, start",
+                     lambda: agent.get("catalog/maintenance"))
+        self.browser.sees("End maintenance")
         self.confirm("Remove node", "Remove node m2?", "Yes, remove", lambda: not agent.get("catalog/node/m2"))
         self.browser.sees("1 node")
 
@@ -63,6 +69,18 @@ class Actions(PageTest):
                      lambda: not agent.get("catalog/service/erp"))
         self.browser.sees("No instance of this service is registered")
         self.assertTrue(agent.get("catalog/node/x"))
+
+    def test_external_instance_and_service_leave_dns_and_return(self):
+        agent = self.example()
+        agent.put("catalog/register", {"Node": "x", "Address": "10.0.0.1", "Service": {"Service": "erp"}})
+        agent.get("health/service/erp")
+        self.open("dc1/services/erp/instances/x/erp", "Consumers", "Observed for")
+        for start, end in ("Start maintenance", "End maintenance"), ("Take out of DNS", "Return to DNS"):
+            self.browser.sees(start)
+            self.confirm(start, "No healthy instance of erp will remain. Consumers include", "Yes, start",
+                         lambda: agent.dig("erp.service.consul") == [])
+            self.browser.sees(end, "Affected consumers")
+            self.confirm(end, "will return to DNS", "Yes, end", lambda: agent.dig("erp.service.consul"))
 
     def test_session_is_released(self):
         agent = self.example()

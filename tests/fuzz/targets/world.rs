@@ -8,6 +8,7 @@ use std::time::Duration;
 use lictor_base::model::address::Address;
 use lictor_base::model::dns_config::{DnsConfig, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Revision, Ttl, Weights};
@@ -178,6 +179,7 @@ impl Builder {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            failback: Failback::default(),
             socket_path: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),

@@ -11,6 +11,7 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::Address;
 use lictor_base::model::dns_config::{DnsConfig, Proximity, STALE_AGE_MIN, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{
     CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName, Tag,
 };
@@ -481,6 +482,7 @@ fn build_service(line: &ServiceLine) -> Result<Service, String> {
         priority: line.priority,
         locality: line.locality.clone(),
         ports: line.ports.clone(),
+        failback: Failback::default(),
         socket_path: String::new(),
         create_revision: Revision(0),
         modify_revision: Revision(0),

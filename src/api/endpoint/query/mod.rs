@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::Api;
+use crate::endpoint::consumers::ServiceRead;
 use crate::error::ApiError;
 use crate::json::prepared_query::{
     PreparedQueryInput, PreparedQueryJson, QueryCreatedJson, QueryExplanationJson, QueryMetaJson,
@@ -178,6 +179,7 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     let ResolvedQuery { query, filter, .. } = resolve_query_by_name(&view, name)?;
     let filter =
         if is_mesh { Arc::new(InstanceFilter::clone(&filter).only_mesh_proxies()) } else { filter };
+    ServiceRead::begin(api, call, &filter.service, false);
     let near = call.params.non_empty_value("near").unwrap_or(&query.service.near);
     let execution = QueryExecution { query: &query, filter: &filter, near, limit, failovers: 0 };
     let executed = execution.run(api, call, &view, &index).await?;

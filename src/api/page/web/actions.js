@@ -1,8 +1,9 @@
 // Actions that change the cluster. Each asks for confirmation first.
 
 import { datacenter, encode, href, isDotSegment, isRemote } from './address.js';
-import { describeError, fetchJson, fetchSelf } from './api.js';
+import { describeError, fetchJson, fetchSelf, tryFetchJson } from './api.js';
 import { nodeStateOf } from './catalog.js';
+import { describeConsumers, listNames } from './consumers.js';
 import { h, show } from './dom.js';
 import { button, commandLine, copyable, form, p, toast } from './parts.js';
 
@@ -65,27 +66,43 @@ function showCommand(caption, place, line) {
 export const put = (path, params = {}, body) => fetchJson(path, params, { method: 'PUT', body: JSON.stringify(body) });
 
 /**
- * Returns the button for a node's action, if it has one.
+ * Returns the buttons for a node's actions.
  * @param {string} node
  * @param {Check[]} checks
  */
 export function nodeAction(node, checks) {
   const state = nodeStateOf(checks);
-  if (state === 'failed') return button('Remove node', () => removeNode(node), 'danger');
-  return state !== 'external' && maintenanceButton(node, null, state === 'maintenance');
+  const isEnabled = checks.some(check => check.CheckID === '_node_maintenance');
+  return [
+    maintenanceButton({ node }, isEnabled),
+    state === 'failed' && button('Remove node', () => removeNode(node), 'danger'),
+  ];
 }
 
 /**
- * Returns the button for an instance's action, if it has one.
+ * Returns the buttons for an instance's actions.
  * @param {Instance} instance
  */
 export function instanceAction({ Node, Service, Checks }) {
-  const state = nodeStateOf(Checks);
-  if (state === 'external') return button('Deregister', () => deregister(Node.Node, Service.ID), 'danger');
-  // The leader registers `consul`, so no agent can put it into maintenance.
-  if (state === 'failed' || Service.ID === 'consul') return null;
+  const isExternal = !Checks.some(check => check.CheckID === 'serfHealth');
   const isEnabled = Checks.some(check => check.CheckID.startsWith('_service_maintenance:'));
-  return maintenanceButton(Node.Node, Service.ID, isEnabled);
+  return [
+    Service.ID !== 'consul' && maintenanceButton({ node: Node.Node, service: Service.ID }, isEnabled),
+    isExternal && [' ', button('Deregister', () => deregister(Node.Node, Service.ID), 'danger')],
+  ];
+}
+
+/**
+ * Returns the button for the maintenance of all instances of a service.
+ * @param {string} name
+ * @param {Instance[]} instances
+ */
+export async function serviceAction(name, instances) {
+  // Only a service without an instance outside maintenance can have a record.
+  const isOut = instances.every(({ Checks }) => Checks.some(it => it.CheckID.startsWith('_service_maintenance:')));
+  const isEnabled = isOut && (await fetchMaintenance({ name })).some(it => !it.Node);
+  if (!isEnabled && instances.length === 0) return null;
+  return maintenanceButton({ name }, isEnabled, isEnabled ? 'Return to DNS' : 'Take out of DNS');
 }
 
 /** @param {string} node */
@@ -124,34 +141,90 @@ function deregister(node, id) {
 }
 
 /**
- * @param {string} node
- * @param {string | null} id The instance, or null for the whole node.
- * @param {boolean} isEnabled
+ * @typedef {{ node?: string, service?: string, name?: string }} Target A node, one of its instances, or a service.
+ * @typedef {{ Kind: string, Node?: string, ServiceID?: string, Command: string }} Maintenance
  */
-function maintenanceButton(node, id, isEnabled) {
-  const verb = isEnabled ? 'End' : 'Start';
-  const caption = `${verb} maintenance of ${id === null ? `node ${node}` : `${id} on ${node}`}`;
-  const isOwnNode = async () => (await fetchSelf())?.Config.NodeName === node;
-  const line = commandLine('maint', isEnabled ? '-disable' : '-enable', id !== null && `-service=${id}`);
-  const showAlternative = () => showCommand(caption, `node ${node}`, line);
-  return button(`${verb} maintenance`, async () => {
-    if (isDotSegment(id) || !(await isOwnNode())) return showAlternative();
-    const reason = h('input', { 'aria-label': 'Reason', placeholder: 'Reason (optional)' });
-    const subject = id === null ? 'All instances on this node' : 'The instance';
-    const outcome = isEnabled ? 'return to DNS if healthy' : 'be excluded from DNS until maintenance ends';
-    confirmAction({
-      question: `${caption}?`,
-      effect: `${subject} will ${outcome}.`,
-      label: `Yes, ${verb.toLowerCase()}`,
-      field: !isEnabled && reason,
-      kind: 'primary',
-      async run() {
-        // Behind a load balancer, another agent may be responding by now.
-        if (!(await isOwnNode())) return showAlternative();
-        const path = id === null ? 'agent/maintenance' : `agent/service/maintenance/${encode(id)}`;
-        await put(path, { enable: !isEnabled, reason: reason.value });
-        return `Maintenance ${isEnabled ? 'ended' : 'started'}`;
-      },
-    });
+
+/** @type {(target: Target) => Promise<Maintenance[]>} */
+const fetchMaintenance = async target => (await tryFetchJson('catalog/maintenance', target)).value ?? [];
+
+/** @type {(target: Target) => Promise<boolean>} */
+const isOnThisAgent = async ({ node, service }) =>
+  node !== undefined && !isDotSegment(service) && (await fetchSelf())?.Config.NodeName === node;
+
+/** @type {(target: Target) => string} */
+const agentPath = ({ service }) => (service ? `agent/service/maintenance/${encode(service)}` : 'agent/maintenance');
+
+/**
+ * @param {Target} target
+ * @param {boolean} isEnabled
+ * @param {string} [label]
+ */
+function maintenanceButton(target, isEnabled, label) {
+  const { node, service, name } = target;
+  const action = `${isEnabled ? 'End' : 'Start'} maintenance`;
+  const caption = `${action} of ${name ? `service ${name}` : service ? `${service} on ${node}` : `node ${node}`}`;
+  return button(label ?? action, () => (isEnabled ? endMaintenance : startMaintenance)(target, caption));
+}
+
+/**
+ * This agent stores the maintenance of its own node, which works without a leader. The cluster stores any other.
+ * @param {Target} target
+ * @param {string} caption
+ */
+async function startMaintenance(target, caption) {
+  const reason = h('input', { 'aria-label': 'Reason', placeholder: 'Reason (optional)' });
+  /** @type {{ Services?: string[], LastOf?: string[] }} */
+  const { Services = [], LastOf = [] } = (await tryFetchJson('dns/drain', target)).value ?? {};
+  const names = Services.length > 0 ? ` of ${listNames(Services)}` : '';
+  const scope = target.name ? ', including later ones,' : ' on this node';
+  confirmAction({
+    question: `${caption}?`,
+    effect: [
+      target.service ? `This instance${names}` : `All instances${names}${scope}`,
+      ' will be excluded from DNS until maintenance ends.',
+      LastOf.length > 0 && h('b', {}, ` No healthy instance of ${listNames(LastOf)} will remain.`),
+      await describeConsumers(Services),
+    ],
+    label: 'Yes, start',
+    field: reason,
+    kind: 'primary',
+    async run() {
+      if (await isOnThisAgent(target)) await put(agentPath(target), { enable: true, reason: reason.value });
+      else await put('catalog/maintenance', { ...target, reason: reason.value });
+      return 'Maintenance started';
+    },
+  });
+}
+
+/**
+ * @param {Target} target
+ * @param {string} caption
+ */
+async function endMaintenance(target, caption) {
+  const all = await fetchMaintenance(target);
+  const own = all.filter(it => !it.Node === !target.node && !it.ServiceID === !target.service);
+  const stored = own.find(it => it.Kind !== 'agent');
+  const ofService = own.length === 0 && all.find(it => !it.Node);
+  if (ofService) return showCommand('The whole service is in maintenance', 'any node', ofService.Command);
+  const line = commandLine('maint', '-disable', target.service && `-service=${target.service}`);
+  const showAlternative = () => showCommand(caption, `node ${target.node}`, line);
+  if (!stored && !(await isOnThisAgent(target))) return showAlternative();
+  confirmAction({
+    question: `${caption}?`,
+    effect: [
+      `${target.service ? 'The instance' : 'Its instances'} will return to DNS if healthy.`,
+      stored?.Kind === 'failover' && h('b', {}, ' A standby has replaced it, and it will be the primary again.'),
+      all.length > 1 && ' Other maintenance remains in effect.',
+    ],
+    label: 'Yes, end',
+    kind: 'primary',
+    async run() {
+      if (stored) await fetchJson('catalog/maintenance', target, { method: 'DELETE' });
+      // Behind a load balancer, another agent may be responding by now.
+      else if (await isOnThisAgent(target)) await put(agentPath(target), { enable: false });
+      else return showAlternative();
+      return 'Maintenance ended';
+    },
   });
 }

@@ -15,7 +15,7 @@ export async function send(path, params = {}, options = {}) {
     ...(isRemote && { dc: datacenter }),
     ...params,
   });
-  const headers = token() ? { 'X-Consul-Token': token() } : {};
+  const headers = { 'X-Lictor-Tool': 'ui', ...(token() && { 'X-Consul-Token': token() }) };
   const response = await fetch(`../v1/${path}?${query}`, {
     headers,
     cache: 'no-store',

@@ -1,9 +1,10 @@
 // Shows one service: its DNS names and current answers, its instances, and their history.
 
-import { instanceAction } from './actions.js';
+import { instanceAction, serviceAction } from './actions.js';
 import { agent, datacenter, encode, href, isRemote } from './address.js';
 import { pause, tryFetchJson } from './api.js';
 import { sourceOf, watchService } from './catalog.js';
+import { consumersCard } from './consumers.js';
 import { verdict } from './dig.js';
 import { h, show } from './dom.js';
 import { badge, checkList, failureOf, worstOf } from './health.js';
@@ -53,7 +54,8 @@ export function service(name, chosen) {
     select: rows => rows.toSorted((one, other) => Number(isChosen(other)) - Number(isChosen(one))),
     emptyHint: 'No instance of this service is registered.',
   });
-  main.append(dns, history);
+  const consumers = h('div', { 'data-polled': '' });
+  main.append(dns, consumers, history);
   let nodes = new Set();
   const refreshHistory = historyLoader(({ Changes }) => {
     // Changes of a node affect its instances too.
@@ -75,12 +77,14 @@ export function service(name, chosen) {
     const actions = [
       dashboardLink(name, rows),
       h('a', { class: 'button', href: `${href('dig')}?name=${encode(dnsName)}&type=SRV` }, 'Explain DNS'),
+      await serviceAction(name, instances),
     ];
     const crashes = await fetchCrashes(name);
     const marks = crashes.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows);
     show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), crashes);
     show(dns, rows.length > 0 && h('div', { class: 'columns' }, namesCard(name, rows), answerCard(lookups)));
     await fill(rows, meta);
+    consumersCard(name, !rows.some(isInDns)).then(content => show(consumers, content));
   });
 }
 

@@ -53,3 +53,19 @@ pub const CONTAINER_CHECK_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum size of a container engine's response. The list includes every container's labels.
 pub const ENGINE_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Maximum number of maintenance records that operators can store in the cluster.
+pub const MAINTENANCE_RECORDS_MAX: usize = 10_000;
+
+/// Maximum length of the reason in such a record. Each affected instance has a copy.
+pub const MAINTENANCE_REASON_BYTES_MAX: usize = 1_024;
+
+/// Maximum number of pairs of a service and a consumer that an agent retains.
+pub const CONSUMER_RECORDS_MAX: usize = 100_000;
+
+/// The share of `CONSUMER_RECORDS_MAX` that one service may use, and the most that one agent sends
+/// to another at a time.
+pub const SERVICE_CONSUMERS_MAX: usize = 5_000;
+
+/// Maximum number of such pairs for names that do not exist.
+pub const UNKNOWN_NAME_RECORDS_MAX: usize = 1_000;

@@ -10,7 +10,7 @@ use std::{fmt, io};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::service::CONSUL_SERVICE;
-use lictor_dns::responder::query::{QueryOptions, build_query};
+use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
 use serde_json::{Number, Value};
 
 use crate::api::agent::AgentSelf;
@@ -160,7 +160,9 @@ impl ClusterDns {
 
     /// Sends a query, and returns the response and its size in bytes.
     fn send_query(&mut self, question: &ComparisonQuestion) -> io::Result<(Message, usize)> {
-        let query = build_query(&question.name, question.qtype.into(), &QueryOptions::default(), 1);
+        let options =
+            QueryOptions { edns: Some(EdnsOptions::for_tool()), ..QueryOptions::default() };
+        let query = build_query(&question.name, question.qtype.into(), &options, 1);
         let mut stream = self.stream.take().map_or_else(|| dig::connect_tcp(self.address), Ok)?;
         let answer = dig::exchange_tcp(&mut stream, &query.map_err(io::Error::other)?)?;
         self.stream = Some(stream);

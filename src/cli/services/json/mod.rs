@@ -46,6 +46,7 @@ pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
         ("Ports", (!service.ports.is_empty()).then(|| ports.collect())),
         ("SocketPath", (!service.socket_path.is_empty()).then(|| json!(service.socket_path))),
         ("Priority", (!service.priority.is_default()).then(|| json!(service.priority))),
+        ("Failback", (!service.failback.is_default()).then(|| json!(service.failback))),
         ("Locality", locality.map(|it| json!({ "Region": it.region, "Zone": it.zone }))),
     ];
     if let Value::Object(body) = &mut body {

@@ -8,6 +8,7 @@ use lictor_base::model::definition::{
     CheckDefinition, Probe, ProbeTiming, ProbeTls, ServiceDefinition,
 };
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Weights};
@@ -32,6 +33,7 @@ fn definition_serializes_with_consul_field_names() {
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        failback: Failback::default(),
         socket_path: String::new(),
         checks: vec![
             check_definition(Probe::Ttl { ttl: Duration::from_secs(5) }),

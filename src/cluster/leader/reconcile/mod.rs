@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use lictor_base::model::address::Address;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::NamedPorts;
@@ -181,6 +182,7 @@ fn build_consul_service(member: &Member) -> Option<Service> {
         priority: Priority::default(),
         locality: None,
         ports: NamedPorts::default(),
+        failback: Failback::default(),
         socket_path: String::new(),
         create_revision: Revision(0),
         modify_revision: Revision(0),

@@ -110,7 +110,7 @@ impl RaftNode {
             return;
         }
         *stable_since = None;
-        self.restart_with_new_timeouts(needed).await;
+        Box::pin(self.restart_with_new_timeouts(needed)).await;
     }
 
     async fn restart_with_new_timeouts(&self, timing: RaftTiming) {

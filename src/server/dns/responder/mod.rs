@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use hickory_proto::op::ResponseCode;
+use lictor_base::model::consumers::{ConsumerLog, LookupRecorder};
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -57,6 +58,8 @@ pub(crate) struct DnsResponder {
     /// Performs upstream lookups, and provides their cached results.
     pub(in crate::dns) fetcher: UpstreamFetcher,
     pub(in crate::dns) node: NodeName,
+    /// `None` if consumers are not tracked.
+    pub(in crate::dns) consumers: Option<Arc<ConsumerLog>>,
 }
 
 /// The state needed to answer a batch of queries, loaded once per batch.
@@ -105,6 +108,7 @@ impl DnsResponder {
             cookie_secret,
             seed,
             node,
+            consumers: None,
         }
     }
 
@@ -170,7 +174,7 @@ impl DnsResponder {
                 outgoing
             }
             Err(panic) => {
-                *worker = self.new_worker();
+                worker.recorder = std::mem::replace(worker, self.new_worker()).recorder;
                 log_panic_and_write_servfail(&panic, incoming.bytes, out)
             }
         }
@@ -201,6 +205,13 @@ impl DnsResponder {
         // All listeners can use the same seed, because shuffling only has to be uniform, not
         // unpredictable.
         DnsWorker::new(fastrand::Rng::with_seed(self.seed))
+    }
+
+    /// Like `new_worker`, for queries that count as lookups by consumers.
+    pub(crate) fn new_recording_worker(&self) -> DnsWorker {
+        let mut worker = self.new_worker();
+        worker.recorder = self.consumers.clone().map(LookupRecorder::new);
+        worker
     }
 
     /// Creates the metrics for one listener.

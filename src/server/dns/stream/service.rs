@@ -42,8 +42,10 @@ impl DnsStreamService {
         let responder = &handler.responder;
         let metrics_by_transport =
             [(DnsTransport::Tcp, responder.new_metrics(DnsTransport::Tcp))].into();
-        let state =
-            Mutex::new(WorkerState { worker: responder.new_worker(), metrics_by_transport });
+        let state = Mutex::new(WorkerState {
+            worker: responder.new_recording_worker(),
+            metrics_by_transport,
+        });
         let (slots, stop) = (Arc::new(slots), CancellationToken::new());
         Self { handler: handler.clone(), state, slots, stop }
     }

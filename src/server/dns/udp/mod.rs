@@ -89,7 +89,7 @@ fn serve(
     is_stopping: &AtomicBool,
 ) {
     let responder = &*handler.responder;
-    let mut worker = responder.new_worker();
+    let mut worker = responder.new_recording_worker();
     let mut metrics = responder.new_metrics(DnsTransport::Udp);
     let (mut inbox, mut outbox) = (QueryBatch::default(), ReplyBatch::default());
     while !is_stopping.load(Ordering::Acquire) {

@@ -4,6 +4,7 @@
 //! - [`services`]: each agent's DNS has exactly the passing instances that the agents own.
 //! - [`locks`]: a lock has at most one holder, and is not held forever.
 //! - [`owners`]: a token changes only what it owns, and nothing after its deletion.
+//! - [`failback`]: a primary that a standby has replaced does not return.
 //! - [`watches`]: a blocking query misses no change, and its index never falls.
 
 mod services;
@@ -11,6 +12,8 @@ mod services;
 mod locks;
 
 mod owners;
+
+mod failback;
 
 mod watches;
 
@@ -23,10 +26,12 @@ use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::View;
+use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::failback::FailoverHistory;
 use self::locks::LockHistory;
 use self::owners::OwnerHistory;
 use self::services::{OwnedInstance, SERVICES};
@@ -35,6 +40,7 @@ use crate::sim::agents::file_service_name;
 use crate::sim::client::HistoryRecorder;
 use crate::sim::convergence::resolve_addresses;
 use crate::sim::hosts::{HostId, Hosts};
+use crate::sim::process::HttpResponse;
 use crate::sim::script::{NodeAction, ScriptAction};
 use crate::sim::site::Protection;
 
@@ -54,6 +60,7 @@ struct Shared {
     instances: Mutex<BTreeMap<(HostId, &'static str), OwnedInstance>>,
     locks: Mutex<LockHistory>,
     owners: Mutex<OwnerHistory>,
+    failovers: Mutex<FailoverHistory>,
     watches: Mutex<WatchHistory>,
     report: Mutex<ApiReport>,
 }
@@ -81,6 +88,7 @@ impl ApiWorkload {
             instances: Mutex::default(),
             locks: Mutex::default(),
             owners: Mutex::default(),
+            failovers: Mutex::default(),
             watches: Mutex::default(),
             report: Mutex::default(),
         });
@@ -105,6 +113,7 @@ impl ApiWorkload {
         if protection != Protection::None {
             tasks.spawn(owners::run_intruder(Arc::clone(&shared), rng.fork()));
         }
+        tasks.spawn(failback::run_failovers(Arc::clone(&shared), rng.fork()));
         Self { shared, _tasks: tasks }
     }
 
@@ -131,6 +140,7 @@ impl ApiWorkload {
         if !has_restore {
             violations.extend(lock(&shared.locks).find_overlap());
             violations.extend(lock(&shared.owners).find_violations(catalog));
+            violations.extend(failback::find_returned_primaries(shared).await);
         }
         let files = shared.hosts.agents.numbers().map(|number| {
             (file_service_name(number), BTreeSet::from([shared.hosts.agents.ip(number)]))
@@ -161,6 +171,25 @@ impl Shared {
         let passing =
             instances.iter().filter(|((_, name), it)| *name == service && it.is_passing());
         passing.map(|((host, _), _)| self.hosts.ip(*host)).collect()
+    }
+
+    /// Sends a request to a random agent. Returns the response if it succeeds.
+    async fn send(
+        &self,
+        rng: &mut Rng,
+        token: &str,
+        request: &str,
+        body: Value,
+    ) -> Option<HttpResponse> {
+        let (agent, started) = (self.hosts.random_agent(rng)?, Instant::now());
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let response = agent.send_as(token, request, body.as_bytes()).await?;
+        let (name, status) = (agent.name(), response.status);
+        self.record(
+            started,
+            &format!("`{request}` {body} by {token:.3} at {name}: status {status}"),
+        );
+        (status == 200).then_some(response)
     }
 
     /// Records an operation that began at `started`, for the printed history of a run.

@@ -9,7 +9,6 @@ use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::sim::api::{Shared, sleep_randomly};
 use crate::sim::dns_monitor::EXTERNAL_NODE;
@@ -112,12 +111,7 @@ async fn send(
     body: Value,
 ) -> Option<HttpResponse> {
     sleep_randomly(&mut rng, RACE_MS_MAX).await;
-    let (agent, started) = (shared.hosts.random_agent(&mut rng)?, Instant::now());
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let response = agent.send_as(token, request, body.as_bytes()).await?;
-    let (name, status) = (agent.name(), response.status);
-    shared.record(started, &format!("`{request}` {body} by {token:.3} at {name}: status {status}"));
-    (status == 200).then_some(response)
+    shared.send(&mut rng, token, request, body).await
 }
 
 const OWNED_SERVICE: &str = "owned";

@@ -14,6 +14,10 @@ mod coordinates;
 
 mod registration;
 
+mod maintenance;
+
+mod failback;
+
 mod autopilot;
 
 mod restore;
@@ -52,8 +56,8 @@ use crate::catalog::apply::acl::auth_method;
 use crate::catalog::command::{
     AbortRestore, AclBootstrap, AclDelete, AclLogin, AuthMethodDelete, CommitRestore,
     CoordinateUpdate, Deregistration, Enrolment, JoinTokenRevoke, KvDelete, KvDeleteTree, KvLock,
-    KvSet, MachineRemove, PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy,
-    StageRestorePart, Transaction,
+    KvSet, MachineRemove, MaintenanceEnd, MaintenanceStart, PreparedQueryDelete, ReapTombstones,
+    Registration, SessionDestroy, StageRestorePart, Transaction,
 };
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
@@ -70,11 +74,11 @@ pub fn apply(
     now: Now,
     command: &Command,
 ) -> (Reply, Changes) {
-    let mut changes = Changes::default();
-    catalog.tables.clock = now;
-    session::remove_expired_lock_delays(catalog, &mut changes);
     let before = DnsTables::from_catalog(catalog);
-    let reply = command.execute(catalog, revision, &mut changes);
+    let (reply, mut changes) = apply_own_effects(catalog, revision, now, command);
+    // In the same step as the command, so that no `View` has an instance without its maintenance.
+    maintenance::update_checks_of_changed_rows(catalog, revision, &mut changes);
+    failback::hold_failed_primaries(catalog, revision, &mut changes);
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_catalog_zone_serial(catalog);
     }
@@ -86,6 +90,19 @@ pub fn apply(
     catalog.tables.applied = catalog.tables.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
+}
+
+/// Applies the effects that the command's caller is responsible for.
+pub(super) fn apply_own_effects(
+    catalog: &mut Catalog,
+    revision: Revision,
+    now: Now,
+    command: &Command,
+) -> (Reply, Changes) {
+    let mut changes = Changes::default();
+    catalog.tables.clock = now;
+    session::remove_expired_lock_delays(catalog, &mut changes);
+    (command.execute(catalog, revision, &mut changes), changes)
 }
 
 // Each entry defines a command's handler, its metrics, and the description that `operator recover`
@@ -317,6 +334,17 @@ commands! {
         handler: pki::remove_machine(&it.node),
         metrics: None,
         description: format!("remove machine `{}`", it.node),
+    }
+    /// Starts a maintenance, or replaces its reason and its end.
+    MaintenanceStart(Box<MaintenanceStart>) {
+        handler: maintenance::start(it),
+        metrics: None,
+        description: format!("start maintenance of {}", it.target),
+    }
+    MaintenanceEnd(MaintenanceEnd) {
+        handler: maintenance::end(it),
+        metrics: None,
+        description: format!("end maintenance of {}", it.target),
     }
 }
 

@@ -67,6 +67,8 @@ pub(super) fn deregister(
     match &deregistration.target {
         DeregistrationTarget::Node => remove_node(catalog, revision, node, changes),
         DeregistrationTarget::Service(id) => remove_service(catalog, revision, node, id, changes),
+        // An older agent keeps trying to remove such a check.
+        DeregistrationTarget::Check(id) if catalog.is_required_maintenance_check(node, id) => {}
         DeregistrationTarget::Check(id) => remove_check(catalog, revision, node, id, changes),
     }
     Reply::Done(revision)
@@ -241,7 +243,7 @@ fn copy_service_fields_to_checks(
     }
 }
 
-fn register_check(
+pub(super) fn register_check(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,

@@ -6,7 +6,7 @@
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
-use crate::catalog::apply::apply;
+use crate::catalog::apply::apply_own_effects;
 use crate::catalog::command::{KvDelete, KvSet};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::reply::Changes;
@@ -52,6 +52,8 @@ impl Command {
             Self::Register(_)
             | Self::Welcome(_)
             | Self::Deregister(_)
+            | Self::MaintenanceStart(_)
+            | Self::MaintenanceEnd(_)
             | Self::SessionCreate(_)
             | Self::SessionDestroy(_)
             | Self::PreparedQueryCreate(_)
@@ -75,7 +77,8 @@ pub fn predict(catalog: &Catalog, command: &Command) -> Catalog {
 pub(super) fn apply_to_copy(catalog: &Catalog, command: &Command) -> (Catalog, Changes) {
     let (mut copy, tables) = (catalog.clone(), catalog.table_revisions());
     let revision = Revision(tables.applied.0.saturating_add(1));
-    let (_, changes) = apply(&mut copy, revision, tables.clock, command);
+    let (_, changes) = apply_own_effects(&mut copy, revision, tables.clock, command);
+    copy.tables.applied = revision;
     (copy, changes)
 }
 

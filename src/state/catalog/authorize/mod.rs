@@ -10,6 +10,7 @@
 //! - A session ends if its node is deleted, or if one of its checks fails or is deleted.
 //! - The end of a session releases or deletes its keys, and deletes its prepared queries.
 //! - A session check follows the sessions that have its session name.
+//! - Maintenance checks follow the cluster's records, and a failed primary is held back.
 //!
 //! The rows that a command names need the same access even if nothing changes, or the result would
 //! reveal their content.
@@ -19,6 +20,7 @@ mod effects;
 mod footprint;
 
 use lictor_base::model::enrolment::Machine;
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{KvKey, NodeName, ServiceName};
 use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
 use lictor_base::model::principal::{Principal, TokenSecret};
@@ -28,7 +30,7 @@ use lictor_base::model::uuid_text::UuidText;
 pub use self::footprint::{Footprint, predict};
 use crate::acl::stored::SecretHash;
 use crate::acl::{Authorizer, Denial, TokenResolver};
-use crate::catalog::command::KvDeleteTree;
+use crate::catalog::command::{KvDeleteTree, MaintenanceEnd};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::{Catalog, Command};
 
@@ -102,6 +104,13 @@ impl WriteAuthorizer {
                 self.require_query(query).and(self.require_stored_query(catalog, &query.id))
             }
             Command::PreparedQueryDelete(delete) => self.require_stored_query(catalog, &delete.id),
+            Command::MaintenanceStart(start) => {
+                acl.require_maintenance(&start.target, catalog.registered_service_of(&start.target))
+            }
+            Command::MaintenanceEnd(MaintenanceEnd { target, .. }) => {
+                let stored = catalog.maintenance(target).and_then(|it| it.service());
+                acl.require_maintenance(target, stored.or(catalog.registered_service_of(target)))
+            }
             Command::AutopilotSet(_) | Command::AuthoritySet(_) => self.require_operator(),
             Command::AclTokenDelete(delete) if self.is_own_login(catalog, &delete.id) => Ok(()),
             Command::AclTokenSet(_)
@@ -243,6 +252,30 @@ impl WriteAuthorizer {
 
     fn secret_hash(&self) -> Option<SecretHash> {
         self.secret.as_ref().map(|secret| SecretHash::from_secret(secret.as_str()))
+    }
+}
+
+impl Authorizer {
+    /// Checks access to the maintenance of `target`. `service` is that of an instance, if known.
+    ///
+    /// # Errors
+    /// Returns the missing permission.
+    pub fn require_maintenance(
+        &self,
+        target: &MaintenanceTarget,
+        service: Option<&ServiceName>,
+    ) -> Result<(), Denial> {
+        match target {
+            MaintenanceTarget::Node(node) => {
+                Denial::require(self.can_write_node(node), "node:write", node.as_str())
+            }
+            MaintenanceTarget::Instance(node, _) => Denial::unless(
+                service.is_some_and(|it| self.can_write_service(it)) || self.can_write_node(node),
+            ),
+            MaintenanceTarget::Service(name) => {
+                Denial::require(self.can_write_service(name), "service:write", name.as_str())
+            }
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Revision, Weights};
@@ -337,6 +338,7 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            failback: Failback::default(),
             socket_path: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),

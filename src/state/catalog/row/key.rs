@@ -1,6 +1,7 @@
 //! Encodes row keys as the bytes by which rows are stored and sorted.
 
 use lictor_base::model::enrolment::Digest;
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::SessionId;
@@ -40,6 +41,16 @@ key_parts! {
     KvKey, String => as_bytes;
     SessionId, Digest => to_string;
     u32 => to_be_bytes;
+}
+
+impl RowKeyPart for MaintenanceTarget {
+    fn append_to(&self, bytes: &mut Vec<u8>) {
+        bytes.extend(match self {
+            Self::Node(node) => join(1, &[node]),
+            Self::Instance(node, id) => join(2, &[node, id]),
+            Self::Service(name) => join(3, &[name]),
+        });
+    }
 }
 
 impl RowKeyPart for UpdateReceipt {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::enrolment::Digest;
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
@@ -164,12 +165,27 @@ tables! {
             catalog.coordinates.insert(name, Arc::new(known))
         },
     }
+    Maintenance(target: MaintenanceTarget) {
+        prefix: b'P',
+        label: Some("maintenance records"),
+        keys: catalog.maintenance.keys().cloned().map(RowKey::Maintenance),
+        value: catalog.maintenance.get(target)?,
+        load: |record| catalog.put_maintenance(record),
+    }
     PreparedQuery(id: PreparedQueryId) {
         prefix: b'Q',
         label: Some("prepared queries"),
         keys: catalog.prepared_queries.keys().cloned().map(RowKey::PreparedQuery),
         value: catalog.prepared_query(id)?,
         load: |query| catalog.put_prepared_query(&Arc::new(query)),
+    }
+    /// The primaries of a service that uses `failback = false`.
+    Primaries(service: ServiceName) {
+        prefix: b'R',
+        label: None,
+        keys: catalog.primaries.keys().cloned().map(RowKey::Primaries),
+        value: (service.folded(), catalog.primaries.get(service)?),
+        load: |(service, primaries)| catalog.primaries.insert(service, primaries),
     }
     Service(node: NodeName, id: ServiceId) {
         prefix: b'S',

@@ -83,6 +83,7 @@ impl TopicWaiters {
                 | Topic::PreparedQuery(_)
                 | Topic::Acl
                 | Topic::Zones
+                | Topic::Maintenance
                 | Topic::Pki => self.lock().wake(topic),
             }
         }
@@ -188,6 +189,7 @@ impl WaiterRegistry {
                 | Topic::PreparedQuery(_)
                 | Topic::Acl
                 | Topic::Zones
+                | Topic::Maintenance
                 | Topic::Pki => false,
             });
         let mut count = 0;

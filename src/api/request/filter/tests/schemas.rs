@@ -10,6 +10,7 @@ use lictor_base::model::check::{Check, CheckSettings, CheckedService};
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
@@ -102,6 +103,7 @@ fn sample_service(is_full: bool) -> Service {
         priority: Priority(is_full.into()),
         locality: sample_node(is_full).locality,
         ports: NamedPorts::new(is_full.then_some(port).into_iter().collect(), 0).unwrap(),
+        failback: Failback::default(),
         socket_path: if is_full { "a".to_owned() } else { String::new() },
         create_revision: Revision(1),
         modify_revision: Revision(2),
@@ -151,6 +153,7 @@ fn schemas_match_the_json_types() {
             priority: Priority::default(),
             locality: None,
             ports: NamedPorts::default(),
+            failback: Failback::default(),
             socket_path: String::new(),
             checks: Vec::new(),
             token: String::new(),

@@ -191,7 +191,14 @@ impl Catalog {
         let fields = self.nodes.values().flat_map(|entry| entry.field_levels());
         let extended = legacy::is_extended_catalog(self).then_some(CommandLevel::EXTENDED_FIELDS);
         let pki = (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT);
-        fields.chain(extended).chain(pki).max().filter(|level| CommandLevel::SELECTION < *level)
+        let maintenance = (!self.maintenance.is_empty() || !self.primaries.is_empty())
+            .then_some(CommandLevel::MAINTENANCE);
+        fields
+            .chain(extended)
+            .chain(pki)
+            .chain(maintenance)
+            .max()
+            .filter(|level| CommandLevel::SELECTION < *level)
     }
 
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lictor_base::model::check::{Check, CheckSettings, CheckedService, ExternalCheckDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
 use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::{Meta, Node};
@@ -41,6 +42,7 @@ record!(Service {
     enable_tag_override: "EnableTagOverride",
     mesh: "" as MeshFields,
     priority: "" as PriorityField,
+    failback: "",
     locality: "" as LocalityField,
     ports: "" as PortsField,
     socket_path: "" as SocketPathField,
@@ -92,6 +94,8 @@ packed! {
     NodeUuid: |it| pack_under_consul_or_lictor_key("ID", &it.0, consul_compat::consul_accepts_node_id(&it.0)), |node| unpack_from_lictor_or_consul_key(node, "ID").map(Self);
     ServiceMeta: |it| pack_under_consul_or_lictor_key("Meta", &*it.0, consul_compat::consul_accepts_service_meta(&it.0)),
         |service| unpack_from_lictor_or_consul_key(service, "Meta").map(Arc::new).map(Self);
+    Failback: |it| optional_entry("LictorNoFailback", (!it.0).then_some(true.into())),
+        |service| Ok(Self(!field::<bool>(service, "LictorNoFailback")?));
     // Services registered before Consul 1.2.3 have no weights, so use the defaults.
     Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
         |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());

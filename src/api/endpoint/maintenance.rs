@@ -1,0 +1,167 @@
+//! Handles `/v1/catalog/maintenance`, which starts and ends the maintenance that the cluster stores,
+//! and lists it together with that of the agents. Consul has no such endpoint.
+
+use std::collections::BTreeSet;
+
+use axum::response::Response;
+use lictor_base::model::check::{Check, maintenance_reason};
+use lictor_base::model::limits::MAINTENANCE_REASON_BYTES_MAX;
+use lictor_base::model::maintenance::{
+    Maintenance, MaintenanceKind, MaintenanceReport, MaintenanceTarget,
+};
+use lictor_base::model::name::{NameError, NodeName, ServiceId, ServiceName};
+use lictor_base::model::time::parse_duration;
+use lictor_state::catalog::command::{MaintenanceEnd, MaintenanceStart};
+use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Command, Rejection, View};
+
+use crate::Api;
+use crate::error::ApiError;
+use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
+use crate::request::call::ApiCall;
+use crate::response::json;
+use crate::router::{Routes, get};
+
+pub(crate) fn routes() -> Routes {
+    let methods = get(list_maintenance).put(start_maintenance).delete(end_maintenance);
+    Routes::default().route("/v1/catalog/maintenance", methods)
+}
+
+/// Parses `?node`, `?service` and `?name`. The node defaults to that of the agent that was asked.
+pub(super) fn parse_target(api: &Api, call: &ApiCall) -> Result<MaintenanceTarget, ApiError> {
+    let invalid = |error: NameError| ApiError::Invalid(format!("Invalid node or service: {error}"));
+    let [node, id, name] = ["node", "service", "name"].map(|it| call.params.non_empty_value(it));
+    if let Some(name) = name {
+        if node.or(id).is_some() {
+            return Err(ApiError::Invalid(
+                "?name cannot be combined with ?node or ?service".to_owned(),
+            ));
+        }
+        return ServiceName::new(name).map(MaintenanceTarget::Service).map_err(invalid);
+    }
+    let node = match node {
+        None | Some("_agent") => call.origin_agent_node(&api.options).clone(),
+        Some(node) => NodeName::new(node).map_err(invalid)?,
+    };
+    Ok(match id {
+        None => MaintenanceTarget::Node(node),
+        Some(id) => MaintenanceTarget::Instance(node, ServiceId::new(id).map_err(invalid)?),
+    })
+}
+
+/// Returns `None` if the request names no target. An empty value is an error, so that an unset
+/// variable in a script does not select a whole node.
+fn parse_explicit_target(api: &Api, call: &ApiCall) -> Result<Option<MaintenanceTarget>, ApiError> {
+    call.require_local_datacenter(&api.options)?;
+    match ["node", "service", "name"].map(|it| call.params.first_value(it)) {
+        [None, None, None] => Ok(None),
+        [None, _, None] => Err(missing_target()),
+        values if values.contains(&Some("")) => Err(missing_target()),
+        _ => parse_target(api, call).map(Some),
+    }
+}
+
+fn missing_target() -> ApiError {
+    ApiError::Invalid("Must provide ?node, ?node and ?service, or ?name".to_owned())
+}
+
+async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
+    let reason = call.params.first_value("reason").unwrap_or_default().to_owned();
+    if MAINTENANCE_REASON_BYTES_MAX < reason.len() {
+        return Err(ApiError::Invalid(format!(
+            "The reason exceeds {MAINTENANCE_REASON_BYTES_MAX} bytes"
+        )));
+    }
+    let duration = call.params.first_value("for").map(|text| {
+        let duration = parse_duration(text).ok().filter(|it| !it.is_zero());
+        duration.ok_or_else(|| {
+            ApiError::Invalid("?for must be a positive duration, such as 2h".to_owned())
+        })
+    });
+    let accessor = api.services.tokens.token_accessor(&call.principal);
+    let start = MaintenanceStart { target, reason, accessor, duration: duration.transpose()? };
+    json(call.pretty, &api.propose(&call, Command::MaintenanceStart(Box::new(start))).await?)
+}
+
+/// Responds with whether the target had a record.
+async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
+    let end = MaintenanceEnd { target: target.clone(), only_if_expired: false };
+    let has_ended = api.propose(&call, Command::MaintenanceEnd(end)).await?;
+    if !has_ended && !api.services.reader.load().is_registered(&target) {
+        return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
+    }
+    json(call.pretty, &has_ended)
+}
+
+/// Lists all maintenance, or that which applies to a target or to one of its instances.
+async fn list_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let target = parse_explicit_target(&api, &call)?;
+    let revision_of = |view: &View| view.table_revisions().checks;
+    let topics = vec![Topic::Checks, Topic::Maintenance];
+    let query = BlockingQuery { topics, revision_of, scope: TopicScope::Summary };
+    respond_json_without_consistency(&api, &call, query, |view| {
+        let related = target.as_ref().map(|target| find_related_targets(view, &call, target));
+        let stored = view.maintenance_records().map(|it| (it.kind(), Maintenance::clone(it)));
+        let checks = view.nodes().flat_map(|entry| entry.checks.values());
+        let checks = checks.filter(|it| it.is_maintenance() && !it.is_cluster_maintenance());
+        let all =
+            stored.chain(checks.map(|check| (MaintenanceKind::Agent, from_agent_check(check))));
+        let visible = all.filter(|(_, it)| {
+            related.as_ref().is_none_or(|related| related.contains(&it.target))
+                && it.target.node().is_none_or(|node| call.can_see_node(node))
+                && it.service().is_none_or(|service| call.can_see_service(service))
+        });
+        call.serialize_body(&visible.map(|(kind, it)| to_report(kind, it)).collect::<Vec<_>>())
+    })
+    .await
+}
+
+fn find_related_targets(
+    view: &View,
+    call: &ApiCall,
+    target: &MaintenanceTarget,
+) -> BTreeSet<MaintenanceTarget> {
+    let instances = view.instances_of(target).into_iter().filter(|it| call.can_see_instance(it));
+    let targets = instances.flat_map(|it| {
+        [
+            MaintenanceTarget::Node(it.node.name.clone()),
+            MaintenanceTarget::Instance(it.node.name.clone(), it.service.id.clone()),
+            MaintenanceTarget::Service(it.service.name.clone()),
+        ]
+    });
+    targets.chain([target.clone()]).collect()
+}
+
+fn from_agent_check(check: &Check) -> Maintenance {
+    Maintenance {
+        target: match &check.service {
+            Some(service) => MaintenanceTarget::Instance(check.node.clone(), service.id.clone()),
+            None => MaintenanceTarget::Node(check.node.clone()),
+        },
+        instance_of: check.service.as_ref().map(|it| it.name.clone()),
+        reason: maintenance_reason(&check.notes).unwrap_or_default().to_owned(),
+        accessor: None,
+        since: check.status_since,
+        until: None,
+        is_failover: false,
+    }
+}
+
+fn to_report(kind: MaintenanceKind, record: Maintenance) -> MaintenanceReport {
+    MaintenanceReport {
+        kind,
+        node: record.target.node().map(ToString::to_string),
+        service_id: match &record.target {
+            MaintenanceTarget::Instance(_, id) => Some(id.to_string()),
+            MaintenanceTarget::Node(_) | MaintenanceTarget::Service(_) => None,
+        },
+        service_name: record.service().map(ToString::to_string),
+        command: record.target.disable_command(kind),
+        reason: record.reason,
+        accessor: record.accessor,
+        since: record.since.to_string(),
+        until: record.until.map(|it| it.to_string()),
+    }
+}

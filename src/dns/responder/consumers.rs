@@ -1,0 +1,56 @@
+//! Reports the services and prepared queries that a DNS query looks up, including through CNAMEs.
+
+use lictor_base::model::consumers::{LookupName, LookupRecorder};
+use lictor_base::model::name::ServiceName;
+
+use crate::responder::answer::AnswerContext;
+use crate::responder::chain::LookupObserver;
+use crate::responder::message::ResponseEnvelope;
+use crate::responder::reason::NxDomainReason;
+use crate::responder::resolve::LookupOutcome;
+use crate::responder::target::{NameKind, ServiceLookup};
+
+pub(super) struct ConsumerObserver<'a> {
+    pub recorder: Option<&'a mut LookupRecorder>,
+    pub envelope: &'a ResponseEnvelope<'a>,
+    /// The last name that was looked up, for the answer cache.
+    pub name: Option<LookupName>,
+}
+
+impl ConsumerObserver<'_> {
+    pub(super) fn record(&mut self, name: Option<&LookupName>, is_known: bool) {
+        let ResponseEnvelope { edns, incoming, context, .. } = self.envelope;
+        if let (Some(recorder), Some(name)) = (&mut self.recorder, name)
+            && !edns.is_some_and(|edns| edns.options.is_from_tool)
+        {
+            recorder.record(name, is_known, incoming.source.ip(), context.now);
+        }
+    }
+}
+
+impl LookupObserver for ConsumerObserver<'_> {
+    fn on_lookup(&mut self, answer_context: &AnswerContext<'_>, outcome: &LookupOutcome<'_>) {
+        let (name, is_query) = match &answer_context.target.kind {
+            _ if self.recorder.is_none() => return,
+            // An empty non-terminal such as `_tcp.service.consul`.
+            _ if matches!(outcome, LookupOutcome::NoData) => return,
+            NameKind::Service(ServiceLookup { name, .. })
+            | NameKind::Instance { service: name, .. } => (name, false),
+            NameKind::Query { name } => (name, true),
+            _ => return,
+        };
+        let is_unknown = matches!(
+            outcome,
+            LookupOutcome::Pending(_)
+                | LookupOutcome::NotReady(_)
+                | LookupOutcome::NxDomain(
+                    NxDomainReason::UnknownService
+                        | NxDomainReason::UnknownQuery
+                        | NxDomainReason::Hidden
+                )
+        );
+        let name = ServiceName::new(name).ok().map(|name| LookupName { name, is_query });
+        self.record(name.as_ref(), !is_unknown);
+        self.name = name;
+    }
+}

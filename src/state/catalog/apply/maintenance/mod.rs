@@ -1,0 +1,182 @@
+//! Starts and ends the maintenance that the cluster stores, and shows it as checks.
+//!
+//! After every command, each registered node and instance with a record has a critical check with
+//! Consul's ID for maintenance. Every reader, including an older client agent, therefore treats it
+//! like an agent's maintenance. While both kinds apply, the check is the agent's.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lictor_base::model::check::{
+    CLUSTER_MAINTENANCE_NAME, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
+};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::MAINTENANCE_RECORDS_MAX;
+use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
+use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::number::Revision;
+
+use crate::catalog::apply::registration::{register_check, remove_check};
+use crate::catalog::command::{CheckRegistration, MaintenanceEnd, MaintenanceStart};
+use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
+use crate::catalog::row::RowKey;
+use crate::catalog::state::Catalog;
+
+/// A node, or one of its instances.
+type CheckSubject = (NodeName, Option<ServiceId>);
+
+pub(super) fn start(
+    catalog: &mut Catalog,
+    revision: Revision,
+    MaintenanceStart { target, reason, accessor, duration }: &MaintenanceStart,
+    changes: &mut Changes,
+) -> Reply {
+    let (now, stored) = (catalog.tables.clock, catalog.maintenance(target));
+    if stored.is_none() && !catalog.is_registered(target) {
+        return Reply::Rejected(Rejection::MaintenanceTargetUnknown(target.clone()));
+    }
+    if stored.is_none() && MAINTENANCE_RECORDS_MAX <= catalog.maintenance.len() {
+        return Reply::Rejected(Rejection::MaintenanceLimit);
+    }
+    let instance_of =
+        catalog.registered_service_of(target).or_else(|| stored?.instance_of.as_ref()).cloned();
+    let before = stored.filter(|it| it.instance_of == instance_of);
+    let is_failover = before.is_some_and(|it| it.is_failover);
+    let record = Maintenance {
+        target: target.clone(),
+        instance_of,
+        reason: reason.clone(),
+        accessor: accessor.clone(),
+        since: before.map_or(now, |it| it.since),
+        until: duration.filter(|_| !is_failover).map(|duration| now.after(duration)),
+        is_failover,
+    };
+    store(catalog, revision, record, changes);
+    Reply::Done(revision)
+}
+
+pub(super) fn store(
+    catalog: &mut Catalog,
+    revision: Revision,
+    record: Maintenance,
+    changes: &mut Changes,
+) {
+    let target = record.target.clone();
+    catalog.put_maintenance(Arc::new(record));
+    record_change(catalog, revision, &target, changes);
+}
+
+/// Replies `CasMismatch` if there was nothing to end.
+pub(super) fn end(
+    catalog: &mut Catalog,
+    revision: Revision,
+    MaintenanceEnd { target, only_if_expired }: &MaintenanceEnd,
+    changes: &mut Changes,
+) -> Reply {
+    let Some(record) = catalog.maintenance(target) else { return Reply::CasMismatch };
+    if *only_if_expired && record.until.is_none_or(|until| catalog.tables.clock < until) {
+        return Reply::CasMismatch;
+    }
+    catalog.maintenance.remove(target);
+    record_change(catalog, revision, target, changes);
+    Reply::Done(revision)
+}
+
+fn record_change(
+    catalog: &mut Catalog,
+    revision: Revision,
+    target: &MaintenanceTarget,
+    changes: &mut Changes,
+) {
+    // The list of both kinds of maintenance uses the index of the checks.
+    catalog.tables.checks = revision;
+    changes.rows.insert(RowKey::Maintenance(target.clone()));
+    changes.topics.extend([Topic::Maintenance, Topic::Checks]);
+    let subjects = match target {
+        MaintenanceTarget::Node(node) => vec![(node.clone(), None)],
+        MaintenanceTarget::Instance(..) | MaintenanceTarget::Service(_) => {
+            let instances = catalog.instances_of(target).into_iter();
+            instances.map(|it| (it.node.name.clone(), Some(it.service.id.clone()))).collect()
+        }
+    };
+    for subject in &subjects {
+        update_check(catalog, revision, subject, changes);
+    }
+}
+
+/// Restores the invariant for the nodes, instances and checks that a command has written.
+pub(super) fn update_checks_of_changed_rows(
+    catalog: &mut Catalog,
+    revision: Revision,
+    changes: &mut Changes,
+) {
+    if catalog.maintenance.is_empty() {
+        return;
+    }
+    let subjects = changes.rows.iter().filter_map(|row| match row {
+        // A node's row also changes with each of its checks.
+        RowKey::Node(node) => Some((node.clone(), None)),
+        RowKey::Service(node, id) => Some((node.clone(), Some(id.clone()))),
+        RowKey::Check(node, id) => {
+            let id = ServiceId::new(id.folded().strip_prefix(SERVICE_MAINTENANCE_PREFIX)?).ok()?;
+            Some((node.clone(), Some(id)))
+        }
+        _ => None,
+    });
+    for subject in &subjects.collect::<BTreeSet<_>>() {
+        update_check(catalog, revision, subject, changes);
+    }
+}
+
+fn update_check(
+    catalog: &mut Catalog,
+    revision: Revision,
+    (node, id): &CheckSubject,
+    changes: &mut Changes,
+) {
+    let Some(entry) = catalog.nodes.get(node) else { return };
+    let check_id = match id.as_ref().map(|id| entry.services.get(id)) {
+        None => CheckId::new(NODE_MAINTENANCE),
+        Some(Some(service)) => CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{}", service.id)),
+        Some(None) => return,
+    };
+    // The limit of a check ID leaves room for the prefix.
+    let Ok(check_id) = check_id else { return };
+    let stored = entry.checks.get(&check_id);
+    let Some(record) = catalog.maintenance_shown_by_check(node, id.as_ref()) else {
+        if stored.is_some_and(|check| check.is_cluster_maintenance()) {
+            remove_check(catalog, revision, node, &check_id, changes);
+        }
+        return;
+    };
+    let notes = describe(record);
+    let is_shown = stored.is_some_and(|check| {
+        check.is_maintenance()
+            && check.status == HealthStatus::Critical
+            && check.service.as_ref().map(|it| &it.id) == id.as_ref()
+            && (!check.is_cluster_maintenance() || check.notes == notes)
+    });
+    if !is_shown {
+        let check = CheckRegistration {
+            id: check_id,
+            name: CLUSTER_MAINTENANCE_NAME.to_owned(),
+            status: HealthStatus::Critical,
+            notes,
+            output: String::new(),
+            service_id: id.clone(),
+            kind: "maintenance".to_owned(),
+            definition: None,
+            has_passed: None,
+            settings: None,
+        };
+        register_check(catalog, revision, node, &check, changes);
+    }
+}
+
+fn describe(record: &Maintenance) -> String {
+    let reason = if record.reason.is_empty() { "no reason given" } else { &record.reason };
+    record.until.map_or_else(|| reason.to_owned(), |until| format!("{reason} (until {until})"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+use lictor_base::model::limits::SERVICE_ID_BYTES_MAX;
+use lictor_base::model::time::Now;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::catalog::apply::apply;
+use crate::catalog::command::{Deregistration, DeregistrationTarget};
+use crate::catalog::{Command, CommandLevel, backup};
+
+/// Runs steps of the form `COMMAND => NODES`, where `NODES` have an instance in maintenance
+/// afterwards. Each node has one instance of `db`, with `failback = false`, whose priority is the
+/// digit in the node's name. A step takes a second, and the catalog is reloaded after each.
+#[track_caller]
+fn check(script: &str) {
+    let mut catalog = Catalog::default();
+    for (number, step) in (1..).zip(script.split(';')) {
+        let (command, expected) = step.split_once("=>").unwrap_or((step, ""));
+        let command = serde_json::from_value(parse_command(command)).unwrap();
+        apply(&mut catalog, Revision(number), Now(number * 1_000), &command);
+        assert_eq!(catalog.audit(), [""; 0]);
+        catalog = backup::decode(&backup::encode(&catalog)).unwrap();
+        let instances = catalog.services().flat_map(|it| it.instances.values());
+        let held = instances.filter(|it| {
+            it.checks().any(|it| it.is_maintenance() && it.status == HealthStatus::Critical)
+        });
+        let held: Vec<_> = held.map(|it| it.node.name.as_str()).collect();
+        assert_eq!(held.join(" "), expected.trim(), "after step {number}: {step}");
+        if !catalog.maintenance.is_empty() {
+            assert_eq!(catalog.backup_level(), Some(CommandLevel::MAINTENANCE));
+        }
+    }
+}
+
+fn parse_command(text: &str) -> Value {
+    let target = |text: &str| match text.split_once('/') {
+        Some((node, id)) => json!({"instance": [node, id]}),
+        None if text == "db" => json!({"service": text}),
+        None => json!({"node": text}),
+    };
+    let deregister = |node: &str, target| {
+        let deregistration = Deregistration { node: NodeName::new(node).unwrap(), target };
+        json!(Command::Deregister(deregistration))
+    };
+    let register = |node: &str, name, check_id, status| {
+        let priority: u16 = node[1..].parse().unwrap();
+        json!({
+            "op": "register", "node": node, "machine": {"address": "10.0.0.1"},
+            "service": {"id": "db", "name": name, "priority": priority, "failback": false},
+            "checks": [{"id": check_id, "service_id": "db", "status": status}],
+        })
+    };
+    let own_check = "_service_maintenance:db";
+    match text.split_whitespace().collect::<Vec<_>>()[..] {
+        ["start", it] => json!({"op": "maintenance_start", "target": target(it), "reason": ""}),
+        ["start-2s", it] => {
+            json!({"op": "maintenance_start", "target": target(it), "reason": "", "duration": [2, 0]})
+        }
+        [verb @ ("end" | "expire"), it] => {
+            json!({"op": "maintenance_end", "target": target(it), "only_if_expired": verb == "expire"})
+        }
+        ["up", node] => register(node, "db", "c", "passing"),
+        ["down", node] => register(node, "db", "c", "critical"),
+        ["rename", node] => register(node, "other", "c", "passing"),
+        ["agent-start", node] => register(node, "db", own_check, "critical"),
+        ["forge", node] => register(node, "db", own_check, "passing"),
+        ["agent-end", node] => {
+            deregister(node, DeregistrationTarget::Check(CheckId::new(own_check).unwrap()))
+        }
+        ["remove", node] => deregister(node, DeregistrationTarget::Node),
+        _ => panic!("{text}"),
+    }
+}
+
+#[test]
+fn record_outlives_its_target() {
+    for target in ["a1", "A1/DB", "db"] {
+        check(&format!(
+            "start {target}; up a1; start {target} => a1; up a1 => a1; remove a1; up a1 => a1; end {target}"
+        ));
+    }
+}
+
+#[test]
+fn service_record_covers_later_instances_and_no_other_service() {
+    check(
+        "up a1; start db => a1; up b1 => a1 b1; start a1/db => a1 b1; end db => a1; rename a1; up a1 => a1",
+    );
+}
+
+#[test]
+fn neither_kind_ends_the_other() {
+    check(
+        "up a1; start db => a1; agent-end a1 => a1; forge a1 => a1; agent-start a1 => a1; agent-end a1 => a1; end db",
+    );
+    check("up a1; agent-start a1 => a1; start db => a1; end db => a1; agent-end a1");
+}
+
+#[test]
+fn only_an_expired_record_expires() {
+    check("up a1; start-2s a1 => a1; expire a1 => a1; expire a1");
+    check("up a1; start-2s a1 => a1; start a1 => a1; expire a1 => a1");
+}
+
+#[test]
+fn every_instance_can_have_a_maintenance_check() {
+    CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{}", "x".repeat(SERVICE_ID_BYTES_MAX)))
+        .unwrap();
+}
+
+#[test]
+fn replaced_primary_is_held_until_an_operator_ends_that() {
+    check("up a1; up b2; down a1 => a1; up a1 => a1; end a1/db; down b2; up b2; down a1 => a1");
+    check("up a1; up b2; remove a1; up a1 => a1");
+    check("up a1; up b2; down a1 => a1; end a1/db; down a1; up a1");
+    check("up a1; up b2; up c3; down a1 => a1; down b2 => a1 b2");
+    check("up a1; up b2; down a1 => a1; start-2s a1/db => a1; up a1 => a1; expire a1/db => a1");
+}
+
+#[test]
+fn standby_may_take_over_later() {
+    check("up a1; down b2; down a1; up b2 => a1");
+    check("up a1; remove a1; up b2; up a1 => a1");
+    check("up a1; up b2; start-2s a1/db => a1; down a1 => a1; expire a1/db => a1");
+}
+
+#[test]
+fn primary_is_not_held_without_a_takeover() {
+    check("up a1; down b2; down a1; up a1; up b2");
+    check("up b2; down a1; down a1; up a1");
+    check("up a1; up b1; up c2; down a1; up a1; remove a1; up a1");
+    check("up a1; up b2; start a1 => a1; end a1");
+}

@@ -1,0 +1,78 @@
+//! Looks up the maintenance that the cluster stores, and the instances that it applies to.
+
+use std::sync::Arc;
+
+use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
+use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
+
+use crate::catalog::state::{Catalog, Instance};
+
+impl Catalog {
+    #[must_use]
+    pub fn maintenance(&self, target: &MaintenanceTarget) -> Option<&Arc<Maintenance>> {
+        self.maintenance.get(target)
+    }
+
+    pub fn maintenance_records(&self) -> impl Iterator<Item = &Arc<Maintenance>> {
+        self.maintenance.values()
+    }
+
+    pub(in crate::catalog) fn put_maintenance(&mut self, record: Arc<Maintenance>) {
+        self.maintenance.insert(record.target.clone(), record);
+    }
+
+    #[must_use]
+    pub fn is_registered(&self, target: &MaintenanceTarget) -> bool {
+        match target {
+            MaintenanceTarget::Node(node) => self.nodes.contains_key(node),
+            MaintenanceTarget::Instance(node, id) => self.instance(node, id).is_some(),
+            MaintenanceTarget::Service(name) => self.services.contains_key(name),
+        }
+    }
+
+    /// Returns `None` unless `target` is a registered instance.
+    #[must_use]
+    pub fn registered_service_of(&self, target: &MaintenanceTarget) -> Option<&ServiceName> {
+        let MaintenanceTarget::Instance(node, id) = target else { return None };
+        Some(&self.nodes.get(node)?.services.get(id)?.name)
+    }
+
+    #[must_use]
+    pub fn instances_of(&self, target: &MaintenanceTarget) -> Vec<&Arc<Instance>> {
+        match target {
+            MaintenanceTarget::Node(node) => {
+                let ids = self.nodes.get(node).into_iter().flat_map(|entry| entry.services.keys());
+                ids.filter_map(|id| self.instance(node, id)).collect()
+            }
+            MaintenanceTarget::Instance(node, id) => self.instance(node, id).into_iter().collect(),
+            MaintenanceTarget::Service(name) => {
+                self.services.get(name).into_iter().flat_map(|it| it.instances.values()).collect()
+            }
+        }
+    }
+
+    /// Returns the record that the maintenance check of a node, or of its instance `id`, shows.
+    pub(in crate::catalog) fn maintenance_shown_by_check(
+        &self,
+        node: &NodeName,
+        id: Option<&ServiceId>,
+    ) -> Option<&Arc<Maintenance>> {
+        let Some(id) = id else { return self.maintenance(&MaintenanceTarget::Node(node.clone())) };
+        let target = MaintenanceTarget::Instance(node.clone(), id.clone());
+        let name = self.registered_service_of(&target)?;
+        let own = self.maintenance(&target).filter(|it| it.service() == Some(name));
+        own.or_else(|| self.maintenance(&MaintenanceTarget::Service(name.clone())))
+    }
+
+    pub(in crate::catalog) fn is_required_maintenance_check(
+        &self,
+        node: &NodeName,
+        id: &CheckId,
+    ) -> bool {
+        self.nodes.get(node).and_then(|entry| entry.checks.get(id)).is_some_and(|check| {
+            let service = check.service.as_ref().map(|it| &it.id);
+            check.is_cluster_maintenance()
+                && self.maintenance_shown_by_check(node, service).is_some()
+        })
+    }
+}
