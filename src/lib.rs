@@ -51,6 +51,7 @@
 //! | remote execution | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
 //! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` a data dir, and `cli/migration` a running cluster |
 //! | session expiry | `cluster/leader/sessions`, `server/leading.rs` |
+//! | Kubernetes Services | `server/kubernetes` |
 //!
 //! # Crates and modules
 //! Each crate is a directory of `src`, except this one, whose files are in `src` itself. A crate

@@ -33,6 +33,7 @@ pub enum ProblemSource {
     CertificateRenewal,
     Reload,
     AclReplication,
+    Kubernetes,
 }
 
 impl ProblemSource {
@@ -50,6 +51,7 @@ impl ProblemSource {
             Self::CertificateFiles | Self::CertificateRenewal => "certificates",
             Self::Reload => "reload",
             Self::AclReplication => "acl_replication",
+            Self::Kubernetes => "kubernetes",
         }
     }
 }

@@ -30,6 +30,7 @@ use crate::encryption::GossipEncryption;
 use crate::enrolment::EnrolmentSettings;
 use crate::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 use crate::join::JoinSettings;
+use crate::kubernetes::KubernetesConfig;
 use crate::log::{LogLevel, LogSettings};
 use crate::settings::Settings;
 use crate::telemetry::StatsdSettings;
@@ -130,6 +131,7 @@ pub struct Config {
     pub watches: Vec<WatchDefinition>,
     /// `None` unless containers register themselves.
     pub containers: Option<ContainerConfig>,
+    pub kubernetes: Vec<KubernetesConfig>,
 }
 
 /// Per-protocol bind addresses. An empty list means `client_addrs`.
@@ -258,6 +260,7 @@ impl Config {
             checks: Vec::new(),
             watches: Vec::new(),
             containers: None,
+            kubernetes: Vec::new(),
         }
     }
 

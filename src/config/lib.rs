@@ -97,6 +97,8 @@ mod telemetry;
 
 mod containers;
 
+mod kubernetes;
+
 mod tls;
 
 mod auto_encrypt;
@@ -138,6 +140,7 @@ pub use self::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 pub use self::join::{JoinSettings, SeedAddress};
 pub use self::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
 pub use self::keys::is_supported_key;
+pub use self::kubernetes::KubernetesConfig;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
 pub use self::mesh::{MeshError, parse_service_mesh_config};
 pub use self::network::private_addresses;

@@ -461,7 +461,7 @@ static PORT_SCHEMA: Schema = Schema {
     ],
 };
 
-static LOCALITY_SCHEMA: Schema = Schema {
+pub(crate) static LOCALITY_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[supported_key("region", SchemaType::Text), supported_key("zone", SchemaType::Text)],
 };

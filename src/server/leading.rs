@@ -114,14 +114,14 @@ impl LeaderLoop {
     }
 
     /// Returns the current Raft term if this server is the leader.
-    fn term_as_leader(&self) -> Option<u64> {
+    pub(crate) fn term_as_leader(&self) -> Option<u64> {
         let cluster = self.proposer.cluster_status();
         cluster.is_leader.then_some(cluster.term)
     }
 
     /// Waits until `term_as_leader` differs from `term`. An election changes neither the catalog nor
     /// the members, but its winner must catch up on all duties.
-    async fn wait_for_leadership_change(&self, term: Option<u64>) {
+    pub(crate) async fn wait_for_leadership_change(&self, term: Option<u64>) {
         while self.term_as_leader() == term {
             tokio::time::sleep(LEADERSHIP_POLL_INTERVAL).await;
         }

@@ -18,6 +18,7 @@
 //! | [`mod@recovery`] | creates a data directory from a backup |
 //! | [`mod@tokens`] | resolves ACL tokens to permissions |
 //! | [`mod@leading`] | leader duties: expires sessions and handles failed members |
+//! | [`kubernetes`] | registers the Services of Kubernetes clusters |
 //!
 //! Startup order: configuration, data directory lock, identity, sockets, banner and log, Raft and
 //! the first `View`, DNS, agent, HTTP, leader loop, `ready` line.
@@ -60,6 +61,8 @@ mod diagnostics;
 mod watches;
 
 mod leading;
+
+mod kubernetes;
 
 mod tokens;
 

@@ -34,6 +34,7 @@ use crate::dns::secondaries::SecondaryNotifier;
 use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
 use crate::host::{Host, ProcessResources};
 use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
+use crate::kubernetes::KubernetesSync;
 use crate::leading::LeaderLoop;
 use crate::open_files::OpenFileBudget;
 use crate::pid_file::PidFile;
@@ -291,6 +292,11 @@ fn spawn_catalog_tasks(
         Arc::clone(&age).track_time_since_leader_contact(stop)
     });
     let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
+    let clusters = config.kubernetes.clone();
+    let kubernetes = Arc::new(KubernetesSync::new(clusters, Arc::clone(&leader_loop), catalog));
+    spawn_with_restart_on_panic("kubernetes", stop, tasks, move |stop| {
+        Arc::clone(&kubernetes).run(stop)
+    });
     let expiry = Arc::clone(&leader_loop);
     spawn_with_restart_on_panic("end of maintenance", stop, tasks, move |stop| {
         let expiry = Arc::clone(&expiry);

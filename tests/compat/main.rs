@@ -91,6 +91,8 @@ mod dnssec;
 
 mod lookups;
 
+mod kubernetes;
+
 mod operating;
 
 mod page;

@@ -36,6 +36,8 @@ mod manual;
 
 mod reloads;
 
+mod kubernetes;
+
 mod lifecycle;
 
 mod gossip_pool;

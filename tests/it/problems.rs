@@ -126,7 +126,7 @@ fn wait_for_status(agent: &TestAgent, token: &str, code: i32, headline: &str) ->
     result.1
 }
 
-fn run_status(agent: &TestAgent, token: &str) -> (Option<i32>, String) {
+pub(crate) fn run_status(agent: &TestAgent, token: &str) -> (Option<i32>, String) {
     let output = status_command(agent, token).output().unwrap();
     (output.status.code(), String::from_utf8(output.stdout).unwrap())
 }

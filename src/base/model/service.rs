@@ -30,6 +30,9 @@ pub fn is_reserved_service_id(id: &ServiceId) -> bool {
 /// that service from one that an agent registers with the same ID.
 const SERVER_META_KEY: &str = "raft_version";
 
+/// The service metadata key for the namespace of an instance from Kubernetes.
+pub const KUBERNETES_NAMESPACE_META_KEY: &str = "external-k8s-ns";
+
 /// A service's address and port on one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedAddress {

@@ -128,7 +128,9 @@ fn describe_target(flags: &Flags) -> String {
 
 fn explain_not_found(client: &AgentClient, flags: &Flags, error: CliError) -> CliError {
     match error {
-        CliError::HttpStatus { code: 404, body, .. } if body.starts_with("Unknown ") => {
+        CliError::HttpStatus { code: 404, body, .. }
+            if body.starts_with("Unknown ") && !body.starts_with("Unknown path") =>
+        {
             let hint = suggest_target(client, flags).map_or_else(
                 || "`lictor status -all` lists the nodes, services and instances".to_owned(),
                 |similar| format!("did you mean `{similar}`?"),

@@ -50,7 +50,7 @@ pub(super) enum ResolverCommand {
         after_help = "lictor resolver setup docker | sh\nlictor resolver setup -domain lab -dns-addr 10.0.0.5 dnsmasq > /etc/dnsmasq.d/lictor.conf"
     )]
     Setup {
-        /// `systemd-resolved`, `dnsmasq`, `unbound`, `bind`, `resolv.conf` for no resolver, or `docker` for a script that also sets up containers
+        /// `systemd-resolved`, `dnsmasq`, `unbound`, `bind`, `coredns`, `resolv.conf` for no resolver, or `docker` for a script that also sets up containers
         #[arg(value_name = "KIND")]
         kind: Option<SetupTarget>,
         #[command(flatten)]
@@ -80,6 +80,7 @@ pub(super) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), 
             output.print_text(&match kind {
                 SetupTarget::Resolver(kind) => kind.setup_instructions(&agent),
                 SetupTarget::Docker => docker::setup(&agent)?,
+                SetupTarget::CoreDns => setup::coredns_instructions(&agent),
             })
         }
         ResolverCommand::Setup { kind: None, .. } => Err(CliError::WithHint {

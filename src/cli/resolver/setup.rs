@@ -12,6 +12,7 @@ use crate::resolver::AgentDns;
 pub(crate) enum SetupTarget {
     Resolver(ResolverKind),
     Docker,
+    CoreDns,
 }
 
 impl ValueEnum for SetupTarget {
@@ -23,6 +24,7 @@ impl ValueEnum for SetupTarget {
             Self::Resolver(ResolverKind::Bind),
             Self::Resolver(ResolverKind::Direct),
             Self::Docker,
+            Self::CoreDns,
         ]
     }
 
@@ -30,8 +32,23 @@ impl ValueEnum for SetupTarget {
         match self {
             Self::Resolver(kind) => kind.to_possible_value(),
             Self::Docker => Some(PossibleValue::new("docker")),
+            Self::CoreDns => Some(PossibleValue::new("coredns")),
         }
     }
+}
+
+/// Returns the server block that makes the pods of a Kubernetes cluster resolve the agent's domain.
+pub(super) fn coredns_instructions(AgentDns { address, domain }: &AgentDns) -> String {
+    let warning = if address.ip().is_loopback() {
+        "# Pods cannot reach this loopback address: name another with `-dns-addr`.\n"
+    } else {
+        ""
+    };
+    format!(
+        "# Add to the Corefile: kubectl -n kube-system edit configmap coredns\n\
+         # Do not add `cache`: it keeps stopped instances in answers for at least 5 s.\n\
+         {warning}{domain}:53 {{\n    errors\n    forward . {address}\n}}"
+    )
 }
 
 /// The resolver between the C library and the agent.

@@ -28,6 +28,7 @@ use crate::enrolment::EnrolmentSettings;
 use crate::error::{ConfigError, SourceLocation};
 use crate::http;
 use crate::join;
+use crate::kubernetes;
 use crate::log;
 use crate::network;
 use crate::read::{self, Diagnostics};
@@ -73,6 +74,7 @@ pub(crate) fn build_config(
     config.statsd = telemetry::read_statsd(root);
     read_services_and_checks(diagnostics, root, &mut config);
     config.containers = containers::read_container_config(diagnostics, root);
+    config.kubernetes = kubernetes::read_kubernetes_clusters(diagnostics, root, &config);
     config.watches = watch::read_watches(diagnostics, root);
     validate_interdependent_settings(diagnostics, root, &mut config);
     config

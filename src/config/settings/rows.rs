@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use crate::dns_primary::{DNS_KEY_SCHEMA, SECONDARY_SCHEMA, ZONE_SCHEMA};
 use crate::dns_signing::SIGNING_SCHEMA;
+use crate::kubernetes::KUBERNETES_SCHEMA;
 use crate::probe::CHECK_SCHEMA;
 use crate::schema::SchemaType;
 use crate::service::SERVICE_SCHEMA;
@@ -332,6 +333,8 @@ settings! {
         "containers.label_tags": Texts, "none", Restart;
         /// ACL token that registers the services
         "containers.token": Text, "as for services in files", Reload;
+        /// [Kubernetes clusters](kubernetes.md#settings) by name, whose Services the leader registers
+        "kubernetes": MapOfObjects(&KUBERNETES_SCHEMA), "none", Restart;
     }
 
     "Log, files and metrics" {

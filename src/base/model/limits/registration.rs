@@ -69,3 +69,12 @@ pub const SERVICE_CONSUMERS_MAX: usize = 5_000;
 
 /// Maximum number of such pairs for names that do not exist.
 pub const UNKNOWN_NAME_RECORDS_MAX: usize = 1_000;
+
+/// Maximum total of the Nodes, Services, endpoint slices and endpoints of a Kubernetes cluster.
+pub const KUBERNETES_OBJECTS_MAX: usize = 250_000;
+
+/// Maximum size of one page of a list, or of one watch event, from a Kubernetes API server.
+pub const KUBERNETES_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Maximum size of a Service's `consul.hashicorp.com/service-*` annotations. Each instance has a copy.
+pub const KUBERNETES_ANNOTATION_BYTES_MAX: usize = 8 * 1024;

@@ -10,6 +10,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::imported_node::IMPORTED_CHECK_ID;
 use lictor_base::model::name::Tag;
 use lictor_base::model::number::Priority;
+use lictor_base::model::service::KUBERNETES_NAMESPACE_META_KEY;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
@@ -222,6 +223,10 @@ pub(super) fn explain_instances_with_filter(
         let (verdict, reason, records) = match eligible.remove(&Arc::as_ptr(instance)) {
             Some(eligible) => eligible.final_verdict(evaluation),
             None => (evaluation.verdict, evaluation.reason, Vec::new()),
+        };
+        let reason = match instance.service.meta.get(KUBERNETES_NAMESPACE_META_KEY) {
+            Some(namespace) => format!("{reason}; from Kubernetes namespace {namespace:?}"),
+            None => reason,
         };
         let report = InstanceReport {
             node: instance.node.name.as_str().to_owned(),

@@ -1,0 +1,232 @@
+//! Maps a Service to catalog instances, with the annotations, names and metadata of consul-k8s.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lictor_base::model::address::Address;
+use lictor_base::model::limits::KUBERNETES_ANNOTATION_BYTES_MAX;
+use lictor_base::model::locality::Locality;
+use lictor_base::model::maintenance::Failback;
+use lictor_base::model::meta;
+use lictor_base::model::name::{ServiceId, ServiceName};
+use lictor_base::model::named_port::{NamedPort, NamedPorts};
+use lictor_base::model::node::Meta;
+use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::service::{
+    CONSUL_SERVICE, KUBERNETES_NAMESPACE_META_KEY, Service, parse_tags,
+};
+use lictor_config::KubernetesConfig;
+
+use crate::kubernetes::inventory::Inventory;
+use crate::kubernetes::objects::{KubeService, Metadata};
+use crate::kubernetes::targets::{Readiness, Target, find_targets};
+
+/// The instances that the catalog should have for one Service.
+#[derive(Default)]
+pub(super) struct MappedService {
+    /// An instance without a definition keeps the one in the catalog, if it has any. An invalid
+    /// annotation therefore neither removes a healthy pod nor retains a deleted one.
+    pub(super) instances: BTreeMap<ServiceId, (Readiness, Option<Service>)>,
+    /// The reason why definitions are missing.
+    pub(super) error: Option<String>,
+}
+
+/// Returns the error to report if the cluster may not use a service name.
+pub(super) type NameCheck<'a> = &'a dyn Fn(&ServiceName) -> Result<(), String>;
+
+pub(super) fn map_service(
+    config: &KubernetesConfig,
+    inventory: &Inventory,
+    key: &str,
+    authorize: NameCheck<'_>,
+) -> MappedService {
+    let Some(service) = inventory.services.get(key).filter(|it| is_selected(config, &it.metadata))
+    else {
+        return MappedService::default();
+    };
+    let template = Template::parse(config, service).and_then(|it| authorize(&it.name).map(|()| it));
+    let mut mapped =
+        MappedService { error: template.as_ref().err().cloned(), ..MappedService::default() };
+    for (address, target) in find_targets(config, inventory, key, service) {
+        let Ok(id) = ServiceId::new(&format!("{key}{ID_SEPARATOR}{address}")) else { continue };
+        let definition = template.as_ref().ok().map(|it| it.build_instance(&id, address, &target));
+        let definition = definition.transpose().unwrap_or_else(|error| {
+            mapped.error = Some(error.to_string());
+            None
+        });
+        mapped.instances.insert(id, (target.readiness, definition));
+    }
+    mapped
+}
+
+/// Returns the key of the Service that an instance belongs to.
+pub(super) fn service_key_of(id: &ServiceId) -> Option<&str> {
+    id.folded().split_once(ID_SEPARATOR).map(|(key, _)| key)
+}
+
+fn is_selected(config: &KubernetesConfig, metadata: &Metadata) -> bool {
+    let is_in = |list: &[String]| {
+        list.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(&metadata.namespace))
+    };
+    let is_enabled = match metadata
+        .annotations
+        .get("sync")
+        .map(|it| it.trim().to_ascii_lowercase())
+        .as_deref()
+    {
+        Some("1" | "t" | "true") => true,
+        Some("0" | "f" | "false") => false,
+        _ => config.sync_all,
+    };
+    is_enabled
+        && (config.namespaces.is_empty() || is_in(&config.namespaces))
+        && !is_in(&config.exclude_namespaces)
+}
+
+/// The fields that all instances of a Service share.
+struct Template<'a> {
+    config: &'a KubernetesConfig,
+    service: &'a KubeService,
+    name: ServiceName,
+    tags: Vec<String>,
+    meta: Meta,
+    weights: Weights,
+    default_port: Option<&'a str>,
+}
+
+impl<'a> Template<'a> {
+    fn parse(config: &'a KubernetesConfig, service: &'a KubeService) -> Result<Self, String> {
+        let Metadata { name, namespace, annotations, .. } = &service.metadata;
+        if KUBERNETES_ANNOTATION_BYTES_MAX
+            < annotations.iter().map(|(key, it)| key.len() + it.len()).sum()
+        {
+            return Err(format!("its annotations exceed {KUBERNETES_ANNOTATION_BYTES_MAX} bytes"));
+        }
+        let annotation = |key| annotations.get(key).map(|it| it.trim());
+        let name = match annotation("name") {
+            Some(name) => name.to_owned(),
+            None if config.namespace_suffix => {
+                format!("{}{name}-{namespace}", config.service_prefix)
+            }
+            None => format!("{}{name}", config.service_prefix),
+        };
+        let name = ServiceName::new(&name).map_err(|error| format!("invalid name: {error}"))?;
+        if name.folded() == CONSUL_SERVICE {
+            return Err(format!("the name `{name}` is reserved for the servers"));
+        }
+        let annotated = annotations.iter().filter_map(|(key, value)| {
+            Some((key.strip_prefix("meta-")?.to_owned(), value.clone()))
+        });
+        let ports = service
+            .spec
+            .ports
+            .iter()
+            .filter_map(|it| Some((format!("port-{}", it.name), it.number?.to_string())));
+        // The source comes last, so that no annotation can forge it.
+        let source =
+            [("external-source", "kubernetes"), (KUBERNETES_NAMESPACE_META_KEY, namespace)];
+        let meta =
+            ports.chain(annotated).chain(source.map(|(key, value)| (key.into(), value.into())));
+        let weight = annotation("weight").and_then(|it| it.parse().ok());
+        Ok(Self {
+            config,
+            service,
+            name,
+            tags: config
+                .tags
+                .iter()
+                .cloned()
+                .chain(split_tags(annotation("tags").unwrap_or_default()))
+                .collect(),
+            meta: meta::parse(meta.collect()).map_err(|error| error.to_string())?,
+            weights: Weights::clamped(weight.unwrap_or(1), 1),
+            default_port: annotation("port"),
+        })
+    }
+
+    fn build_instance(
+        &self,
+        id: &ServiceId,
+        address: &str,
+        target: &Target<'_>,
+    ) -> Result<Service, Box<dyn std::error::Error>> {
+        let mut meta = self.meta.clone();
+        let mut tags: Vec<_> = self.tags.iter().map(String::as_str).collect();
+        if let Some(endpoint) = target.endpoint {
+            tags.extend(endpoint.hostname.as_deref());
+            let entries = [
+                ("external-k8s-ref-kind", &endpoint.target_ref.kind),
+                ("external-k8s-ref-name", &endpoint.target_ref.name),
+                ("external-k8s-node-name", &endpoint.node_name),
+                ("external-k8s-topology-zone", &endpoint.zone),
+            ];
+            let entries = entries.into_iter().filter(|(_, value)| !value.is_empty());
+            meta.extend(entries.map(|(key, value)| (key.to_owned(), value.clone())));
+        }
+        let ports = NamedPorts::new(self.build_ports(target), 0)?;
+        let is_external = target.endpoint.is_none() && target.node.is_none();
+        Ok(Service {
+            id: id.clone(),
+            name: self.name.clone(),
+            tags: parse_tags(&tags)?,
+            address: Some(Address::new(address)?),
+            tagged_addresses: BTreeMap::new(),
+            meta: Arc::new(meta::parse(meta)?),
+            port: ports.default_port().unwrap_or(0),
+            weights: if is_external { self.weights } else { Weights::default() },
+            enable_tag_override: false,
+            mesh: None,
+            priority: self.config.priority,
+            failback: Failback::default(),
+            locality: self.find_locality(target),
+            ports,
+            socket_path: String::new(),
+            create_revision: Revision::default(),
+            modify_revision: Revision::default(),
+        })
+    }
+
+    fn build_ports(&self, target: &Target<'_>) -> Vec<NamedPort> {
+        let mut ports: Vec<_> = target.ports.iter().map(|(name, port)| (*name, *port)).collect();
+        let declared = &self.service.spec.ports;
+        ports.sort_by_cached_key(|(name, _)| {
+            declared.iter().take_while(|it| it.name != *name).count()
+        });
+        let number = self.default_port.and_then(|it| it.parse().ok()).filter(|it| *it != 0);
+        let is_default =
+            |(name, port): &(&str, u16)| Some(*name) == self.default_port || Some(*port) == number;
+        if !ports.iter().any(is_default) {
+            ports.extend(number.map(|number| ("", number)));
+        }
+        let default = ports.iter().position(is_default).unwrap_or(0);
+        let named = ports.into_iter().enumerate().map(|(index, (name, port))| {
+            let name = if name.is_empty() { format!("port{}", index + 1) } else { name.to_owned() };
+            NamedPort { name, port, is_default: index == default }
+        });
+        named.collect()
+    }
+
+    /// The configured region and zone take precedence over the labels of the target's node.
+    fn find_locality(&self, target: &Target<'_>) -> Option<Arc<Locality>> {
+        let configured = self.config.locality.as_deref();
+        let labels = target.node.map(|it| &it.metadata.labels);
+        let region = configured.map(|it| &it.region).or(labels.map(|it| &it.region))?;
+        let zones = [
+            configured.map(|it| &it.zone),
+            target.endpoint.map(|it| &it.zone),
+            labels.map(|it| &it.zone),
+        ];
+        let zone = zones.into_iter().flatten().find(|it| !it.is_empty());
+        Locality::new(region, zone.map_or("", String::as_str)).ok()?
+    }
+}
+
+/// Splits at each comma that does not follow a backslash.
+fn split_tags(text: &str) -> impl Iterator<Item = String> {
+    let mut previous = ' ';
+    let parts = text.split(move |it| std::mem::replace(&mut previous, it) != '\\' && it == ',');
+    parts.map(|tag| tag.trim().replace("\\,", ",")).filter(|tag| !tag.is_empty())
+}
+
+/// Separates the Service's key from the address in an instance's ID.
+pub(super) const ID_SEPARATOR: char = '@';
