@@ -38,7 +38,7 @@ class Selection(Topology):
 
     def test_glibc_follows_the_primary_and_the_standby(self):
         server = self.start(1, TRANSFERS)
-        standby = self.start(2, manual("selection", "priority"))
+        standby = self.start(2, manual("selection", "priority = 2"))
         check = f'check {{ tcp = "{address(3)}:5432" interval = "1s" }}'
         primary = self.start(3, f'service {{ name = "db" port = 5432 {check} }}')
         for _ in range(2):
