@@ -93,3 +93,15 @@ tests:
       - { eval_time: 20m, alertname: LictorRenewalOverdue }
       - { eval_time: 20m, alertname: LictorSignaturesExpire }
       - { eval_time: 20m, alertname: LictorFilesRunOut }
+  - interval: 1m
+    input_series:
+      - { series: 'lictor_problems{instance="n1", severity="critical"}', values: "0x10 1x10" }
+      - { series: 'lictor_problems{instance="n2", severity="critical"}', values: "0x10 1x10" }
+      - { series: 'lictor_problems{instance="n1", severity="warning"}', values: "0x20" }
+    alert_rule_test:
+      - { eval_time: 12m, alertname: LictorProblems }
+      - eval_time: 20m
+        alertname: LictorProblems
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: "critical problems: lictor status" }
