@@ -25,7 +25,9 @@ class Sync(Place):
         client.run("maint", "-enable", "-node", "prod-a")
         resolves("10.9.0.1")
         client.run("maint", "-disable", "-node", "prod-a")
-        cluster.sh("cp -a etcd backup; for n in $(seq 30); do kubectl create configmap later-$n; done")
+        cluster.sh("cp -a etcd backup")
+        # The restored cluster must not reach the current resource version through its own writes.
+        cluster.create(*({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"m{n}"}} for n in range(200)))
         cluster.add_pod("two", "10.1.0.2")
         resolves("10.1.0.1", "10.1.0.2")
         with meanwhile(lambda: client.dig("web.service.consul")) as answers:
