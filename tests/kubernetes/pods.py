@@ -89,14 +89,24 @@ class Pods(Place):
 
         until(is_complete, "three voters")
 
+    def delete_pods(self, selector):
+        """Compares UIDs, because kubectl's own wait can miss the deletion of a pod whose name is reused."""
+        def list_uids(words):
+            return set(self.kubectl(f"get pods {words} --no-headers -o custom-columns=:.metadata.uid").split())
+
+        deleted = list_uids(selector)
+        self.kubectl(f"delete pods {selector} --wait=false")
+        until(lambda: deleted.isdisjoint(list_uids("")), "the deletion")
+
     def replace_pods_and_lose_a_volume(self, repair):
         self.wait_for_voters()
         self.lictor("kv put kept yes")
-        self.kubectl("delete pods --all")
+        self.delete_pods("-l app=lictor")
         self.wait_for_voters()
         with meanwhile(lambda: dig(f"{self.ip}:53", "lictor-1.node.consul")) as answers:
-            self.kube.sh("kubectl cordon -l kubernetes.io/hostname; kubectl -n lictor delete pod lictor-0\n"
-                         "find volume-0 -mindepth 1 -delete; kubectl uncordon -l kubernetes.io/hostname")
+            self.kube.sh("kubectl cordon -l kubernetes.io/hostname")
+            self.delete_pods("lictor-0")
+            self.kube.sh("find volume-0 -mindepth 1 -delete; kubectl uncordon -l kubernetes.io/hostname")
             repair()
             self.wait_for_voters()
         print(f"{answers.count(None)} of {len(answers)} queries failed")
