@@ -275,7 +275,7 @@ enum TopCommand {
     /// Enables or disables maintenance mode, which excludes a node or service from DNS and health
     /// queries
     #[command(
-        after_help = "lictor maint -enable -reason \"new disk\"\nlictor maint -disable -service web-1\nlictor maint -enable -node db1 -for 2h"
+        after_help = "lictor maint -enable -node db1 -for 2h -reason \"new disk\"\nlictor maint -disable -service web-1"
     )]
     Maint(maint::Flags),
     /// Prints the man page of a command
