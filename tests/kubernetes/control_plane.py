@@ -38,7 +38,7 @@ class Cluster:
 
     def block(self, name, settings=""):
         url = self.sh("kubectl config view --minify -o 'jsonpath={.clusters[0].cluster.server}'")
-        text = manual("kubernetes", "ca_file").split("\n\n")[-1].replace("/etc/lictor.d/prod-a", str(self.folder))
+        text = manual("kubernetes", "ca_file").replace("/etc/lictor.d/prod-a", str(self.folder))
         return text.replace("prod-a", name).replace("https://10.0.8.1:6443", url).replace("}", settings + "}")
 
 
