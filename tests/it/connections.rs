@@ -245,5 +245,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of agent tasks that wait on the catalog from shortly after startup: the leader's node
 /// and session tasks, and the tasks that publish this node's coordinate, re-register services after
-/// a restore, repair this node's entry, track the catalog's age, and publish zones.
-const INTERNAL_WAITERS: usize = 7;
+/// a restore, repair this node's entry, track the catalog's age, publish zones, end maintenance,
+/// and find the nodes of Kubernetes clusters.
+const INTERNAL_WAITERS: usize = 9;
