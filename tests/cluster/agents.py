@@ -5,7 +5,7 @@
     tests/cluster/agents.py [--lictor PATH] [--rounds 5] [--seed 17]
 
 Each agent has a network of its own and an instance of `web`. No agent may ever say that there is no `web`; one that is
-killed has to leave all answers within 2 s, one whose network is cut within 5 s, one that is only slow stays; without
+killed has to leave all answers within 5 s, one whose network is cut within 6 s, one that is only slow stays; without
 servers the answers go on; and soon after a fault is over, all agents say the same. The exit code is 1 if that is not so.
 Needs Linux's namespaces.
 """
@@ -24,7 +24,7 @@ from random import Random
 from isolation import Network, isolate
 from servers import LICTOR, Cluster, NotReady, Server, wait_until
 
-KILLED_MAX, CUT_MAX, AGREE_MAX = 2, 5, 5  # Seconds.
+KILLED_MAX, CUT_MAX, AGREE_MAX = 5, 6, 5  # Seconds.
 
 
 def ask(agent, name, timeout=2):

@@ -1,7 +1,7 @@
 //! Defines a member of the gossip pool.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
@@ -32,6 +32,16 @@ impl MemberStatus {
     }
 }
 
+/// The result of contacting an agent's gossip port directly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PingOutcome {
+    Answered,
+    /// The machine or a firewall refused the connection.
+    PortClosed,
+    /// No reply arrived in time, or another agent has the address.
+    Unanswered,
+}
+
 /// An agent in the gossip pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -52,6 +62,11 @@ impl Member {
     #[must_use]
     pub fn is_server(&self) -> bool {
         self.tags.is_server()
+    }
+
+    #[must_use]
+    pub fn gossip_address(&self) -> SocketAddr {
+        SocketAddr::new(self.address, self.port)
     }
 
     /// Returns this server as it appears in the WAN pool, with a name like `n1.dc1`. Returns `None`

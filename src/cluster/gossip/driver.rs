@@ -83,6 +83,8 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) keyring: Keyring,
     pub(in crate::gossip) requests: mpsc::Receiver<PoolRequest>,
     pub(in crate::gossip) members: watch::Sender<Arc<Vec<Member>>>,
+    pub(in crate::gossip) suspects: watch::Sender<Vec<NodeName>>,
+    pub(in crate::gossip) unreachable: watch::Sender<Vec<SocketAddr>>,
     /// Delivers user events fired by other agents.
     pub(in crate::gossip) events: mpsc::Sender<WireUserEvent>,
     /// `None` if network coordinates are disabled.
@@ -254,6 +256,12 @@ impl PoolDriver {
                 tracker.forget_former_members(&members);
             }
             self.members.send_replace(Arc::new(members));
+        }
+        if !self.suspects.borrow().iter().eq(self.membership.suspects()) {
+            self.suspects.send_replace(self.membership.suspects().cloned().collect());
+        }
+        if !self.unreachable.borrow().iter().eq(self.membership.unreachable_members()) {
+            self.unreachable.send_replace(self.membership.unreachable_members().copied().collect());
         }
         for action in self.membership.take_actions() {
             match action {

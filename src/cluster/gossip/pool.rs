@@ -12,7 +12,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
 use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
-use lictor_base::model::member::{Member, MemberStatus, MemberTags};
+use lictor_base::model::member::{Member, MemberStatus, MemberTags, PingOutcome};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -31,7 +31,7 @@ use crate::gossip::membership::Membership;
 use crate::gossip::sockets::{PoolSockets, StreamDialer};
 use crate::gossip::stream::{self, ExchangeError};
 use crate::gossip::timing::GossipTiming;
-use crate::gossip::wire::{StreamFrame, WireUserEvent};
+use crate::gossip::wire::{MemberFilter, StreamFrame, WireUserEvent};
 use crate::gossip::{GossipError, inbound};
 
 #[derive(Clone, Debug)]
@@ -60,6 +60,8 @@ pub struct PoolOptions {
 pub struct GossipPool {
     requests: mpsc::Sender<PoolRequest>,
     members: watch::Receiver<Arc<Vec<Member>>>,
+    suspects: watch::Receiver<Vec<NodeName>>,
+    unreachable: watch::Receiver<Vec<SocketAddr>>,
     coordinates: watch::Receiver<PoolCoordinates>,
     blocked_udp: watch::Receiver<Option<BlockedUdp>>,
     foreign_agent: watch::Receiver<Option<IpAddr>>,
@@ -119,6 +121,8 @@ impl GossipPool {
             keyring: options.keyring.clone(),
             requests: receiver,
             members: members_sender,
+            suspects: watch::Sender::default(),
+            unreachable: watch::Sender::default(),
             events: events_sender,
             coordinate_tracker: options
                 .has_coordinates
@@ -130,6 +134,7 @@ impl GossipPool {
             log: GossipLogger::default(),
             file,
         };
+        let (suspects, unreachable) = (task.suspects.subscribe(), task.unreachable.subscribe());
         let token = stop.clone();
         tasks.spawn(in_current_sim_process(async move {
             let mut frame = TaskSupervisor::new("gossip", &token);
@@ -152,6 +157,8 @@ impl GossipPool {
         Ok(Self {
             requests,
             members,
+            suspects,
+            unreachable,
             coordinates,
             blocked_udp,
             foreign_agent,
@@ -168,6 +175,42 @@ impl GossipPool {
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Arc<Vec<Member>>> {
         self.members.clone()
+    }
+
+    /// Returns a watch on the sorted names of the members whose liveness this agent is checking.
+    #[must_use]
+    pub fn watch_suspects(&self) -> watch::Receiver<Vec<NodeName>> {
+        self.suspects.clone()
+    }
+
+    /// Returns members that are alive, but that this agent reaches over neither UDP nor TCP.
+    #[must_use]
+    pub fn unreachable_members(&self) -> Vec<(NodeName, SocketAddr)> {
+        let addresses = self.unreachable.borrow().clone();
+        let members = self.members.borrow();
+        let alive = || members.iter().filter(|member| member.status == MemberStatus::Alive);
+        let find = |address| alive().find(|member| member.gossip_address() == address);
+        addresses.into_iter().filter_map(|to| Some((find(to)?.name.clone(), to))).collect()
+    }
+
+    /// Tests over TCP whether the agent `name` runs at `to`. It need not be a member, and no member
+    /// list changes.
+    pub async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
+        let (local, datacenter) = self.local.clone();
+        let filter = MemberFilter::One(name.clone());
+        let frame = StreamFrame { filter, ..StreamFrame::new(local, datacenter) };
+        match stream::send_request(to, frame, &*self.dialer, &self.keyring).await {
+            // An agent that has withdrawn from the pool omits its own record.
+            Ok(reply) if reply.sender.name == *name && !reply.records.is_empty() => {
+                PingOutcome::Answered
+            }
+            Err(ExchangeError::Connect(error))
+                if error.kind() == io::ErrorKind::ConnectionRefused =>
+            {
+                PingOutcome::PortClosed
+            }
+            Ok(_) | Err(_) => PingOutcome::Unanswered,
+        }
     }
 
     /// Returns a watch on the members to which UDP is blocked, if any.
@@ -292,7 +335,7 @@ impl GossipPool {
         let (local, datacenter) = self.local.clone();
         let keyring_operation = Some(operation.clone());
         let frame = StreamFrame { keyring_operation, ..StreamFrame::new(local, datacenter) };
-        let to = SocketAddr::new(member.address, member.port);
+        let to = member.gossip_address();
         let response = stream::send_request(to, frame, &*self.dialer, &self.keyring).await;
         let too_old = "it does not support keyring operations: upgrade it";
         let report = response
@@ -314,7 +357,7 @@ impl GossipPool {
         let (local, datacenter) = self.local.clone();
         let problems = Some(ProblemReport::default());
         let frame = StreamFrame { problems, ..StreamFrame::new(local, datacenter) };
-        let to = SocketAddr::new(member.address, member.port);
+        let to = member.gossip_address();
         stream::send_request(to, frame, &*self.dialer, &self.keyring).await.ok()?.problems
     }
 

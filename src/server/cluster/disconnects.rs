@@ -53,8 +53,7 @@ pub(super) async fn probe_on_disconnect(
         };
         // If `address` is not a server's RPC address, look for a client agent that has it as its
         // gossip address.
-        let has_address =
-            |member: &&Member| SocketAddr::new(member.address, member.port) == address;
+        let has_address = |member: &&Member| member.gossip_address() == address;
         let client = || pool.members().iter().find(has_address).map(|member| member.name.clone());
         if let Some(node) = server.map(|server| server.node).or_else(client) {
             pool.probe(&node);

@@ -58,3 +58,10 @@ pub const GOSSIP_FALLBACK_REPLIES_MAX: usize = 4;
 /// Timeout for sending a gossip datagram over TCP and reading the reply, which takes two round
 /// trips including the handshake.
 pub const GOSSIP_FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Added to `node_failure_timeout` if a member's port is closed. Its machine is then running, and
+/// its agent may be restarting.
+pub const CLOSED_PORT_EXTRA_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum number of live but unreachable members that an agent keeps testing, and reports.
+pub const UNREACHABLE_MEMBERS_MAX: usize = 8;

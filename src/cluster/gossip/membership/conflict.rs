@@ -358,6 +358,7 @@ impl Membership {
         let local = self.swim.identity();
         let identity = local.with_generation(local.generation.max(generation) + 1);
         self.local.state = LocalMemberState::Active;
+        self.detector.restart_checks();
         // Both calls fail only if the new identity cannot be encoded. It differs from the previous
         // one only in its generation, so it can.
         let _ = self.swim.change_identity(identity, &mut self.outbox);

@@ -11,6 +11,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::failure::CheckRound;
+use crate::gossip::membership::fallback::TEST_PROBE;
 use crate::gossip::membership::local::LocalMemberState;
 use crate::gossip::membership::outbox::TimerEvent;
 use crate::gossip::membership::reconnect::{choose_reconnect_target, disagrees_on_member_death};
@@ -251,7 +253,7 @@ impl Membership {
         match purpose {
             ExchangePurpose::Sync => {}
             ExchangePurpose::LivenessCheck(identity) => {
-                self.detector.apply_liveness_check_outcome(
+                self.detector.apply_exchange_outcome(
                     identity,
                     outcome,
                     &mut self.swim,
@@ -339,20 +341,27 @@ impl Membership {
         self.outbox.now = now;
         let entry = self.roster.get(name).filter(|entry| entry.is_active());
         if let Some(identity) = entry.and_then(|entry| Some(entry.swim.as_ref()?.id().clone())) {
-            self.start_liveness_check(&identity);
+            self.detector.start_check(&identity, &mut self.outbox);
         }
     }
 
-    /// Starts a liveness check, unless one is running.
-    pub(super) fn start_liveness_check(&mut self, identity: &MemberIdentity) {
-        if self.detector.try_register_liveness_check(identity) {
-            self.send_liveness_check(identity);
-        }
-    }
-
-    pub(super) fn retry_liveness_check(&mut self, name: &NodeName) {
-        if let Some(identity) = self.detector.next_member_to_recheck(name, &self.swim) {
-            self.send_liveness_check(&identity);
+    pub(super) fn run_liveness_check_round(&mut self, name: &NodeName, number: u64) {
+        match self.detector.next_round(name, number, &mut self.swim, &mut self.outbox) {
+            None => {}
+            Some(CheckRound::NotifyDead(identity)) => {
+                self.notify_members_declared_dead(&[identity]);
+            }
+            Some(CheckRound::Probe { member, needs_exchange }) => {
+                if needs_exchange {
+                    self.send_liveness_check(member.id());
+                }
+                if matches!(self.local.state, LocalMemberState::Active) {
+                    let witnesses = self.detector.choose_witnesses(&self.roster, &mut self.rng);
+                    let probe =
+                        Message::PingReq { target: member.id().clone(), probe_number: TEST_PROBE };
+                    self.send_member_updates(&witnesses, &probe, |_| member.clone(), None);
+                }
+            }
         }
     }
 
@@ -372,21 +381,14 @@ impl Membership {
         );
     }
 
-    pub(super) fn handle_suspicion_timeout(&mut self, suspected: &foca::Member<MemberIdentity>) {
-        if self.detector.declare_dead_unless_refuted(suspected, &mut self.swim, &mut self.outbox) {
-            // Notify the member, so that it can refute this if it is alive.
-            self.notify_members_declared_dead(std::slice::from_ref(suspected.id()));
-        }
-    }
-
     /// Sends each of `members` a message that it was declared dead. A member that is in fact alive
     /// then rejoins with a new identity.
     fn notify_members_declared_dead(&mut self, members: &[MemberIdentity]) {
         if matches!(self.local.state, LocalMemberState::Active) {
-            self.send_member_down_updates(
+            self.send_member_updates(
                 members,
                 &Message::TurnUndead,
-                MemberIdentity::clone,
+                |member| foca::Member::down(member.clone()),
                 None,
             );
         }

@@ -1,33 +1,55 @@
-//! Decides from TCP liveness checks whether an unresponsive member is alive or dead.
+//! Decides whether an unresponsive member is alive or dead.
 //!
-//! A stopped or hung process still has open ports, so the kernel accepts the connection and the
-//! member gets the full suspicion timeout to respond. Closed ports mean that no agent is running.
-//! They must stay closed for a short grace period, in which a restarting agent can reopen them.
+//! A liveness check contacts the member over TCP, and keeps probing it through witnesses: a server,
+//! and a member that this agent can hear. Any reply ends the check, so an agent that reaches only
+//! part of the pool declares no member dead. Servers also check the members that others suspect.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use foca::State;
+use foca::{Incarnation, State};
+use lictor_base::model::limits::CLOSED_PORT_EXTRA_TIME;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
+use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::membership::{ExchangeOutcome, Swim};
 
-/// Tracks liveness checks over TCP, and marks members as suspect or down in SWIM. The caller sends
-/// the checks.
+/// Tracks liveness checks, and marks members as suspect or down in SWIM. The caller sends the
+/// messages.
 pub(super) struct FailureDetector {
     checks: BTreeMap<NodeName, LivenessCheck>,
+    /// The number of checks started so far. It distinguishes the timers of successive checks.
+    check_count: u64,
     inbound: InboundActivity,
+    /// The client agent from which a datagram last arrived.
+    last_client_heard: Option<MemberIdentity>,
+    /// When one of SWIM's regular probes was last answered in time.
+    last_successful_probe: Now,
     /// How long a member has to refute a suspicion.
     suspicion_timeout: Duration,
 }
 
 struct LivenessCheck {
+    number: u64,
     identity: MemberIdentity,
-    /// When the member's ports were first found closed.
-    refused_since: Option<Now>,
+    started_at: Now,
+    /// The incarnation that is suspected, once a probe or an exchange has failed.
+    suspected: Option<Incarnation>,
+    /// Counted in rounds, so that a pause of this process does not add to it.
+    suspected_for: Duration,
+    is_port_closed: bool,
+    is_exchange_running: bool,
+}
+
+/// What the caller must send in one round of a liveness check.
+pub(super) enum CheckRound {
+    /// Probe the member through witnesses, and also start an exchange with it if that flag is set.
+    Probe { member: foca::Member<MemberIdentity>, needs_exchange: bool },
+    /// Notify the member that it was declared dead, so that it can rejoin if it is alive.
+    NotifyDead(MemberIdentity),
 }
 
 /// Tracks whether this agent is receiving datagrams from any member.
@@ -61,121 +83,182 @@ impl InboundActivity {
 
 impl FailureDetector {
     pub(super) fn new(suspicion_timeout: Duration, now: Now) -> Self {
-        Self { checks: BTreeMap::new(), inbound: InboundActivity::new(now), suspicion_timeout }
-    }
-
-    /// Records that a datagram arrived from any member.
-    pub(super) fn record_datagram(&mut self, now: Now) {
-        self.inbound.record_datagram(now, self.suspicion_timeout);
-    }
-
-    /// Registers a liveness check. Returns `false` if one is already running for this identity.
-    pub(super) fn try_register_liveness_check(&mut self, identity: &MemberIdentity) -> bool {
-        let running = self.checks.get(&identity.name);
-        if running.is_some_and(|check| check.identity == *identity) {
-            return false;
+        Self {
+            checks: BTreeMap::new(),
+            check_count: 0,
+            inbound: InboundActivity::new(now),
+            last_client_heard: None,
+            last_successful_probe: now,
+            suspicion_timeout,
         }
-        let check = LivenessCheck { identity: identity.clone(), refused_since: None };
-        self.checks.insert(identity.name.clone(), check);
-        true
     }
 
-    /// Returns the identity of the member whose liveness check must be repeated. If the member is
-    /// down or has a new identity, ends the check and returns `None`.
-    pub(super) fn next_member_to_recheck(
+    /// Returns the names of the members that are being checked, in order.
+    pub(super) fn suspects(&self) -> impl Iterator<Item = &NodeName> {
+        self.checks.keys()
+    }
+
+    pub(super) fn record_datagram(
+        &mut self,
+        from: &MemberIdentity,
+        roster: &MemberRoster,
+        now: Now,
+    ) {
+        self.inbound.record_datagram(now, self.suspicion_timeout);
+        if !roster.is_server(&from.name) {
+            self.last_client_heard = Some(from.clone());
+        }
+    }
+
+    pub(super) fn record_successful_probe(&mut self, now: Now) {
+        self.last_successful_probe = now;
+    }
+
+    /// Ends the check of a member that has replied, directly or through a witness.
+    pub(super) fn record_reply(&mut self, identity: &MemberIdentity) {
+        if self.is_checking(identity) {
+            self.checks.remove(&identity.name);
+        }
+    }
+
+    /// Restarts all timeouts, because members ignored this agent while they considered it dead.
+    pub(super) fn restart_checks(&mut self) {
+        self.checks.values_mut().for_each(|check| check.suspected_for = Duration::ZERO);
+    }
+
+    /// Starts a liveness check, unless one is running for this identity.
+    pub(super) fn start_check(&mut self, identity: &MemberIdentity, outbox: &mut SwimOutbox) {
+        if self.is_checking(identity) {
+            return;
+        }
+        self.check_count += 1;
+        let check = LivenessCheck {
+            number: self.check_count,
+            identity: identity.clone(),
+            started_at: outbox.now,
+            suspected: None,
+            suspected_for: Duration::ZERO,
+            is_port_closed: false,
+            is_exchange_running: false,
+        };
+        outbox.schedule(TimerEvent::Check(identity.name.clone(), check.number), Duration::ZERO);
+        self.checks.insert(identity.name.clone(), check);
+    }
+
+    /// Starts a check if `rumor` is a suspicion that the member has not refuted yet.
+    pub(super) fn check_if_suspected(
+        &mut self,
+        rumor: &foca::Member<MemberIdentity>,
+        swim: &Swim,
+        outbox: &mut SwimOutbox,
+    ) {
+        let is_new = rumor.state() == State::Suspect && !self.is_checking(rumor.id());
+        if is_new && find_member(swim, rumor.id()) == Some(rumor) {
+            self.start_check(rumor.id(), outbox);
+        }
+    }
+
+    /// Advances a check when its timer fires. Returns `None` if the check has ended.
+    pub(super) fn next_round(
         &mut self,
         name: &NodeName,
-        swim: &Swim,
-    ) -> Option<MemberIdentity> {
-        let identity = self.checks.get(name)?.identity.clone();
-        if find_member(swim, &identity).is_some_and(|member| member.state() != State::Down) {
-            return Some(identity);
+        number: u64,
+        swim: &mut Swim,
+        outbox: &mut SwimOutbox,
+    ) -> Option<CheckRound> {
+        self.checks.get(name).filter(|check| check.number == number)?;
+        let mut check = self.checks.remove(name)?;
+        let member = find_member(swim, &check.identity)?.clone();
+        match (member.state(), check.suspected) {
+            (State::Down, _) | (State::Alive, Some(_)) => return None,
+            (State::Alive, None) => {}
+            (State::Suspect, Some(suspected)) if suspected == member.incarnation() => {
+                check.suspected_for += ROUND_PERIOD;
+            }
+            (State::Suspect, _) => {
+                (check.suspected, check.suspected_for) =
+                    (Some(member.incarnation()), Duration::ZERO);
+            }
         }
-        self.checks.remove(name);
-        None
+        if self.has_timed_out(&check, outbox.now) {
+            self.set_member_state(&check.identity, State::Down, swim, outbox);
+            return Some(CheckRound::NotifyDead(check.identity));
+        }
+        let needs_exchange = !std::mem::replace(&mut check.is_exchange_running, true);
+        self.checks.insert(name.clone(), check);
+        outbox.schedule(TimerEvent::Check(name.clone(), number), ROUND_PERIOD);
+        Some(CheckRound::Probe { member, needs_exchange })
     }
 
-    /// Applies the result of one liveness check attempt, and schedules a retry unless the check has
-    /// finished.
-    pub(super) fn apply_liveness_check_outcome(
+    /// Chooses the members through which a suspect is probed. Firewalls that separate client agents
+    /// usually let each of them reach the servers.
+    pub(super) fn choose_witnesses(
+        &self,
+        roster: &MemberRoster,
+        rng: &mut fastrand::Rng,
+    ) -> Vec<MemberIdentity> {
+        let is_responsive = |it: &&MemberIdentity| !self.checks.contains_key(&it.name);
+        let servers: Vec<_> = roster.live_servers().filter(is_responsive).collect();
+        let client = self.last_client_heard.as_ref().filter(is_responsive);
+        rng.choice(servers).into_iter().chain(client).cloned().collect()
+    }
+
+    /// Applies the result of a check's exchange over TCP.
+    pub(super) fn apply_exchange_outcome(
         &mut self,
         identity: &MemberIdentity,
         outcome: ExchangeOutcome,
         swim: &mut Swim,
         outbox: &mut SwimOutbox,
     ) {
-        let now = outbox.now;
-        let Some(check) = self.checks.get_mut(&identity.name) else { return };
-        if check.identity != *identity {
-            return;
-        }
+        let check = self.checks.get_mut(&identity.name);
+        let Some(check) = check.filter(|check| check.identity == *identity) else { return };
+        check.is_exchange_running = false;
         match outcome {
-            ExchangeOutcome::Answered => {
-                self.checks.remove(&identity.name);
-                return;
-            }
-            ExchangeOutcome::Replaced => {
-                self.checks.remove(&identity.name);
-                self.set_member_state(identity, State::Down, swim, outbox);
-                return;
-            }
-            ExchangeOutcome::Refused | ExchangeOutcome::HalfClosed => {
-                if outcome == ExchangeOutcome::Refused {
-                    check.refused_since.get_or_insert(now);
+            ExchangeOutcome::Answered => self.record_reply(identity),
+            ExchangeOutcome::Replaced => self.set_member_state(identity, State::Down, swim, outbox),
+            ExchangeOutcome::Refused | ExchangeOutcome::HalfClosed | ExchangeOutcome::Silent => {
+                check.is_port_closed |= outcome != ExchangeOutcome::Silent;
+                if check.suspected.is_none() {
+                    check.suspected = find_member(swim, identity).map(foca::Member::incarnation);
+                    self.set_member_state(identity, State::Suspect, swim, outbox);
                 }
-                let refused_for = check.refused_since.map(|since| now.since(since));
-                if refused_for.is_some_and(|time| GONE_AFTER <= time) {
-                    self.checks.remove(&identity.name);
-                    self.set_member_state(identity, State::Down, swim, outbox);
-                    return;
-                }
-                if refused_for.is_none() {
-                    self.mark_suspect(identity, swim, outbox);
-                }
-            }
-            ExchangeOutcome::Silent => {
-                check.refused_since = None;
-                self.mark_suspect(identity, swim, outbox);
-            }
-        }
-        outbox.schedule(TimerEvent::Recheck(identity.name.clone()), RECHECK_PERIOD);
-    }
-
-    /// Marks a member as suspect, unless SWIM has already done so.
-    fn mark_suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut SwimOutbox) {
-        if find_member(swim, identity).is_some_and(|member| member.state() == State::Alive) {
-            self.set_member_state(identity, State::Suspect, swim, outbox);
-            let suspected = find_member(swim, identity).cloned();
-            if let Some(member) = suspected {
-                outbox.schedule(TimerEvent::SuspicionTimeout(member), self.suspicion_timeout);
             }
         }
     }
 
-    /// Declares a suspected member dead, unless it has refuted the suspicion by raising its
-    /// incarnation. Returns whether the member was declared dead.
-    pub(super) fn declare_dead_unless_refuted(
+    /// Declares a member dead without waiting for the timeout, if it is unresponsive. An operator's
+    /// `force-leave` replaces the remaining evidence.
+    pub(super) fn declare_dead_early(
         &self,
-        suspected: &foca::Member<MemberIdentity>,
+        name: &NodeName,
         swim: &mut Swim,
         outbox: &mut SwimOutbox,
-    ) -> bool {
-        if find_member(swim, suspected.id()) != Some(suspected) {
-            return false;
+    ) {
+        if let Some(check) = self.checks.get(name).filter(|it| FORCED_AFTER <= it.suspected_for) {
+            self.set_member_state(&check.identity, State::Down, swim, outbox);
         }
-        let (now, suspicion_timeout) = (outbox.now, self.suspicion_timeout);
-        let connected_for = now.since(self.inbound.since);
-        if !self.inbound.has_no_recent_datagrams(now, suspicion_timeout)
-            && connected_for < suspicion_timeout
-        {
-            // This agent was itself cut off until recently, so it could not have received a
-            // refutation. Count the suspicion timeout from when datagrams started to arrive again.
-            let remaining = suspicion_timeout.saturating_sub(connected_for);
-            outbox.schedule(TimerEvent::SuspicionTimeout(suspected.clone()), remaining);
-            return false;
+    }
+
+    pub(super) fn is_checking(&self, identity: &MemberIdentity) -> bool {
+        self.checks.get(&identity.name).is_some_and(|check| check.identity == *identity)
+    }
+
+    fn has_timed_out(&self, check: &LivenessCheck, now: Now) -> bool {
+        let mut timeout = self.suspicion_timeout;
+        if !self.inbound.has_no_recent_datagrams(now, timeout) {
+            if now.since(self.inbound.since) < timeout {
+                // This agent was cut off until recently, so it could not have received a reply.
+                return false;
+            }
+            if self.last_successful_probe < check.started_at {
+                timeout *= SLOW_OBSERVER_FACTOR;
+            }
         }
-        self.set_member_state(suspected.id(), State::Down, swim, outbox);
-        true
+        if check.is_port_closed {
+            timeout += CLOSED_PORT_EXTRA_TIME;
+        }
+        timeout <= check.suspected_for
     }
 
     /// Sets a member's SWIM state and broadcasts the change. The broadcast is skipped if this agent
@@ -204,8 +287,12 @@ fn find_member<'a>(
     swim.iter_membership_state().find(|member| member.id() == identity)
 }
 
-/// Time for which a member's ports must stay closed before it is declared dead.
-const GONE_AFTER: Duration = Duration::from_millis(900);
+/// Interval between the rounds of a liveness check.
+const ROUND_PERIOD: Duration = Duration::from_millis(250);
 
-/// Interval between liveness checks of an unresponsive member.
-const RECHECK_PERIOD: Duration = Duration::from_millis(250);
+/// Lengthens the suspicion timeout while datagrams arrive but none of this agent's probes is
+/// answered in time, because this agent is then probably the slow one.
+const SLOW_OBSERVER_FACTOR: u32 = 3;
+
+/// How long a member must have been suspected before `force-leave` applies to it.
+const FORCED_AFTER: Duration = Duration::from_secs(1);

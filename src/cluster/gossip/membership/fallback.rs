@@ -35,6 +35,7 @@ pub(super) struct TcpFallback {
     /// The target and datagram of the latest SWIM ping. It is sent again over TCP if no UDP reply
     /// arrives in time.
     probe: Option<(SocketAddr, Vec<u8>)>,
+    latest_ping: Option<(SocketAddr, ProbeNumber)>,
     /// Number of open connections per member.
     streams: BTreeMap<SocketAddr, usize>,
     last_udp_ack: Option<Now>,
@@ -122,10 +123,23 @@ impl TcpFallback {
         }
     }
 
+    /// Returns whether `datagram` answers a SWIM probe before the next one has started.
+    pub(super) fn is_ack_of_latest_ping(&self, from: SocketAddr, datagram: &[u8]) -> bool {
+        let expected = self.latest_ping.filter(|(to, _)| *to == from);
+        expected.is_some_and(|(_, it)| {
+            ProbeMessage::from_datagram(datagram) == Some(ProbeMessage::Ack(it))
+        })
+    }
+
+    /// Returns whether the member's latest probe has had no reply over UDP.
+    pub(super) fn is_awaiting_udp_ack(&self, member: SocketAddr) -> bool {
+        self.paths.contains_key(&member)
+    }
+
     /// Repeats the current probe over TCP, unless the member has replied over UDP.
     pub(super) fn retry_probe_over_tcp(&mut self) {
         if let Some((to, datagram)) = self.probe.take()
-            && self.paths.contains_key(&to)
+            && self.is_awaiting_udp_ack(to)
         {
             self.send_over_tcp(to, datagram);
         }
@@ -149,11 +163,17 @@ impl TcpFallback {
     }
 
     /// Sends a probe over UDP to test whether the member's port is blocked. Also sends it over TCP,
-    /// until enough TCP-only replies have confirmed the block.
-    pub(super) fn send_udp_test_probe(&mut self, to: SocketAddr, datagram: Vec<u8>, now: Now) {
-        let Some(path) = self.paths.get_mut(&to) else { return };
+    /// until enough TCP-only replies have confirmed the block, or if TCP `is_in_doubt` too.
+    pub(super) fn send_test_probe(
+        &mut self,
+        to: SocketAddr,
+        datagram: Vec<u8>,
+        is_in_doubt: bool,
+        now: Now,
+    ) {
+        let path = self.paths.entry(to).or_default();
         path.tested_at = Some(now);
-        if !path.is_udp_confirmed_blocked() {
+        if is_in_doubt || !path.is_udp_confirmed_blocked() {
             self.send_over_tcp(to, datagram.clone());
         }
         self.actions.push(GossipAction::Send { to, datagram });
@@ -211,7 +231,8 @@ impl TcpFallback {
         let path = self.paths.get(&to);
         let needs_tcp = needs_tcp_for_all || path.is_some_and(PathState::needs_tcp);
         let is_copied = match ProbeMessage::from_datagram(datagram) {
-            Some(ProbeMessage::Ping(_)) => {
+            Some(ProbeMessage::Ping(number)) => {
+                self.latest_ping = Some((to, number));
                 self.paths.entry(to).or_default();
                 self.probe = (!needs_tcp).then(|| (to, datagram.to_vec()));
                 needs_tcp
@@ -268,6 +289,6 @@ const TEST_PERIOD: Duration = Duration::from_millis(500);
 /// Maximum number of members that are probed for a blocked UDP port in one round.
 const TESTS_PER_PERIOD_MAX: usize = 16;
 
-/// The sequence number of the pings that test whether UDP is blocked. It is odd, because pings with
+/// The sequence number of the probes outside SWIM's regular cycle. It is odd, because pings with
 /// even numbers measure round-trip times for network coordinates.
 pub(super) const TEST_PROBE: ProbeNumber = 1;

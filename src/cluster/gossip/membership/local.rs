@@ -227,10 +227,10 @@ impl Membership {
             entries.filter_map(|entry| Some(entry.swim.as_ref()?.id().clone())).collect();
         let local = self.swim.identity().clone();
         let broadcast = MemberBroadcast::leave_announcement(&local.name, local.generation, false);
-        self.send_member_down_updates(
+        self.send_member_updates(
             &members,
             &Message::Gossip,
-            |_| local.clone(),
+            |_| foca::Member::down(local.clone()),
             Some(&broadcast),
         );
         self.outbox.schedule(TimerEvent::AnnounceLeave, LEAVE_RETRY_PERIOD);
@@ -287,6 +287,8 @@ impl Membership {
         now: Now,
     ) -> Result<(), GossipError> {
         self.outbox.now = now;
+        self.detector.declare_dead_early(name, &mut self.swim, &mut self.outbox);
+        self.handle_swim_notifications(None);
         let entry = self.roster.get(name);
         let member = entry.and_then(|entry| Some((entry.swim.as_ref()?, entry.status()?)));
         match member {
@@ -316,14 +318,13 @@ impl Membership {
         Some(self.outbox.datacenter_hash().build_datagram(&bytes))
     }
 
-    /// Sends each of `members` a datagram that reports one agent as down, without using foca's
-    /// broadcast queue. `down_identity` returns that agent for each recipient: the recipient itself
-    /// if it was declared dead, or this agent if it is leaving.
-    pub(super) fn send_member_down_updates(
+    /// Sends each of `members` a message with one membership update, without using foca's broadcast
+    /// queue. `update` returns the update for each recipient.
+    pub(super) fn send_member_updates(
         &mut self,
         members: &[MemberIdentity],
         message: &Message<MemberIdentity>,
-        down_identity: impl Fn(&MemberIdentity) -> MemberIdentity,
+        update: impl Fn(&MemberIdentity) -> foca::Member<MemberIdentity>,
         broadcast: Option<&MemberBroadcast>,
     ) {
         if members.is_empty() {
@@ -336,7 +337,7 @@ impl Membership {
             let mut bytes = Vec::new();
             let written = SwimCodec.encode_header(&header, &mut bytes).and_then(|()| {
                 bytes.put_u16(1);
-                SwimCodec.encode_member(&foca::Member::down(down_identity(member)), &mut bytes)
+                SwimCodec.encode_member(&update(member), &mut bytes)
             });
             if let Some(broadcast) = broadcast.map(MemberBroadcast::encode) {
                 bytes.put_u16(u16::try_from(broadcast.len()).unwrap_or_default());

@@ -3,9 +3,8 @@
 //! [foca] runs SWIM: each agent probes the members in turn, directly and indirectly, and propagates
 //! what it learns. This module adds what SWIM leaves open:
 //!
-//! - A suspected member is checked over TCP (`failure.rs`). A response clears the suspicion
-//!   regardless of packet loss, and a closed port shows that the member is dead long before the
-//!   suspicion times out.
+//! - A suspected member is checked over TCP and through witnesses (`failure.rs`).
+//! - Live members that this agent cannot reach directly are reported (`unreachable.rs`).
 //! - Datagrams are also sent over TCP to members that UDP does not reach (`fallback.rs`).
 //! - Full state is exchanged over streams on join and periodically (`exchange.rs`).
 //! - Two agents with the same name or node ID determine which of them joined first (`conflict.rs`).
@@ -28,6 +27,8 @@ mod exchange;
 mod failure;
 
 mod fallback;
+
+mod unreachable;
 
 mod local;
 
@@ -59,6 +60,7 @@ use crate::gossip::membership::local::{LocalMember, LocalMemberState};
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
 use crate::gossip::membership::rejoin::{PreviousMembers, SaveThrottle};
 use crate::gossip::membership::roster::MemberRoster;
+use crate::gossip::membership::unreachable::UnreachableMembers;
 use crate::gossip::membership::user_events::EventHistory;
 use crate::gossip::timing::GossipTiming;
 use crate::gossip::wire::{
@@ -81,6 +83,7 @@ pub(in crate::gossip) struct Membership {
     local: LocalMember,
     detector: FailureDetector,
     fallback: TcpFallback,
+    unreachable: UnreachableMembers,
     previous: PreviousMembers,
     save_throttle: SaveThrottle,
     user_events: EventHistory,
@@ -152,6 +155,7 @@ impl Membership {
             local: LocalMember::new(&local.tags, *generation),
             detector: FailureDetector::new(timing.suspicion_timeout, now),
             fallback: TcpFallback::default(),
+            unreachable: UnreachableMembers::default(),
             previous: PreviousMembers::default(),
             save_throttle: SaveThrottle::default(),
             user_events: EventHistory::default(),
@@ -220,7 +224,11 @@ impl Membership {
             }
             FallbackReply::Unsupported => {
                 self.fallback.record_probe_ack(GossipTransport::Tcp, to, &mut self.outbox);
+                self.unreachable.record_ack(to);
                 true
+            }
+            FallbackReply::Failed if self.fallback.is_awaiting_udp_ack(to) => {
+                return self.unreachable.record_failed_probe(to, &mut self.outbox);
             }
             FallbackReply::Failed => return,
         };
@@ -245,14 +253,27 @@ impl Membership {
         self.record_leave_ack(&datagram);
         if datagram.is_ack {
             self.fallback.record_probe_ack(transport, datagram.source.address, &mut self.outbox);
+            self.unreachable.record_ack(datagram.source.address);
+            self.detector.record_reply(&datagram.source);
+            if self.fallback.is_ack_of_latest_ping(datagram.source.address, bytes) {
+                self.detector.record_successful_probe(now);
+            }
+        }
+        if let Some(origin) = &datagram.forwarded_ack {
+            self.detector.record_reply(origin);
         }
         if self.conflicting_agent().is_some() || self.local.is_leaving() {
             // This agent is leaving or has withdrawn from the pool. Do not pass the datagram to
             // foca, which would refute the reports that this agent is suspect or down.
             return Ok(());
         }
-        self.detector.record_datagram(now);
+        self.detector.record_datagram(&datagram.source, &self.roster, now);
         let handled = self.swim.handle_data(datagram.message, &mut self.outbox);
+        if self.local.tags.values.is_server() {
+            for rumor in datagram.updates.iter().map(MemberRecord::to_swim_member) {
+                self.detector.check_if_suspected(&rumor, &self.swim, &mut self.outbox);
+            }
+        }
         for broadcast in datagram.broadcasts {
             self.handle_broadcast(broadcast);
         }
@@ -292,6 +313,16 @@ impl Membership {
         Some([self.local_member()].into_iter().chain(others).collect())
     }
 
+    /// Returns the members whose liveness is being checked, in order.
+    pub(in crate::gossip) fn suspects(&self) -> impl Iterator<Item = &NodeName> {
+        self.detector.suspects()
+    }
+
+    /// Returns the addresses of live members that this agent cannot reach directly, in order.
+    pub(in crate::gossip) fn unreachable_members(&self) -> impl Iterator<Item = &SocketAddr> {
+        self.unreachable.confirmed()
+    }
+
     /// Takes the pending I/O actions. A UDP datagram to a member that UDP may not reach is
     /// accompanied by an action that also sends it over TCP.
     pub(in crate::gossip) fn take_actions(&mut self) -> Vec<GossipAction> {
@@ -311,10 +342,6 @@ impl Membership {
     fn handle_timer(&mut self, event: TimerEvent) {
         match event {
             TimerEvent::Swim(timer) if self.should_skip_timer_while_leaving(&timer) => {}
-            TimerEvent::Swim(Timer::ChangeSuspectToDown { member_id, incarnation, .. }) => {
-                let suspected = foca::Member::new(member_id, incarnation, State::Suspect);
-                self.handle_suspicion_timeout(&suspected);
-            }
             TimerEvent::Swim(timer) => {
                 if matches!(timer, Timer::SendIndirectProbe { .. }) {
                     self.fallback.retry_probe_over_tcp();
@@ -326,8 +353,8 @@ impl Membership {
             TimerEvent::Sync => self.run_periodic_sync(),
             TimerEvent::CatchUp => self.sync_with_random_member(),
             TimerEvent::Reconnect => self.reconnect_to_failed_member(),
-            TimerEvent::Recheck(name) => self.retry_liveness_check(&name),
-            TimerEvent::SuspicionTimeout(member) => self.handle_suspicion_timeout(&member),
+            TimerEvent::Check(name, number) => self.run_liveness_check_round(&name, number),
+            TimerEvent::TestUnreachable => self.probe_unreachable_members(),
             TimerEvent::TestUdp => self.probe_tcp_only_members(),
             TimerEvent::FetchTags => self.fetch_missing_member_tags(),
             TimerEvent::PollRival => self.poll_conflicting_agent(),
@@ -348,7 +375,7 @@ impl Membership {
             None => {}
         }
         for suspect in std::mem::take(&mut self.outbox.suspects) {
-            self.start_liveness_check(&suspect);
+            self.detector.start_check(&suspect, &mut self.outbox);
         }
         let was_alone = std::mem::replace(&mut self.is_alone, self.swim.num_members() == 0);
         if was_alone && !self.is_alone {
@@ -415,6 +442,16 @@ impl Membership {
             self.outbox.actions.push(GossipAction::UdpBlocked(blocked));
         }
         let members = self.fallback.select_members_for_udp_test(members, &mut self.outbox);
+        self.send_test_probes(members);
+    }
+
+    fn probe_unreachable_members(&mut self) {
+        let is_suspect = |member: &MemberIdentity| self.detector.is_checking(member);
+        let members = self.unreachable.start_test(&self.roster, is_suspect, &mut self.outbox);
+        self.send_test_probes(members);
+    }
+
+    fn send_test_probes(&mut self, members: Vec<MemberIdentity>) {
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
@@ -423,7 +460,8 @@ impl Membership {
             if let Some(datagram) =
                 self.encode_datagram_without_updates(member, Message::Ping(TEST_PROBE))
             {
-                self.fallback.send_udp_test_probe(to, datagram, self.outbox.now);
+                let is_in_doubt = self.unreachable.is_testing(to);
+                self.fallback.send_test_probe(to, datagram, is_in_doubt, self.outbox.now);
             }
         }
     }

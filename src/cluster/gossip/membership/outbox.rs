@@ -39,11 +39,10 @@ pub(super) enum TimerEvent {
     CatchUp,
     /// Try to reach a failed member.
     Reconnect,
-    /// Repeat the liveness check of an unresponsive member.
-    Recheck(NodeName),
-    /// Declare a suspected member dead, unless it has since refuted the suspicion with a higher
-    /// incarnation number.
-    SuspicionTimeout(foca::Member<MemberIdentity>),
+    /// Run the next round of the liveness check with this number.
+    Check(NodeName, u64),
+    /// Ping the live members that have answered neither over UDP nor over TCP.
+    TestUnreachable,
     /// Ping the members that reply only over TCP, to test whether UDP to them is blocked.
     TestUdp,
     /// Request the tags of new members, if no broadcast has delivered them.
@@ -110,10 +109,11 @@ impl Runtime<MemberIdentity> for SwimOutbox {
     }
 
     fn submit_after(&mut self, timer: Timer<MemberIdentity>, delay: Duration) {
-        if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
-            self.suspects.push(member_id.clone());
+        match timer {
+            // The liveness check decides when a suspicion times out.
+            Timer::ChangeSuspectToDown { member_id, .. } => self.suspects.push(member_id),
+            timer => self.schedule(TimerEvent::Swim(timer), delay),
         }
-        self.schedule(TimerEvent::Swim(timer), delay);
     }
 }
 

@@ -72,6 +72,10 @@ impl RosterEntry {
         self.swim.as_ref().is_some_and(|swim| swim.state() != State::Down)
     }
 
+    fn is_server(&self) -> bool {
+        self.tags.as_ref().is_some_and(|tags| tags.values.is_server())
+    }
+
     /// Converts the entry to a record for a state exchange.
     fn to_record(&self, now: Now) -> Option<MemberRecord> {
         let record = MemberRecord::new(self.swim.as_ref()?);
@@ -221,6 +225,15 @@ impl MemberRoster {
     ) -> impl Iterator<Item = &MemberIdentity> {
         let entries = self.entries.values().filter(move |entry| entry.status() == Some(status));
         entries.filter(|entry| !entry.is_pruned).filter_map(|entry| Some(entry.swim.as_ref()?.id()))
+    }
+
+    pub(super) fn is_server(&self, name: &NodeName) -> bool {
+        self.entries.get(name).is_some_and(RosterEntry::is_server)
+    }
+
+    pub(super) fn live_servers(&self) -> impl Iterator<Item = &MemberIdentity> {
+        let entries = self.entries.values().filter(|entry| entry.is_active() && entry.is_server());
+        entries.filter_map(|entry| Some(entry.swim.as_ref()?.id()))
     }
 
     /// Returns the live members whose tags are unknown.

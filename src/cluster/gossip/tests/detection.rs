@@ -35,11 +35,11 @@ fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) 
 #[test]
 fn dead_member_is_detected_within_seconds() {
     for (count, condition, is_probed, limit_ms) in [
-        (5, ProcessState::Killed, true, 2_000),
-        (5, ProcessState::Killed, false, 3_500),
+        (5, ProcessState::Killed, true, 4_500),
+        (5, ProcessState::Killed, false, 6_000),
         (5, ProcessState::PoweredOff, true, 5_000),
         (5, ProcessState::PoweredOff, false, 5_000),
-        (3, ProcessState::Killed, false, 3_000),
+        (3, ProcessState::Killed, false, 6_000),
         (3, ProcessState::PoweredOff, false, 5_000),
     ] {
         let time = worst_detection_time(count, condition, is_probed);
@@ -75,7 +75,7 @@ fn quickly_restarted_member_stays_alive() {
     for seed in 0..10 {
         let mut network = converged_pool(seed, 3);
         network.agents[1].state = ProcessState::Killed;
-        network.run_for(Duration::from_millis(700));
+        network.run_for(Duration::from_millis(3_500));
         network.restart(1);
         assert!(network.run_until(Duration::from_secs(2), GossipNetwork::is_converged).is_some());
         network.run_for(Duration::from_secs(10));

@@ -25,6 +25,8 @@ pub(in crate::gossip) struct GossipDatagram<'a> {
     pub(in crate::gossip) is_turn_undead: bool,
     /// Whether this is the reply to a direct probe.
     pub(in crate::gossip) is_ack: bool,
+    /// The member whose reply to an indirect probe this datagram forwards.
+    pub(in crate::gossip) forwarded_ack: Option<MemberIdentity>,
     /// The sender's network coordinate.
     pub(in crate::gossip) coordinate: Option<WireCoordinate>,
     /// The bytes to pass to foca: the header and SWIM updates, without the broadcasts, user events
@@ -92,6 +94,10 @@ impl<'a> GossipDatagram<'a> {
         let mut datagram = Self {
             is_turn_undead: header.message == Message::TurnUndead,
             is_ack: matches!(header.message, Message::Ack(_)),
+            forwarded_ack: match header.message {
+                Message::ForwardedAck { origin, .. } => Some(origin),
+                _ => None,
+            },
             source: header.src,
             updates,
             broadcasts: Vec::new(),

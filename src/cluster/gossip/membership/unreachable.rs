@@ -1,0 +1,76 @@
+//! Finds the members that are alive, but that this agent reaches over neither UDP nor TCP.
+//!
+//! Indirect probes keep such a member alive, so nothing else reveals the wrong firewall rule.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
+use lictor_base::model::member::MemberStatus;
+
+use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
+use crate::gossip::membership::roster::MemberRoster;
+
+#[derive(Default)]
+pub(super) struct UnreachableMembers {
+    /// The number of consecutive tests that each member has not answered, by gossip address.
+    failed_tests: BTreeMap<SocketAddr, u8>,
+    is_test_scheduled: bool,
+}
+
+impl UnreachableMembers {
+    /// Starts testing a member that has answered a probe on neither transport.
+    pub(super) fn record_failed_probe(&mut self, member: SocketAddr, outbox: &mut SwimOutbox) {
+        if self.failed_tests.len() < UNREACHABLE_MEMBERS_MAX {
+            self.failed_tests.entry(member).or_default();
+        }
+        self.schedule_test(outbox);
+    }
+
+    pub(super) fn is_testing(&self, member: SocketAddr) -> bool {
+        self.failed_tests.contains_key(&member)
+    }
+
+    pub(super) fn record_ack(&mut self, member: SocketAddr) {
+        self.failed_tests.remove(&member);
+    }
+
+    /// Returns the members to ping now, and forgets those that are no longer alive. The test of a
+    /// suspect does not count, because it may be dead.
+    pub(super) fn start_test(
+        &mut self,
+        roster: &MemberRoster,
+        is_suspect: impl Fn(&MemberIdentity) -> bool,
+        outbox: &mut SwimOutbox,
+    ) -> Vec<MemberIdentity> {
+        let (before, mut members) = (std::mem::take(&mut self.failed_tests), Vec::new());
+        for member in roster.identities_with_status(MemberStatus::Alive) {
+            if let Some(count) = before.get(&member.address) {
+                let count = count.saturating_add(u8::from(!is_suspect(member)));
+                self.failed_tests.insert(member.address, count);
+                members.push(member.clone());
+            }
+        }
+        self.is_test_scheduled = false;
+        self.schedule_test(outbox);
+        members
+    }
+
+    /// Returns the addresses of the members that have failed enough tests, in order.
+    pub(super) fn confirmed(&self) -> impl Iterator<Item = &SocketAddr> {
+        let confirmed = self.failed_tests.iter().filter(|(_, count)| FAILED_TESTS_MIN <= **count);
+        confirmed.map(|(address, _)| address)
+    }
+
+    fn schedule_test(&mut self, outbox: &mut SwimOutbox) {
+        if !self.failed_tests.is_empty() && !std::mem::replace(&mut self.is_test_scheduled, true) {
+            outbox.schedule(TimerEvent::TestUnreachable, TEST_PERIOD);
+        }
+    }
+}
+
+const TEST_PERIOD: Duration = Duration::from_secs(1);
+
+const FAILED_TESTS_MIN: u8 = 8;
