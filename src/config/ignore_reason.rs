@@ -160,7 +160,7 @@ pub(crate) const GATEWAYS: IgnoreReason = IgnoreReason::new(
 
 pub(crate) const GOSSIP_TIMING: IgnoreReason = IgnoreReason::new(
     Impact::Availability,
-    "gossip timing is fixed, so agents may be marked as failed sooner or later than \
+    "this timing is fixed, so agents may be marked as failed sooner or later than \
      configured",
 );
 

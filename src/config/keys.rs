@@ -11,8 +11,8 @@ use crate::ignore_reason::{self as reason, IgnoreReason};
 use crate::schema::{KeyMatching, KeySupport, Schema, SchemaKey, SchemaType};
 use crate::settings::ROWS;
 use crate::stanza_keys::{
-    ACL, ADDRESSES, ADVERTISE_ADDRS, CACHE, DNS_CONFIG, GOSSIP, HTTP_CONFIG, LIMITS, PERFORMANCE,
-    PORTS, RAFT_LOGSTORE, RPC, TELEMETRY, TLS, UI_CONFIG,
+    ACL, ADDRESSES, ADVERTISE_ADDRS, CACHE, DNS_CONFIG, GOSSIP_LAN, GOSSIP_WAN, HTTP_CONFIG,
+    LIMITS, PERFORMANCE, PORTS, RAFT_LOGSTORE, RPC, TELEMETRY, TLS, UI_CONFIG,
 };
 
 /// Declares a key that lictor implements.
@@ -108,8 +108,12 @@ static OTHER_KEYS: Schema = Schema {
             reason::RECONNECT,
         ),
         ignored_key_with_warning("server_rejoin_age_max", SchemaType::Duration, reason::REJOIN_AGE),
-        ignored_key_with_warning("gossip_lan", SchemaType::Object(&GOSSIP), reason::GOSSIP_TIMING),
-        ignored_key_with_warning("gossip_wan", SchemaType::Object(&GOSSIP), reason::GOSSIP_TIMING),
+        supported_key("gossip_lan", SchemaType::Object(&GOSSIP_LAN)),
+        ignored_key_with_warning(
+            "gossip_wan",
+            SchemaType::Object(&GOSSIP_WAN),
+            reason::GOSSIP_TIMING,
+        ),
         // Storage.
         ignored_key_with_warning("raft_protocol", SchemaType::Integer, reason::PROTOCOLS),
         ignored_key_with_warning("raft_snapshot_threshold", SchemaType::Integer, reason::PROTOCOLS),

@@ -48,7 +48,16 @@ pub(crate) static PERFORMANCE: Schema = Schema {
     ],
 };
 
-pub(crate) static GOSSIP: Schema = Schema {
+pub(crate) static GOSSIP_LAN: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
+    keys: &[
+        ignored_key_with_warning("gossip_nodes", SchemaType::Integer, reason::GOSSIP_TIMING),
+        ignored_key_with_warning("gossip_interval", SchemaType::Duration, reason::GOSSIP_TIMING),
+        ignored_key_with_warning("retransmit_mult", SchemaType::Integer, reason::GOSSIP_TIMING),
+    ],
+};
+
+pub(crate) static GOSSIP_WAN: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
         ignored_key_with_warning("gossip_nodes", SchemaType::Integer, reason::GOSSIP_TIMING),

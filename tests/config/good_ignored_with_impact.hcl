@@ -2,7 +2,7 @@ audit { enabled = true }
 segment = "alpha"
 serf_lan_bind = "10.0.0.5"
 raft_protocol = 3
-gossip_lan { probe_interval = "5s" }
+gossip_wan { probe_interval = "5s" }
 limits {
   rpc_rate = 100
   request_limits { mode = "enforcing" read_rate = 100 }

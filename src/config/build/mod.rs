@@ -6,6 +6,8 @@ mod forward;
 
 mod autopilot;
 
+mod failure_timeout;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -49,6 +51,8 @@ pub(crate) fn build_config(
 ) -> Config {
     let mut config = Config { settings: Settings::read(Some(root)), enrolment, ..Config::new(dev) };
     replace_zero_handshake_timeouts(&mut config.settings);
+    let failure_timeout = failure_timeout::read_failure_timeout(diagnostics, root);
+    set_if_some(&mut config.settings.node_failure_timeout, failure_timeout);
     read_node_identity(diagnostics, root, &mut config);
     network::read_network_config(diagnostics, root, &mut config);
     config.dns = dns::read_dns_settings(diagnostics, root);

@@ -62,6 +62,17 @@ settings! {
         "rejoin_after_leave": Bool, "`false`", Restart;
         /// how long a failed agent stays in the member list
         "reconnect_timeout": Duration, "`72h`", Restart;
+        /// how long a suspected agent may be silent before its [node fails](clusters.md#when-a-node-fails),
+        /// from 3 s to 1 h
+        "node_failure_timeout": Duration, "`3s`", Restart => node_failure_timeout: Duration, "NodeFailureTimeout";
+        /// how long servers keep the nodes' health if they lose all client agents together; 0 disables this
+        "mass_failure_grace": Duration, "`2m`", Restart => mass_failure_grace: Duration, "MassFailureGrace";
+        /// if its product with `suspicion_mult` exceeds 4 s, that is the default of `node_failure_timeout`
+        "gossip_lan.probe_interval": Duration, "`1s`", Restart;
+        /// twice this value replaces a shorter `probe_interval` in that product
+        "gossip_lan.probe_timeout": Duration, "`500ms`", Restart;
+        /// see `gossip_lan.probe_interval`
+        "gossip_lan.suspicion_mult": Integer, "4", Restart;
         /// equivalent to `retry_join_wan`; startup never waits for another datacenter
         "start_join_wan": Texts, "none", Restart;
         /// servers of other datacenters to join, or providers of them, retrying until one responds

@@ -1,0 +1,1 @@
+node_failure_timeout = "500ms"
