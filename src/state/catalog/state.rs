@@ -175,6 +175,22 @@ pub struct NodeEntry {
     pub revision: Revision,
 }
 
+impl NodeEntry {
+    /// Returns the check `serfHealth`, which only the node of an agent has.
+    #[must_use]
+    pub fn serf_health(&self) -> Option<&Check> {
+        // The map is keyed by the lowercase ID.
+        self.checks.get("serfhealth").map(AsRef::as_ref)
+    }
+
+    /// Returns whether the leader has confirmed that the node's agent has failed.
+    #[must_use]
+    pub fn is_marked_failed(&self) -> bool {
+        let check = self.serf_health();
+        check.is_some_and(|it| it.is_leader_managed() && it.status == HealthStatus::Critical)
+    }
+}
+
 /// A service and its instances.
 #[derive(Clone, Debug)]
 pub struct ServiceEntry {

@@ -19,10 +19,34 @@ pub struct ClusterHealth {
     pub failure_tolerance: usize,
 }
 
+impl View {
+    /// Returns a member's status by the leader's verdict: a failure in gossip counts only once the
+    /// node's `serfHealth` confirms it.
+    #[must_use]
+    pub fn confirmed_status(&self, member: &Member) -> MemberStatus {
+        let is_unconfirmed = member.status == MemberStatus::Failed
+            && self.node(member.name.folded()).is_some_and(|entry| !entry.is_marked_failed());
+        if is_unconfirmed { MemberStatus::Alive } else { member.status }
+    }
+}
+
 impl ClusterStatus {
+    /// Returns the servers among `members`. While there is a leader, the Raft peers have the status
+    /// that it has confirmed.
+    #[must_use]
+    pub fn confirmed_servers(&self, view: &View, members: &[Member]) -> Vec<Member> {
+        let mut servers: Vec<_> = members.iter().filter(|it| it.is_server()).cloned().collect();
+        for server in servers.iter_mut().filter(|_| self.leader.is_some()) {
+            if self.peers.iter().any(|peer| Some(peer.id) == server.tags.raft_id()) {
+                server.status = view.confirmed_status(server);
+            }
+        }
+        servers
+    }
+
     /// Computes the health of all servers, as seen from the node `local`.
     ///
-    /// A server is healthy if its disk and Raft node work, it is alive in gossip, and both its last
+    /// A server is healthy if its disk and Raft node work, it is alive in `members`, and both its last
     /// contact with the leader and its lag behind the local log are within the autopilot limits.
     #[must_use]
     pub fn compute_server_health(

@@ -32,6 +32,12 @@ impl RpcTransport for NullTransport {
 pub trait RpcHandler: Send + Sync + 'static {
     /// Handles one call. The future is dropped if the caller cancels or disconnects.
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_>;
+
+    /// Handles a call from an agent that has sent its own address in the handshake: the RPC address
+    /// of a server, or the gossip address of a client agent.
+    fn handle_from(&self, _caller: SocketAddr, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
+        self.handle(method, body)
+    }
 }
 
 /// A request to another agent.
@@ -93,6 +99,8 @@ pub enum RpcMethod {
     /// Requests troubleshooting data that a server keeps in memory instead of in the catalog.
     /// Client agents may call this too.
     Diagnostics = 18,
+    /// Asks a server when certain agents last called it, and has it prompt them to call again.
+    Contacts = 19,
 }
 
 /// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
@@ -129,7 +137,7 @@ pub enum RpcError {
 
 impl RpcMethod {
     /// All methods, in numeric order.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::PreVote,
         Self::Vote,
         Self::Heartbeat,
@@ -148,6 +156,7 @@ impl RpcMethod {
         Self::SubscribePrimary,
         Self::SubscribeCrossDc,
         Self::Diagnostics,
+        Self::Contacts,
     ];
 
     /// Returns the method with this number, or `None` if it is unknown, as from a newer agent.
@@ -192,7 +201,8 @@ impl RpcMethod {
             | Self::Resolve
             | Self::SubscribePrimary
             | Self::SubscribeCrossDc
-            | Self::Diagnostics => RpcLane::Requests,
+            | Self::Diagnostics
+            | Self::Contacts => RpcLane::Requests,
         }
     }
 }

@@ -85,6 +85,7 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::Resolve
                 | RpcMethod::SubscribePrimary
                 | RpcMethod::Diagnostics
+                | RpcMethod::Contacts
                 | RpcMethod::SubscribeCrossDc => {
                     Err(refused_error("Raft does not handle requests from client agents"))
                 }

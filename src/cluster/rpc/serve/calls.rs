@@ -1,6 +1,7 @@
 //! Runs the calls of one RPC connection concurrently, and yields their responses as they complete.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -22,6 +23,8 @@ use crate::rpc::frame::RpcFrame;
 /// order of arrival.
 pub(super) struct ActiveCalls<'a> {
     handler: &'a dyn RpcHandler,
+    /// The address that the peer has sent in the handshake.
+    caller: Option<SocketAddr>,
     /// Decides which methods this connection may call.
     is_allowed: Box<dyn Fn(RpcMethod) -> bool + Send + Sync + 'a>,
     running: FuturesUnordered<Abortable<RunningCall<'a>>>,
@@ -47,10 +50,18 @@ struct CallHandle {
 impl<'a> ActiveCalls<'a> {
     pub(super) fn new(
         handler: &'a dyn RpcHandler,
+        caller: Option<SocketAddr>,
         is_allowed: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
     ) -> Self {
         let (running, handles) = (FuturesUnordered::new(), HashMap::default());
-        Self { handler, is_allowed: Box::new(is_allowed), running, handles, reserved_bytes: 0 }
+        Self {
+            handler,
+            caller,
+            is_allowed: Box::new(is_allowed),
+            running,
+            handles,
+            reserved_bytes: 0,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -86,7 +97,11 @@ impl<'a> ActiveCalls<'a> {
         if self.handles.contains_key(&id) {
             return Some(refusal_frame(id, "the id of this call is in use"));
         }
-        let future = match catch_panic(|| self.handler.handle(method, body)) {
+        let handle = || match self.caller {
+            Some(caller) => self.handler.handle_from(caller, method, body),
+            None => self.handler.handle(method, body),
+        };
+        let future = match catch_panic(handle) {
             Ok(future) => future,
             Err(panic) => return Some(panic_frame(id, &panic)),
         };

@@ -5,7 +5,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use lictor_base::model::limits::{RPC_CALL_OVERHEAD_BYTES, RPC_CONNECTION_BYTES_MAX};
-use lictor_state::cluster::{RpcHandler, RpcMethod};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -46,19 +45,13 @@ enum NextFrame {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
-    /// Creates a connection that dispatches allowed calls to the handler `answer`, and reserves
-    /// their memory from `lane_budget`.
-    pub(super) fn new(
-        stream: S,
-        answer: &'a dyn RpcHandler,
-        is_allowed: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
-        lane_budget: &Arc<Semaphore>,
-    ) -> Self {
+    /// Creates a connection that reserves the memory of its `calls` from `lane_budget`.
+    pub(super) fn new(stream: S, calls: ActiveCalls<'a>, lane_budget: &Arc<Semaphore>) -> Self {
         let mut ticks = interval(LIVENESS_TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             framed: FramedStream::new(stream),
-            calls: ActiveCalls::new(answer, is_allowed),
+            calls,
             lane_budget: PollSemaphore::new(Arc::clone(lane_budget)),
             permit: None,
             ticks,

@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use self::calls::ActiveCalls;
 use self::connection::RpcServerConnection;
 use crate::rpc::DisconnectCallback;
 use crate::rpc::client::configure_socket;
@@ -255,7 +256,8 @@ impl RpcListenerContext {
             method.traffic_class() == hello.lane
                 && (!is_restricted || method.is_callable_by_any_agent())
         };
-        let mut connection = RpcServerConnection::new(stream, &*self.handler, is_allowed, lane);
+        let calls = ActiveCalls::new(&*self.handler, hello.client_addr, is_allowed);
+        let mut connection = RpcServerConnection::new(stream, calls, lane);
         if let Err(cause) = connection.run(&self.stop).await {
             tracing::debug!(%peer, lane = ?hello.lane, reason = %cause, "an RPC connection ended");
             if let Some(client_addr) = hello.client_addr {
