@@ -39,7 +39,7 @@
 //! | running health checks | `agent/schedule`, `agent/probe` |
 //! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/task.rs` proposes it |
 //! | forwarding a write to the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides on retries |
-//! | detecting a dead server | `cluster/gossip/membership/failure.rs` marks it failed; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
+//! | detecting a dead agent | `cluster/gossip/membership/failure.rs` accuses it, and `cluster/leader/liveness` confirms the failure; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
 //! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
 //! | finding servers in a cloud | `config/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
 //! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |

@@ -83,8 +83,8 @@ impl ClusterSummary {
         node: &NodeName,
         view: &View,
     ) {
-        let health =
-            cluster.compute_server_health(node, &backend.members(), &view.autopilot_settings());
+        let servers = cluster.confirmed_servers(view, &backend.members());
+        let health = cluster.compute_server_health(node, &servers, &view.autopilot_settings());
         for (peer, is_healthy) in cluster.peers.iter().zip(health.peers) {
             self.facts.voters += usize::from(peer.is_voter);
             self.facts.healthy_voters += usize::from(peer.is_voter && is_healthy);

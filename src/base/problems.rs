@@ -23,6 +23,10 @@ pub enum ProblemSource {
     Catalog,
     /// The agent waits for an earlier cluster, or its Raft storage has failed.
     Cluster,
+    /// The agent reaches only part of the gossip pool.
+    Gossip,
+    /// The leader has lost all client agents, or knows only from RPC that some are alive.
+    Liveness,
     Zones,
     Recursors,
     ContainerEngine,
@@ -43,6 +47,7 @@ impl ProblemSource {
         match self {
             Self::Catalog => "catalog",
             Self::Cluster => "cluster",
+            Self::Gossip | Self::Liveness => "gossip",
             Self::Zones => "zones",
             Self::Recursors => "recursors",
             Self::ContainerEngine | Self::Containers => "containers",

@@ -14,17 +14,18 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper};
+use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper, Verdict};
 use lictor_state::catalog::command::MaintenanceEnd;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::{Proposer, SessionRenewals};
+use lictor_state::cluster::{Proposer, ReadConsistency, SessionRenewals};
 use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::clock;
+use crate::cluster::liveness::LivenessMonitor;
 use crate::cluster::pool::PoolHandle;
 
 /// The task that performs a server's leader duties.
@@ -32,6 +33,7 @@ pub(crate) struct LeaderLoop {
     pub(crate) reader: ViewReader,
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) members: PoolHandle,
+    pub(crate) liveness: Arc<LivenessMonitor>,
     /// Initial autopilot settings for a new cluster.
     pub(crate) autopilot: AutopilotConfig,
     pub(crate) datacenter: Datacenter,
@@ -61,7 +63,13 @@ impl LeaderLoop {
         let mut sessions_changed = self.reader.register_waiter(vec![Topic::Sessions]);
         let mut timers = LeaderTimers::default();
         let mut staging = StagedRestoreReaper::default();
+        let mut verdicts = self.liveness.subscribe();
         loop {
+            let term = self.term_as_leader();
+            if term.is_some() && term != timers.term {
+                // After a restart, the catalog is complete only once the log has been applied.
+                stop.run_until_cancelled(self.proposer.read_barrier(ReadConsistency::Lease)).await;
+            }
             self.sync_catalog_with_gossip_members().await;
             self.destroy_expired_sessions(&mut timers).await;
             tokio::select! {
@@ -71,10 +79,11 @@ impl LeaderLoop {
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
                 () = members.changed() => changed = self.register_member_node_waiter(),
+                Ok(()) = verdicts.changed() => {}
                 () = sessions_changed.changed() => {}
                 () = self.renewals.wait_for_renewal() => {}
                 () = timers.wait_for_session_expiry() => {}
-                () = self.wait_for_leadership_change(timers.term) => {}
+                () = self.wait_for_leadership_change(term) => {}
                 _ = clock.tick() => {
                     let now = clock::now();
                     let reap_tombstones = tombstones.plan_tombstone_removal(now, &self.reader.load());
@@ -145,15 +154,26 @@ impl LeaderLoop {
         let view = self.reader.load_full();
         let autopilot = leader::plan_initial_autopilot_config(&view, &self.autopilot);
         let members = self.members.members();
-        let commands = leader::reconcile(&view, &members, &self.datacenter);
+        let verdicts = self.liveness.verdicts();
+        let absent = leader::find_absent_agents(&view, &members, clock::now());
+        let mut commands = leader::reconcile(&view, &members, &verdicts, &self.datacenter);
+        commands.extend(leader::plan_absent_agent_health(&view, &absent, &verdicts));
+        self.liveness.absent_agents.send_replace(absent);
         let known_for = self.members.uptime();
         let forgotten =
-            leader::plan_orphaned_node_removal(&view, &members, known_for, clock::now());
+            leader::plan_orphaned_node_removal(&view, &members, &verdicts, known_for, clock::now());
         let tokens = self.build_token_maintenance_commands(&view);
         let stale_imports = commands_to_mark_imports_stale(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
             let member = serf_health_change_in_command(&command);
+            // The earlier proposals may have waited through a partition or an election.
+            if let Some((member, HealthStatus::Critical)) = &member
+                && verdicts.get(member) == Some(&Verdict::Failed)
+                && !self.liveness.is_confirmed_failed(member)
+            {
+                continue;
+            }
             if self.propose(command).await
                 && let Some((member, status)) = member
             {

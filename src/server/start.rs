@@ -24,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::banner::Banner;
 use crate::catalog_access::{CatalogAccess, CatalogBackend};
-use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::coordinates::CoordinateReporter;
 use crate::diagnostics::problems::ProblemExchange;
@@ -136,7 +135,7 @@ async fn start_components(
     let api = build_api_and_enable_relay(&config, &identity, services, &cluster.relay_handler);
     let http_limiter =
         start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
-    spawn_catalog_tasks(context, &cluster.lan_pool, &shutdown.leader, &mut tasks);
+    spawn_catalog_tasks(context, &cluster, &shutdown.leader, &mut tasks);
     host.attach(&handle, &backend, &shutdown.http, &mut tasks);
     wait_until_ready(&config, &agent, &catalog, &identity.node, &cluster.lan_pool).await;
     Ok(RunningAgent {
@@ -188,7 +187,7 @@ fn build_agent_handle(
         agent: agent.clone(),
         diagnostics: Arc::clone(&catalog.diagnostics),
         problems: ProblemExchange::new(
-            catalog.problems.clone(),
+            catalog,
             identity.node.clone(),
             cluster.lan_pool.clone(),
             cluster.role.clone(),
@@ -238,11 +237,11 @@ fn spawn_maintenance_tasks(
 /// agent's service sync and the HTTP API are started separately.
 fn spawn_catalog_tasks(
     ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
-    members: &PoolHandle,
+    cluster: &ClusterService,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let (node, responder) = (&identity.node, &dns.handler.responder);
+    let (node, responder, members) = (&identity.node, &dns.handler.responder, &cluster.lan_pool);
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     if !config.settings.disable_coordinates {
         let reporter = CoordinateReporter {
@@ -291,11 +290,27 @@ fn spawn_catalog_tasks(
     spawn_with_restart_on_panic("age of the catalog", stop, tasks, move |stop| {
         Arc::clone(&age).track_time_since_leader_contact(stop)
     });
-    let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
+    let leader_loop = Arc::new(build_leader_loop(config, cluster, &reader, raft));
     let clusters = config.kubernetes.clone();
     let kubernetes = Arc::new(KubernetesSync::new(clusters, Arc::clone(&leader_loop), catalog));
     spawn_with_restart_on_panic("kubernetes", stop, tasks, move |stop| {
         Arc::clone(&kubernetes).run(stop)
+    });
+    spawn_leader_tasks(leader_loop, stop, tasks);
+    let node = node.clone();
+    spawn_with_restart_on_panic("log of the catalog", stop, tasks, move |stop| {
+        CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
+    });
+}
+
+fn spawn_leader_tasks(
+    leader_loop: Arc<LeaderLoop>,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    let liveness = Arc::clone(&leader_loop.liveness);
+    spawn_with_restart_on_panic("liveness", stop, tasks, move |stop| {
+        Arc::clone(&liveness).run(stop)
     });
     let expiry = Arc::clone(&leader_loop);
     spawn_with_restart_on_panic("end of maintenance", stop, tasks, move |stop| {
@@ -304,10 +319,6 @@ fn spawn_catalog_tasks(
     });
     spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
         Arc::clone(&leader_loop).run(stop)
-    });
-    let node = node.clone();
-    spawn_with_restart_on_panic("log of the catalog", stop, tasks, move |stop| {
-        CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
     });
 }
 
@@ -337,14 +348,15 @@ fn spawn_supervised(
 
 fn build_leader_loop(
     config: &Config,
-    members: PoolHandle,
+    cluster: &ClusterService,
     reader: &ViewReader,
     raft: &RaftNode,
 ) -> LeaderLoop {
     LeaderLoop {
         reader: reader.clone(),
         proposer: Arc::new(raft.clone()),
-        members,
+        members: cluster.lan_pool.clone(),
+        liveness: Arc::clone(&cluster.liveness),
         autopilot: config.autopilot.clone(),
         datacenter: config.datacenter.clone(),
         initial_management: config.acl.tokens.initial_management.clone(),
@@ -412,6 +424,10 @@ fn start_http(
 fn log_startup_warnings(config_warnings: &[String], sockets: &ServerSockets) {
     for warning in config_warnings.iter().chain(&sockets.warnings) {
         tracing::warn!("{warning}");
+    }
+    if let Some(error) = &sockets.cluster.wan_error {
+        let reason = error.source().map(ToString::to_string);
+        tracing::warn!(reason, "{error}: this server cannot join other datacenters");
     }
     if let Some(error) = &sockets.cluster_bind_error {
         let reason = error.source().map(ToString::to_string);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::limits::{
     PROBLEM_REPORT_BYTES_MAX, PROBLEM_TEXT_CHARS_MAX, PROBLEMS_REPORTED_MAX,
 };
+use crate::model::name::NodeName;
 use crate::model::redact::redact;
 use crate::model::terminal::escape_for_terminal;
 use crate::model::time::Now;
@@ -32,6 +33,9 @@ pub struct AgentProblem {
     /// The ID of an instance of `service` that was deregistered because it crashed. The service
     /// counts as degraded or down while the problem lasts.
     pub lost_instance: Option<String>,
+    /// Some of the running agents that this agent cannot reach, if that is the problem.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<NodeName>,
 }
 
 /// The severities of a problem, most severe first.

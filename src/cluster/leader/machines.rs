@@ -38,7 +38,7 @@ mod tests {
     use lictor_state::catalog::{Catalog, Command};
 
     use super::*;
-    use crate::leader::{alive_servers, reconcile};
+    use crate::leader::{Verdicts, alive_servers, reconcile};
 
     fn server_member(name: &str, id: &str) -> Member {
         let tags = [("role", "consul"), ("id", id), ("port", "8300"), ("raft_id", "1")];
@@ -67,7 +67,8 @@ mod tests {
             apply(&mut catalog, Revision(revision), Now(0), command);
         }
         let view = View::new(catalog);
-        let planned = reconcile(&view, &members, &Datacenter::new("dc1").unwrap());
+        let planned =
+            reconcile(&view, &members, &Verdicts::new(), &Datacenter::new("dc1").unwrap());
         assert_eq!(
             planned.iter().map(Command::describe).collect::<Vec<_>>(),
             ["register service `consul` on node `s1`", "register node `m1`"]

@@ -13,6 +13,8 @@
 
 mod reconcile;
 
+mod liveness;
+
 mod tombstones;
 
 mod sessions;
@@ -34,8 +36,14 @@ use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{plan_expired_token_deletion, plan_initial_management_token};
 pub use self::autopilot::plan_initial_autopilot_config;
+pub use self::liveness::{
+    LivenessJudge, LivenessPlan, LivenessTimeouts, NodeSources, ObservedNode, Verdict, Verdicts,
+};
 pub use self::machines::admitted_members;
-pub use self::reconcile::{plan_marking_imports_stale, plan_orphaned_node_removal, reconcile};
+pub use self::reconcile::{
+    find_absent_agents, plan_absent_agent_health, plan_marking_imports_stale,
+    plan_orphaned_node_removal, reconcile,
+};
 pub use self::replication::{plan_acl_replication, plan_global_token_cleanup};
 pub use self::servers::{
     AutopilotPlanner, BootstrapReadiness, ClusterBinding, MissingCluster, alive_servers,

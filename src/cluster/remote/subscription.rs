@@ -38,6 +38,8 @@ pub struct PublisherStatus {
     pub age: Duration,
     /// The highest command level that all servers support, or `None` to publish none.
     pub level: Option<CommandLevel>,
+    /// Whether to respond even without a change, so that the agent calls again.
+    pub wants_new_call: bool,
 }
 
 /// Measures the load that all subscribers put on a server. Below the limit they get each change at
@@ -99,11 +101,11 @@ pub async fn handle_subscription(
     let mut waiter = reader.register_waiter(topics);
     loop {
         let now = Instant::now();
-        let PublisherStatus { age, level } = status();
+        let PublisherStatus { age, level, wants_new_call } = status();
         let stale_at = now + STALE_AGE_MIN.saturating_sub(age);
         let age = Some(age).filter(|age| STALE_AGE_MIN <= *age);
         let has_new_level = request.level.zip(level).is_some_and(|(known, level)| known != level);
-        let must_respond = age.is_some() || has_new_level || deadline <= now;
+        let must_respond = age.is_some() || has_new_level || wants_new_call || deadline <= now;
         if let Some(response) = build_response_if_changed(
             &reader.load(),
             subscriber,

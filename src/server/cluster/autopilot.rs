@@ -89,7 +89,7 @@ impl AutopilotRunner {
             }
             let settings = self.reader.load().autopilot_settings();
             let local = (&self.node, &self.datacenter);
-            let members = self.pool.members();
+            let members = cluster.confirmed_servers(&self.reader.load(), &self.pool.members());
             let members = admitted_members(&self.reader.load(), &members);
             let Some(change) = servers.plan_next_membership_change(
                 clock::now(),

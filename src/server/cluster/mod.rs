@@ -19,6 +19,10 @@ pub(crate) mod bootstrap;
 
 pub(crate) mod unavailability;
 
+pub(crate) mod liveness;
+
+mod contacts;
+
 mod join;
 
 mod seeds;
@@ -33,7 +37,6 @@ mod rpc_handler;
 
 mod acl_replication;
 
-use std::error::Error as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -58,9 +61,11 @@ use crate::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
 use crate::cluster::acl_replication::AclReplicator;
 use crate::cluster::autopilot::AutopilotRunner;
 use crate::cluster::bootstrap::BootstrapCoordinator;
+use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
 use crate::cluster::join::PoolJoiner;
+use crate::cluster::liveness::LivenessMonitor;
 use crate::cluster::pool::{PoolHandle, PoolKind};
 use crate::cluster::rpc_handler::ServerRpcHandler;
 use crate::cluster::sockets::ClusterSockets;
@@ -82,6 +87,7 @@ pub(crate) struct RpcEndpoint {
     pub(crate) dialer: TcpDialer,
     on_disconnect: DisconnectCallback,
     disconnects: DisconnectReceiver,
+    contacts: AgentContacts,
 }
 
 impl RpcEndpoint {
@@ -102,6 +108,7 @@ impl RpcEndpoint {
             relay_handler: Arc::default(),
             on_disconnect,
             disconnects,
+            contacts: AgentContacts::default(),
         }
     }
 
@@ -124,7 +131,7 @@ impl RpcEndpoint {
             enrolment: None,
             handshake_timeout: config.settings.rpc_handshake_timeout,
         };
-        (Arc::new(ServerRpcHandler::new(raft, catalog, dns, stop)), options)
+        (Arc::new(ServerRpcHandler::new(raft, catalog, dns, self.contacts.clone(), stop)), options)
     }
 }
 
@@ -146,6 +153,8 @@ pub(crate) struct ClusterService {
     /// the HTTP API has started.
     pub(crate) relay_handler: Arc<RelayHandler>,
     pub(crate) role: ClusterRole,
+    /// It runs only on a server, beside the leader loop.
+    pub(crate) liveness: Arc<LivenessMonitor>,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
     stop: CancellationToken,
@@ -223,6 +232,7 @@ impl ClusterService {
         Arc::make_mut(&mut member.tags).set(ClusterTag::KEY, tag);
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
+        let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint);
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
             let (handler, mut options) =
                 endpoint.build_rpc_server_handler(context, raft, files, &stop);
@@ -237,10 +247,6 @@ impl ClusterService {
         });
         let role = spawn_server_or_client_tasks(context, &lan_pool, &stop, &mut tasks);
         spawn_acl_replication(config, catalog, &stop, &mut tasks);
-        if let Some(error) = &sockets.wan_error {
-            let reason = error.source().map(ToString::to_string);
-            tracing::warn!(reason, "{error}: this server cannot join other datacenters");
-        }
         let servers = match (server, &catalog.datacenters) {
             (Some(server), Some(datacenters)) => {
                 let pool = sockets.wan;
@@ -267,6 +273,7 @@ impl ClusterService {
             wan_pool: servers,
             relay_handler,
             role,
+            liveness,
             backend,
             tasks,
             stop,

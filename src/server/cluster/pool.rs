@@ -2,7 +2,7 @@
 //! the only member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::lock::lock;
-use lictor_base::model::member::{Member, MemberStatus, MemberTags};
+use lictor_base::model::member::{Member, MemberStatus, MemberTags, PingOutcome};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::gossip::{
     BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
@@ -83,7 +83,9 @@ impl PoolHandle {
         };
         let (join, timing, datacenter, file) = match kind {
             PoolKind::Lan => {
-                (&config.join, GossipTiming::default(), config.datacenter.clone(), "members.json")
+                let suspicion_timeout = config.settings.node_failure_timeout;
+                let timing = GossipTiming { suspicion_timeout, ..GossipTiming::default() };
+                (&config.join, timing, config.datacenter.clone(), "members.json")
             }
             PoolKind::Wan => {
                 let timing = GossipTiming::wan();
@@ -131,6 +133,21 @@ impl PoolHandle {
     /// Returns the members that are unreachable over UDP, if any.
     pub(crate) fn members_unreachable_over_udp(&self) -> Option<BlockedUdp> {
         self.pool.as_ref()?.watch_blocked_udp().borrow().clone()
+    }
+
+    /// Returns members that are alive, but that this agent reaches over neither UDP nor TCP.
+    pub(crate) fn unreachable_members(&self) -> Vec<(NodeName, SocketAddr)> {
+        self.pool.as_ref().map(GossipPool::unreachable_members).unwrap_or_default()
+    }
+
+    /// Returns a watch on the sorted names of the suspected members. Without gossip, it is closed.
+    pub(super) fn watch_suspects(&self) -> watch::Receiver<Vec<NodeName>> {
+        self.pool.as_ref().map_or_else(|| watch::channel(Vec::new()).1, GossipPool::watch_suspects)
+    }
+
+    pub(super) async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
+        let Some(pool) = &self.pool else { return PingOutcome::Unanswered };
+        pool.ping(name, to).await
     }
 
     /// Returns a watch on the latest agent with another gossip key, unless gossip is disabled.
@@ -450,7 +467,7 @@ impl PoolKind {
     }
 }
 
-/// Maximum time for the pool to mark a member as failed after its process exits.
+/// Maximum time that `force_leave` waits for a member to prove unresponsive.
 const FAILURE_DETECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How often `force_leave` retries while the member still counts as alive.

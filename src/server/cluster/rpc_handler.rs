@@ -1,5 +1,6 @@
 //! Dispatches RPC calls from other agents to this server's Raft node, catalog or DNS responder.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,10 +11,11 @@ use lictor_state::cluster::{
     Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
 };
 use lictor_state::publish::ViewReader;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::catalog_access::CatalogAccess;
+use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsServer;
@@ -26,6 +28,7 @@ pub(super) struct ServerRpcHandler {
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
     subscription_load: SubscriptionLoad,
+    contacts: AgentContacts,
     datacenters: Option<DatacenterRouter>,
     dns: DnsHandler,
     diagnostics: Arc<ClusterDiagnostics>,
@@ -37,6 +40,7 @@ impl ServerRpcHandler {
         raft: &RaftNode,
         catalog: &CatalogAccess,
         dns: &DnsServer,
+        contacts: AgentContacts,
         stop: &CancellationToken,
     ) -> Self {
         // Export the counters before their first event, so that `rate` sees that event.
@@ -48,6 +52,7 @@ impl ServerRpcHandler {
             shedding: raft.subscribe_should_redirect_clients(),
             reader: catalog.reader.clone(),
             subscription_load: SubscriptionLoad::default(),
+            contacts,
             datacenters: catalog.datacenters.clone(),
             dns: dns.handler.clone(),
             diagnostics: Arc::clone(&catalog.diagnostics),
@@ -59,24 +64,30 @@ impl ServerRpcHandler {
 impl ServerRpcHandler {
     /// Serves a blocking call with which another agent waits for changes to the catalog data that
     /// it caches. The call is refused as soon as this server shuts down or its disk stalls or
-    /// fails, so that the agent switches to another server.
+    /// fails, so that the agent switches to another server. `prompt` ends the wait early.
     async fn serve_subscription(
         &self,
         subscriber: SubscriberKind,
         body: Bytes,
+        prompt: Arc<Notify>,
     ) -> Result<Bytes, RpcError> {
-        let status = || remote::PublisherStatus {
-            age: self.raft.leader_contact().last_contact,
-            level: Some(self.raft.command_level()),
+        let respond = |wants_new_call| {
+            let status = move || remote::PublisherStatus {
+                age: self.raft.leader_contact().last_contact,
+                level: Some(self.raft.command_level()),
+                wants_new_call,
+            };
+            let load = &self.subscription_load;
+            remote::handle_subscription(&self.reader, load, subscriber, &body, status)
+        };
+        let responding = async {
+            tokio::select! {
+                biased;
+                response = respond(false) => response,
+                () = prompt.notified() => respond(true).await,
+            }
         };
         let mut shedding = self.shedding.clone();
-        let responding = remote::handle_subscription(
-            &self.reader,
-            &self.subscription_load,
-            subscriber,
-            &body,
-            status,
-        );
         tokio::select! {
             biased;
             () = self.stop.cancelled() => {
@@ -111,7 +122,22 @@ impl ServerRpcHandler {
 
 impl RpcHandler for ServerRpcHandler {
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
-        let response = self.dispatch(method, body);
+        self.dispatch_and_count(method, body, Arc::default())
+    }
+
+    fn handle_from(&self, caller: SocketAddr, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
+        self.dispatch_and_count(method, body, self.contacts.record_call(caller))
+    }
+}
+
+impl ServerRpcHandler {
+    fn dispatch_and_count(
+        &self,
+        method: RpcMethod,
+        body: Bytes,
+        prompt: Arc<Notify>,
+    ) -> RpcFuture<'_> {
+        let response = self.dispatch(method, body, prompt);
         // As in Consul, Raft's elections and replication are not counted as requests.
         if method.traffic_class() != RpcLane::Requests {
             return response;
@@ -121,20 +147,18 @@ impl RpcHandler for ServerRpcHandler {
             metrics::counter!("consul.rpc.request_error").increment(1);
         }))
     }
-}
 
-impl ServerRpcHandler {
-    fn dispatch(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
+    fn dispatch(&self, method: RpcMethod, body: Bytes, prompt: Arc<Notify>) -> RpcFuture<'_> {
         match method {
             RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
                 Box::pin(std::future::ready(Err(disk_unavailable_error())))
             }
             RpcMethod::Subscribe => {
-                Box::pin(self.serve_subscription(SubscriberKind::LocalDc, body))
+                Box::pin(self.serve_subscription(SubscriberKind::LocalDc, body, prompt))
             }
             RpcMethod::SubscribeCrossDc => match ReplicationRequest::from_body(&body) {
                 Some(request) => Box::pin(self.serve_acl_replication(request)),
-                None => Box::pin(self.serve_subscription(SubscriberKind::RemoteDc, body)),
+                None => Box::pin(self.serve_subscription(SubscriberKind::RemoteDc, body, prompt)),
             },
             RpcMethod::SubscribePrimary => Box::pin(async move {
                 let primary = match &self.datacenters {
@@ -153,6 +177,10 @@ impl ServerRpcHandler {
             }
             RpcMethod::Diagnostics => Box::pin(async move {
                 self.diagnostics.handle_request(self.dns.responder.token.tokens(), &body).await
+            }),
+            RpcMethod::Contacts => Box::pin(async move {
+                let callers: Vec<SocketAddr> = remote::decode_message(&body)?;
+                Ok(remote::encode_message(&self.contacts.query_and_prompt(&callers)))
             }),
             _ => self.raft.handle(method, body),
         }

@@ -13,6 +13,8 @@ mod missing_rules;
 
 pub(crate) mod problems;
 
+pub(crate) mod reachability;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -16,15 +16,19 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::severity::describe_overdue_renewal;
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_state::publish::ViewReader;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterRole;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::Unavailability;
+use crate::diagnostics::reachability::{describe_unreachable_members, remove_mirrored_problems};
 
 pub(crate) struct ProblemExchange {
     pub(crate) own: ProblemList,
+    reader: ViewReader,
     node: NodeName,
     members: PoolHandle,
     role: ClusterRole,
@@ -34,12 +38,13 @@ pub(crate) struct ProblemExchange {
 
 impl ProblemExchange {
     pub(crate) fn new(
-        own: ProblemList,
+        catalog: &CatalogAccess,
         node: NodeName,
         members: PoolHandle,
         role: ClusterRole,
     ) -> Arc<Self> {
-        Arc::new(Self { own, node, members, role, fetched: Mutex::default() })
+        let (own, reader) = (catalog.problems.clone(), catalog.reader.clone());
+        Arc::new(Self { own, reader, node, members, role, fetched: Mutex::default() })
     }
 
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
@@ -68,6 +73,7 @@ impl ProblemExchange {
             let is_complete = member.tags.problems().is_some();
             reports.push(AgentReport { node: member.name.clone(), report, is_complete });
         }
+        remove_mirrored_problems(&mut reports);
         reports
     }
 
@@ -93,6 +99,8 @@ impl ProblemExchange {
                 let is_lasting = std::mem::replace(was_found, problem.is_some());
                 self.own.set(source, problem.filter(|_| is_lasting));
             }
+            let unreachable = describe_unreachable_members(&self.members.unreachable_members());
+            self.own.set(ProblemSource::Gossip, unreachable);
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -148,7 +156,8 @@ impl ProblemExchange {
     }
 
     fn is_other_live_member(&self, member: &Member) -> bool {
-        member.status == MemberStatus::Alive && member.name != self.node
+        self.reader.load().confirmed_status(member) == MemberStatus::Alive
+            && member.name != self.node
     }
 }
 

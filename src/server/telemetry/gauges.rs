@@ -97,8 +97,9 @@ fn set_agent_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) {
 #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
 fn set_server_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) {
     let (view, members) = (handle.reader.load(), handle.members.members());
+    let servers = cluster.confirmed_servers(&view, &members);
     let health =
-        cluster.compute_server_health(&handle.identity.node, &members, &view.autopilot_settings());
+        cluster.compute_server_health(&handle.identity.node, &servers, &view.autopilot_settings());
     metrics::gauge!("consul.autopilot.healthy").set(f64::from(u8::from(health.is_healthy)));
     metrics::gauge!("consul.autopilot.failure_tolerance").set(health.failure_tolerance as f64);
     metrics::gauge!("consul.server.isLeader").set(f64::from(u8::from(cluster.is_leader)));

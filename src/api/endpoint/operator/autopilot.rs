@@ -118,8 +118,8 @@ fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
         now: api.services.backend.now(),
     };
     let settings = view.autopilot_settings();
-    let health =
-        context.cluster.compute_server_health(&api.options.node, &context.members, &settings);
+    let servers = context.cluster.confirmed_servers(&view, &context.members);
+    let health = context.cluster.compute_server_health(&api.options.node, &servers, &settings);
     let ids =
         raft_servers_to_json(api, &context.cluster, &view).into_iter().map(|server| server.id);
     let peers = ids.zip(&context.cluster.peers).zip(&health.peers);

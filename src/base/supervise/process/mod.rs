@@ -74,6 +74,11 @@ impl SimProcess {
         lock(&self.state).is_suspended = true;
     }
 
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        lock(&self.state).is_suspended
+    }
+
     /// Stops polling the process's futures permanently.
     pub fn kill(&self) {
         lock(&self.state).is_killed = true;

@@ -22,32 +22,43 @@ use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
 pub use crate::leader::reconcile::copies::plan_marking_imports_stale;
-pub use crate::leader::reconcile::orphans::plan_orphaned_node_removal;
-use crate::leader::{admitted_members, is_in_datacenter};
+pub use crate::leader::reconcile::orphans::{
+    find_absent_agents, plan_absent_agent_health, plan_orphaned_node_removal,
+};
+use crate::leader::{Verdict, Verdicts, admitted_members, is_in_datacenter};
 
 /// Returns the commands that bring the catalog in line with the gossip members. They must be
-/// proposed in order.
+/// proposed in order. A node fails, or recovers, only with a verdict.
 #[must_use]
-pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
+pub fn reconcile(
+    view: &View,
+    members: &[Member],
+    verdicts: &Verdicts,
+    datacenter: &Datacenter,
+) -> Vec<Command> {
     let mut commands = Vec::new();
     let members = admitted_members(view, members);
     for member in members.iter().filter(|member| is_in_datacenter(member, datacenter)) {
         let entry = view.node(member.name.folded()).map(AsRef::as_ref);
-        match member.status {
-            MemberStatus::Alive => reconcile_alive_member(member, entry, &mut commands),
-            MemberStatus::Failed => mark_node_failed(member, entry, &mut commands),
-            MemberStatus::Left if entry.is_some() => commands.push(deregister_node(&member.name)),
-            // No command is needed for a leaving member, which is still responding, or for a member
-            // that has left and is no longer in the catalog.
-            MemberStatus::Leaving | MemberStatus::Left => {}
+        let is_marked_failed = entry.is_some_and(NodeEntry::is_marked_failed);
+        match (member.status, verdicts.get(&member.name)) {
+            (MemberStatus::Alive, None | Some(Verdict::Failed)) if is_marked_failed => {}
+            (MemberStatus::Alive, _) => reconcile_alive_member(member, entry, &mut commands),
+            (MemberStatus::Failed, Some(verdict)) => {
+                commands.extend(entry.and_then(|entry| plan_serf_health(entry, *verdict)));
+            }
+            (MemberStatus::Left, _) if entry.is_some() => {
+                commands.push(deregister_node(&member.name));
+            }
+            // A leaving member is still responding.
+            (MemberStatus::Failed, None) | (MemberStatus::Leaving | MemberStatus::Left, _) => {}
         }
     }
     commands
 }
 
 fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    let Ok(alive) = build_serf_health_check(HealthStatus::Passing, "Agent alive and reachable")
-    else {
+    let Ok(alive) = build_serf_health_check(HealthStatus::Passing, ALIVE_OUTPUT) else {
         return;
     };
     let id = member.tags.node_id().unwrap_or_default();
@@ -60,7 +71,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         // The gossip member has the name of a catalog node but a different node ID, so it has
         // replaced that node. Mark the old node as failed first, because the catalog refuses to
         // give a live node's name to another node ID.
-        mark_node_failed(member, Some(entry), commands);
+        commands.extend(plan_serf_health(entry, Verdict::Failed));
         node_info = Some(node_attributes_from_member(member, id));
     }
     let service = build_consul_service(member);
@@ -77,12 +88,8 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
             Service { create_revision, modify_revision, ..service.clone() } == **before
         }
     };
-    // Do not overwrite a `serfHealth` check that the agent has registered itself.
-    let has_alive_check = |entry: &NodeEntry| {
-        let is_agent_owned =
-            entry.checks.get(&alive.id).is_some_and(|check| !check.is_leader_managed());
-        is_agent_owned || has_matching_check(entry, &alive)
-    };
+    let has_alive_check =
+        |entry: &NodeEntry| has_agent_owned_serf_health(entry) || has_matching_check(entry, &alive);
     let is_node_current = node_info.is_none() && entry.is_some_and(has_alive_check);
     if !is_node_current || !is_service_current {
         let registration = Box::new(Registration {
@@ -105,17 +112,24 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
     }
 }
 
-fn mark_node_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    // A node that is not in the catalog needs no failing check.
-    let Some(entry) = entry else { return };
-    let Ok(failed) =
-        build_serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
-    else {
-        return;
+/// Returns the command that writes a verdict into a node's `serfHealth`, unless it is there already.
+fn plan_serf_health(entry: &NodeEntry, verdict: Verdict) -> Option<Command> {
+    let (status, output) = match verdict {
+        Verdict::Failed => (HealthStatus::Critical, "Agent not live or unreachable"),
+        Verdict::Alive | Verdict::AliveOverRpc if has_agent_owned_serf_health(entry) => {
+            return None;
+        }
+        Verdict::Alive | Verdict::AliveOverRpc => (HealthStatus::Passing, ALIVE_OUTPUT),
     };
-    if !has_matching_check(entry, &failed) {
-        commands.push(build_register_check_command(&member.name, failed));
-    }
+    let check = build_serf_health_check(status, output).ok()?;
+    (!has_matching_check(entry, &check))
+        .then(|| build_register_check_command(&entry.node.name, check))
+}
+
+/// Returns whether the agent has registered its own `serfHealth`. The leader does not overwrite such
+/// a check while the agent is alive.
+fn has_agent_owned_serf_health(entry: &NodeEntry) -> bool {
+    entry.serf_health().is_some_and(|check| !check.is_leader_managed())
 }
 
 /// Returns a command that registers or updates a node's liveness check.
@@ -212,6 +226,8 @@ fn has_matching_check(entry: &NodeEntry, state: &CheckRegistration) -> bool {
         check.status == state.status && check.output == state.output && check.name == state.name
     })
 }
+
+const ALIVE_OUTPUT: &str = "Agent alive and reachable";
 
 /// The ID and name of the service registered for each server.
 const CONSUL_SERVICE: &str = "consul";

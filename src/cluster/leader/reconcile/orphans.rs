@@ -1,5 +1,5 @@
-//! Deregisters catalog nodes whose agent is not in the gossip pool. Nodes restored from a snapshot
-//! first get time for their agents to join.
+//! Fails and later deregisters catalog nodes whose agent is not in the gossip pool. Nodes restored
+//! from a snapshot first get time for their agents to join.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,14 +11,37 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
-use lictor_state::catalog::state::{NodeEntry, TableRevisions};
+use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::admitted_members;
 use crate::leader::reconcile::{
     CONSUL_SERVICE, build_register_check_command, build_serf_health_check, deregister_node,
-    has_matching_check,
+    has_matching_check, plan_serf_health,
 };
+use crate::leader::{Verdict, Verdicts, admitted_members};
+
+/// Returns the nodes whose agent should be a gossip member by now, but is not.
+#[must_use]
+pub fn find_absent_agents(view: &View, members: &[Member], now: Now) -> Vec<NodeName> {
+    let orphans = find_orphans(view, members).into_iter();
+    let overdue = orphans.filter(|entry| restored_grace_end(view, entry, now).is_none());
+    overdue.map(|entry| entry.node.name.clone()).collect()
+}
+
+/// Returns the commands that apply the verdicts about the `absent` agents. An answered ping does not
+/// revive such a node, because its agent may have moved to another cluster.
+#[must_use]
+pub fn plan_absent_agent_health(
+    view: &View,
+    absent: &[NodeName],
+    verdicts: &Verdicts,
+) -> Vec<Command> {
+    let plan = |name: &NodeName| {
+        let verdict = verdicts.get(name).filter(|verdict| **verdict != Verdict::Alive)?;
+        plan_serf_health(view.node(name.folded())?, *verdict)
+    };
+    absent.iter().filter_map(plan).collect()
+}
 
 /// Returns commands that deregister nodes whose agent is no longer a gossip member, because it was
 /// renamed or failed long ago. Manually registered nodes have no `serfHealth` check, and are kept.
@@ -32,6 +55,7 @@ use crate::leader::reconcile::{
 pub fn plan_orphaned_node_removal(
     view: &View,
     members: &[Member],
+    verdicts: &Verdicts,
     time_in_pool: Duration,
     now: Now,
 ) -> Vec<Command> {
@@ -39,19 +63,15 @@ pub fn plan_orphaned_node_removal(
     if time_in_pool < POOL_REJOINED_AFTER {
         return commands;
     }
-    // A removed machine that still gossips must not keep a node that a restore has brought back.
-    let members = admitted_members(view, members);
-    let member_names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
-    for entry in view.nodes() {
-        let had_agent = entry.checks.values().any(|check| check.is_serf_health());
-        if !had_agent || member_names.contains(&entry.node.name) {
-            continue;
-        }
-        match restored_node_removal_time(&view.table_revisions(), entry)
-            .filter(|until| now < *until)
-        {
+    for entry in find_orphans(view, members) {
+        // An agent whose gossip port is blocked may still use the servers.
+        let is_gone = match verdicts.get(&entry.node.name) {
+            Some(verdict) => *verdict != Verdict::AliveOverRpc,
+            None => entry.is_marked_failed(),
+        };
+        match restored_grace_end(view, entry, now) {
             Some(until) => mark_node_awaiting_agent(entry, until, &mut commands),
-            None if POOL_CONVERGED_AFTER <= time_in_pool => {
+            None if is_gone && POOL_CONVERGED_AFTER <= time_in_pool => {
                 commands.push(deregister_node(&entry.node.name));
             }
             None => {}
@@ -60,12 +80,21 @@ pub fn plan_orphaned_node_removal(
     commands
 }
 
+/// Returns the nodes that once had an agent, and have no gossip member.
+fn find_orphans<'a>(view: &'a View, members: &[Member]) -> Vec<&'a NodeEntry> {
+    // A removed machine that still gossips must not keep a node that a restore has brought back.
+    let members = admitted_members(view, members);
+    let names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
+    let is_orphan = |it: &&NodeEntry| it.serf_health().is_some() && !names.contains(&it.node.name);
+    view.nodes().map(AsRef::as_ref).filter(is_orphan).collect()
+}
+
 /// Returns the time until which a node restored from a snapshot stays in the catalog without an
-/// agent, or `None` if the node was registered after the last restore.
-fn restored_node_removal_time(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
-    let is_restored = entry.node.create_revision <= tables.restored;
-    is_restored
-        .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))
+/// agent. Returns `None` if that has passed, or if the node was registered after the last restore.
+fn restored_grace_end(view: &View, entry: &NodeEntry, now: Now) -> Option<Now> {
+    let tables = view.table_revisions();
+    let end = tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE));
+    (entry.node.create_revision <= tables.restored && now < end).then_some(end)
 }
 
 /// Writes into the `serfHealth` output of a node restored from a snapshot that its agent has until

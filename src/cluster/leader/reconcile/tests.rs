@@ -17,7 +17,33 @@ use lictor_state::catalog::command::{
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply, backup};
 
 use super::orphans::POOL_CONVERGED_AFTER;
-use super::{plan_orphaned_node_removal, reconcile};
+use crate::leader::{Verdict, Verdicts};
+
+/// Reconciles as a leader that has confirmed every member's status.
+fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
+    super::reconcile(view, members, &confirm_gossip(view, members), datacenter)
+}
+
+fn plan_orphaned_node_removal(
+    view: &View,
+    members: &[Member],
+    time_in_pool: Duration,
+    now: Now,
+) -> Vec<Command> {
+    super::plan_orphaned_node_removal(
+        view,
+        members,
+        &confirm_gossip(view, members),
+        time_in_pool,
+        now,
+    )
+}
+
+fn confirm_gossip(view: &View, members: &[Member]) -> Verdicts {
+    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+    let all = view.nodes().map(|entry| (entry.node.name.clone(), Verdict::Failed));
+    all.chain(alive.map(|member| (member.name.clone(), Verdict::Alive))).collect()
+}
 
 fn node_name(name: &str) -> NodeName {
     NodeName::new(name).unwrap()
@@ -192,6 +218,30 @@ fn member_that_left_is_removed() {
             register alive machine "alive" 10.0.0.1 serfHealth passing"#]],
     );
     assert!(catalog.node("leaving").is_some());
+}
+
+#[test]
+fn health_changes_only_with_a_verdict() {
+    let (mut catalog, datacenter) = (Catalog::default(), Datacenter::new("dc1").unwrap());
+    register_node(&mut catalog, "c", "c", &["serfHealth"]);
+    for status in [MemberStatus::Failed, MemberStatus::Alive] {
+        let (view, members) = (View::new(catalog.clone()), [client_member("c", status)]);
+        assert_eq!(super::reconcile(&view, &members, &Verdicts::new(), &datacenter), []);
+        apply_all(&mut catalog, &reconcile(&view, &members, &datacenter));
+        assert_eq!(catalog.node("c").unwrap().is_marked_failed(), status == MemberStatus::Failed);
+    }
+}
+
+#[test]
+fn absent_agent_that_calls_the_servers_keeps_its_node() {
+    let mut catalog = Catalog::default();
+    register_node(&mut catalog, "c", "c", &["serfHealth"]);
+    let view = View::new(catalog);
+    for verdicts in [Verdicts::new(), [(node_name("c"), Verdict::AliveOverRpc)].into()] {
+        let commands =
+            super::plan_orphaned_node_removal(&view, &[], &verdicts, POOL_CONVERGED_AFTER, Now(0));
+        assert_eq!(commands, []);
+    }
 }
 
 #[test]

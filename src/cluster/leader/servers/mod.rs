@@ -106,7 +106,7 @@ impl AutopilotPlanner {
         })
     }
 
-    /// Plans the removal of a server that gossip has listed as failed for `DEAD_AFTER`. Requires
+    /// Plans the removal of a server that has been failed for `DEAD_AFTER`. Requires
     /// `cleanup_dead_servers`, at least `min_quorum` working servers, and at least two more working
     /// servers than failed ones.
     fn plan_dead_server_removal(
@@ -208,7 +208,7 @@ fn update_first_seen_times(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeS
 /// Delay before retrying a server that refused to join this cluster.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// How long gossip must list a server as failed before autopilot removes it. It is long enough for
+/// How long a server must have been failed before autopilot removes it. It is long enough for
 /// a server to restart.
 const DEAD_AFTER: Duration = Duration::from_secs(10);
 

@@ -1,0 +1,178 @@
+use super::*;
+
+/// A leader with client agents `c0`, `c1`, … whose probes complete at once.
+struct Site {
+    judge: LivenessJudge,
+    now: Now,
+    agents: Vec<TestAgent>,
+    plan: LivenessPlan,
+}
+
+struct TestAgent {
+    node: ObservedNode,
+    ping: PingOutcome,
+    is_calling: bool,
+}
+
+impl Site {
+    fn new(clients: u16) -> Self {
+        let agent = |number| {
+            let address = Some(SocketAddr::from(([10, 0, 0, 1], number)));
+            let node = ObservedNode {
+                name: NodeName::new(&format!("c{number}")).unwrap(),
+                opinion: GossipOpinion::Alive,
+                is_marked_failed: false,
+                role: NodeRole::Client,
+                gossip_address: address,
+                caller_address: address,
+            };
+            TestAgent { node, ping: PingOutcome::Answered, is_calling: true }
+        };
+        let (judge, agents) = (LivenessJudge::new(TIMEOUTS), (0..clients).map(agent).collect());
+        let mut site = Self { judge, now: Now(0), agents, plan: LivenessPlan::default() };
+        site.run(100);
+        site
+    }
+
+    fn cut_off(&mut self, agents: std::ops::Range<usize>, opinion: GossipOpinion) {
+        for agent in &mut self.agents[agents] {
+            agent.node.opinion = opinion;
+            (agent.ping, agent.is_calling) = (PingOutcome::Unanswered, false);
+        }
+    }
+
+    /// Runs the leader, and returns the number of nodes whose `serfHealth` is then critical.
+    fn run(&mut self, ms: u64) -> usize {
+        for _ in 0..ms / 100 {
+            self.now = self.now.after(POLL_INTERVAL);
+            let nodes = self.agents.iter().map(|agent| agent.node.clone()).collect();
+            self.plan = self.judge.poll(self.now, nodes);
+            let agent_at = |address: &SocketAddr| &self.agents[usize::from(address.port())];
+            for (name, address) in &self.plan.pings {
+                self.judge.record_ping(self.now, name, agent_at(address).ping);
+            }
+            let calling = self.plan.callers.iter().filter(|address| agent_at(address).is_calling);
+            self.judge
+                .record_contacts(self.now, &calling.map(|it| (*it, Duration::ZERO)).collect());
+            for TestAgent { node, .. } in &mut self.agents {
+                if let Some(verdict) = self.plan.verdicts.get(&node.name) {
+                    node.is_marked_failed = *verdict == Verdict::Failed;
+                }
+            }
+        }
+        self.agents.iter().filter(|agent| agent.node.is_marked_failed).count()
+    }
+
+    /// Asserts that no node fails for `ms`, and that `count` nodes fail right afterwards.
+    #[track_caller]
+    fn assert_failures_after(&mut self, ms: u64, count: usize) {
+        assert_eq!([self.run(ms), self.run(200)], [0, count]);
+    }
+}
+
+#[test]
+fn healthy_cluster_is_not_probed() {
+    let LivenessPlan { pings, callers, next_poll, .. } = Site::new(5).plan;
+    assert_eq!((pings.len(), callers.len(), next_poll), (0, 0, None));
+}
+
+#[test]
+fn timeout_starts_at_the_suspicion_but_a_failure_needs_an_accusation() {
+    let mut site = Site::new(5);
+    site.cut_off(0..1, GossipOpinion::Suspect);
+    assert_eq!(site.run(10_000), 0);
+    site.cut_off(0..1, GossipOpinion::Failed);
+    assert_eq!(site.run(100), 1);
+}
+
+#[test]
+fn closed_port_allows_for_a_restart() {
+    for (ping, ms) in [(PingOutcome::Unanswered, 3_000), (PingOutcome::PortClosed, 4_000)] {
+        let mut site = Site::new(5);
+        site.cut_off(0..1, GossipOpinion::Failed);
+        site.agents[0].ping = ping;
+        site.assert_failures_after(ms, 1);
+    }
+}
+
+#[test]
+fn either_sign_of_life_refutes_an_accusation() {
+    let mut site = Site::new(5);
+    site.cut_off(0..2, GossipOpinion::Failed);
+    site.agents[0].ping = PingOutcome::Answered;
+    site.agents[1].is_calling = true;
+    assert_eq!(site.run(20_000), 0);
+    assert_eq!(site.plan.blocked.iter().map(|it| it.0.as_str()).collect::<Vec<_>>(), ["c1"]);
+}
+
+#[test]
+fn rumor_does_not_revive_a_failed_node() {
+    let mut site = Site::new(5);
+    site.cut_off(0..1, GossipOpinion::Failed);
+    assert_eq!(site.run(4_000), 1);
+    site.cut_off(0..1, GossipOpinion::Alive);
+    assert_eq!(site.run(10_000), 1);
+    site.agents[0].ping = PingOutcome::Answered;
+    assert_eq!(site.run(600), 0);
+}
+
+#[test]
+fn loss_of_all_clients_is_held_back_for_the_grace() {
+    let mut site = Site::new(3);
+    site.cut_off(0..3, GossipOpinion::Failed);
+    site.run(5_000);
+    assert!(site.plan.is_holding_back);
+    // An operator forces one agent to leave.
+    site.agents.pop();
+    site.assert_failures_after(115_000, 2);
+    assert!(!site.plan.is_holding_back);
+}
+
+#[test]
+fn grace_needs_three_clients_and_can_be_disabled() {
+    for (clients, grace) in [(2, TIMEOUTS.mass_failure_grace), (3, Duration::ZERO)] {
+        let mut site = Site::new(clients);
+        site.judge.timeouts.mass_failure_grace = grace;
+        site.cut_off(0..clients.into(), GossipOpinion::Failed);
+        site.assert_failures_after(3_000, clients.into());
+    }
+}
+
+#[test]
+fn one_survivor_confirms_the_loss_of_all_others() {
+    for (first_lost, failures) in [(0, 0), (1, 1)] {
+        let mut site = Site::new(500);
+        site.cut_off(first_lost..500, GossipOpinion::Alive);
+        site.cut_off(250..251, GossipOpinion::Failed);
+        site.assert_failures_after(3_000, failures);
+    }
+}
+
+#[test]
+fn first_client_to_return_does_not_fail_the_others() {
+    let mut site = Site::new(5);
+    site.cut_off(0..5, GossipOpinion::Failed);
+    site.run(20_000);
+    site.agents[0].is_calling = true;
+    assert_eq!([site.run(8_000), site.run(1_000)], [0, 4]);
+}
+
+#[test]
+fn new_or_paused_leader_collects_its_own_evidence() {
+    let interruptions: [fn(&mut Site); 2] = [
+        |site| site.judge = LivenessJudge::new(TIMEOUTS),
+        |site| site.now = site.now.after(Duration::from_secs(30)),
+    ];
+    for interrupt in interruptions {
+        let mut site = Site::new(2);
+        site.cut_off(0..1, GossipOpinion::Failed);
+        site.run(2_900);
+        interrupt(&mut site);
+        site.assert_failures_after(8_000, 1);
+    }
+}
+
+const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
+    failure: Duration::from_secs(3),
+    mass_failure_grace: Duration::from_secs(120),
+};

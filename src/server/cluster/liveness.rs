@@ -1,0 +1,236 @@
+//! Runs the leader's [`LivenessJudge`]: sends its probes, and publishes its verdicts and problems.
+//!
+//! This is a separate task, because the leader loop waits for its proposals.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::member::PingOutcome;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_cluster::leader::{
+    LivenessJudge, LivenessPlan, LivenessTimeouts, NodeSources, Verdict, Verdicts,
+};
+use lictor_cluster::remote::{decode_message, encode_message};
+use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcMethod, RpcTransport};
+use lictor_state::publish::ViewReader;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::contacts::{AgentContacts, ContactAges};
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::{ClusterContext, RpcEndpoint};
+use crate::diagnostics::reachability::describe_unreachable_members;
+
+pub(crate) struct LivenessMonitor {
+    /// The leader loop sends the absent agents after each pass, which also wakes this task.
+    pub(crate) absent_agents: watch::Sender<Vec<NodeName>>,
+    /// The verdicts, with the Raft term in which they are valid.
+    verdicts: watch::Sender<(u64, Verdicts)>,
+    timeouts: LivenessTimeouts,
+    pool: PoolHandle,
+    reader: ViewReader,
+    proposer: Arc<dyn Proposer>,
+    transport: Arc<dyn RpcTransport>,
+    contacts: AgentContacts,
+    problems: ProblemList,
+}
+
+enum ProbeResult {
+    Ping(NodeName, PingOutcome),
+    Contacts(ContactAges),
+}
+
+type RunningProbes<'a> = FuturesUnordered<BoxFuture<'a, ProbeResult>>;
+
+impl LivenessMonitor {
+    pub(super) fn new(
+        ClusterContext { config, catalog, .. }: ClusterContext<'_>,
+        pool: &PoolHandle,
+        endpoint: &RpcEndpoint,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            absent_agents: watch::Sender::default(),
+            verdicts: watch::Sender::default(),
+            timeouts: LivenessTimeouts {
+                failure: config.settings.node_failure_timeout,
+                mass_failure_grace: config.settings.mass_failure_grace,
+            },
+            pool: pool.clone(),
+            reader: catalog.reader.clone(),
+            proposer: Arc::clone(&catalog.proposer),
+            transport: Arc::clone(&endpoint.transport),
+            contacts: endpoint.contacts.clone(),
+            problems: catalog.problems.clone(),
+        })
+    }
+
+    /// Returns the verdicts on which this server may act now.
+    pub(crate) fn verdicts(&self) -> Verdicts {
+        self.read_valid_verdicts(Verdicts::clone).unwrap_or_default()
+    }
+
+    pub(crate) fn is_confirmed_failed(&self, node: &NodeName) -> bool {
+        self.read_valid_verdicts(|it| it.get(node) == Some(&Verdict::Failed)).unwrap_or(false)
+    }
+
+    fn read_valid_verdicts<T>(&self, read: impl FnOnce(&Verdicts) -> T) -> Option<T> {
+        let current_term = self.status_with_quorum()?.term;
+        let (term, verdicts) = &*self.verdicts.borrow();
+        (*term == current_term).then(|| read(verdicts))
+    }
+
+    /// Returns a receiver that is notified when the verdicts change.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<impl Send + Sync + use<>> {
+        self.verdicts.subscribe()
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let work = async {
+            let mut passes = self.absent_agents.subscribe();
+            loop {
+                while self.proposer.cluster_status().is_leader {
+                    self.judge_while_leading().await;
+                    self.publish(0, LivenessPlan::default());
+                    sleep(QUORUM_POLL_INTERVAL).await;
+                }
+                // `self` has the sender, so the channel stays open.
+                let _ = passes.changed().await;
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    /// Runs a new judge until the term ends or the quorum is lost.
+    async fn judge_while_leading(&self) {
+        let term = self.proposer.cluster_status().term;
+        let (mut judge, mut probes) = (LivenessJudge::new(self.timeouts), RunningProbes::new());
+        let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
+        let mut suspects = pool.watch_suspects();
+        while let Some(cluster) = self.status_with_quorum().filter(|it| it.term == term) {
+            let nodes = NodeSources {
+                view: &self.reader.load(),
+                members: &pool.members(),
+                suspects: &suspects.borrow_and_update(),
+                absent: &absent.borrow_and_update(),
+                peers: &cluster.peers,
+            }
+            .list_nodes();
+            let plan = judge.poll(self.now(), nodes);
+            self.start_probes(&plan, &cluster, &probes);
+            let delay = plan.next_poll.map(|delay| delay.saturating_sub(POLL_INTERVAL_MIN));
+            self.publish(term, plan);
+            let next_poll = async {
+                sleep(POLL_INTERVAL_MIN).await;
+                tokio::select! {
+                    biased;
+                    () = pool.changed() => {}
+                    Ok(()) = suspects.changed() => {}
+                    Ok(()) = absent.changed() => {}
+                    () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.record_results(&mut probes, &mut judge) => {}
+                () = next_poll => {}
+            }
+        }
+    }
+
+    /// Returns the cluster's status if this server is the leader, and a quorum has recently responded.
+    fn status_with_quorum(&self) -> Option<ClusterStatus> {
+        let cluster = self.proposer.cluster_status();
+        let age_max = QUORUM_AGE_MAX.max(2 * cluster.heartbeat_interval);
+        (cluster.is_leader && self.proposer.leader_contact().last_contact < age_max)
+            .then_some(cluster)
+    }
+
+    fn start_probes<'a>(
+        &'a self,
+        plan: &LivenessPlan,
+        cluster: &ClusterStatus,
+        probes: &RunningProbes<'a>,
+    ) {
+        let time_limit = (self.timeouts.failure / 2).min(PROBE_TIMEOUT_MAX);
+        for (name, address) in plan.pings.iter().cloned() {
+            probes.push(Box::pin(async move {
+                let outcome = timeout(time_limit, self.pool.ping(&name, address)).await;
+                if outcome != Ok(PingOutcome::Answered) {
+                    // If few agents survive, their regular probes take long to reach every member.
+                    self.pool.probe(&name);
+                }
+                ProbeResult::Ping(name, outcome.unwrap_or(PingOutcome::Unanswered))
+            }));
+        }
+        if plan.callers.is_empty() {
+            return;
+        }
+        let local = ProbeResult::Contacts(self.contacts.query_and_prompt(&plan.callers));
+        probes.push(Box::pin(std::future::ready(local)));
+        let (method, body) = (RpcMethod::Contacts, encode_message(&plan.callers));
+        let call = RpcCall { method, body, timeout: time_limit, connect_timeout: time_limit };
+        for peer in cluster.peers.iter().filter(|peer| Some(peer.id) != cluster.leader) {
+            let ages = self.query_contacts(peer.address, call.clone());
+            probes.push(Box::pin(ages.map(ProbeResult::Contacts)));
+        }
+    }
+
+    /// Returns nothing for a server that is unreachable, or too old to know the method.
+    async fn query_contacts(&self, server: SocketAddr, call: RpcCall) -> ContactAges {
+        let response = self.transport.call(server, call).await;
+        response.and_then(|body| decode_message(&body)).unwrap_or_default()
+    }
+
+    /// Passes the results of the probes to the judge. Never returns.
+    async fn record_results(&self, probes: &mut RunningProbes<'_>, judge: &mut LivenessJudge) {
+        while let Some(result) = probes.next().await {
+            match result {
+                ProbeResult::Ping(name, outcome) => judge.record_ping(self.now(), &name, outcome),
+                ProbeResult::Contacts(ages) => judge.record_contacts(self.now(), &ages),
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    fn publish(&self, term: u64, plan: LivenessPlan) {
+        let blocked = describe_unreachable_members(&plan.blocked);
+        let silence = plan.is_holding_back.then(|| self.describe_silence());
+        self.problems.set(ProblemSource::Liveness, blocked.into_iter().chain(silence));
+        let verdicts = (term, plan.verdicts);
+        self.verdicts.send_if_modified(|current| std::mem::replace(current, verdicts) != *current);
+    }
+
+    fn describe_silence(&self) -> AgentProblem {
+        let cause = format!(
+            "The servers have lost contact with all client agents, whose instances stay in DNS for \
+             up to {} (`mass_failure_grace`)",
+            GoDuration(self.timeouts.mass_failure_grace)
+        );
+        let next_step = "check the servers' network, or run `lictor force-leave NAME` for machines that are down";
+        AgentProblem::critical("client agents", &cause, next_step)
+    }
+
+    /// Returns the monotonic time, so that a step of the wall clock fails no node.
+    fn now(&self) -> Now {
+        Now::default().after(self.pool.uptime())
+    }
+}
+
+/// A leader without a quorum for this long may be isolated, so it discards its evidence. This is
+/// less than any `node_failure_timeout`.
+const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
+
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Limits the work in a large pool, because each poll visits every member.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(10);

@@ -1,0 +1,69 @@
+//! Reports agents that reach only part of the gossip pool.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use lictor_api::AgentReport;
+use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
+use lictor_base::model::name::NodeName;
+
+/// Describes the running agents, if any, whose gossip addresses this agent cannot reach.
+pub(crate) fn describe_unreachable_members(
+    members: &[(NodeName, SocketAddr)],
+) -> Option<AgentProblem> {
+    let port = members.first()?.1.port();
+    let listed =
+        members.iter().take(LISTED_MAX).map(|(name, address)| format!("{name} ({address})"));
+    let listed = listed.collect::<Vec<_>>().join(", ");
+    let more = if LISTED_MAX < members.len() { " and others" } else { "" };
+    let cause = format!("This agent reaches only part of the gossip pool, and not {listed}{more}");
+    let next_step = format!("open port {port} between all agents, for TCP and UDP");
+    let names = members.iter().take(UNREACHABLE_MEMBERS_MAX).map(|(name, _)| name.clone());
+    Some(AgentProblem {
+        unreachable: names.collect(),
+        ..AgentProblem::warning("gossip", &cause, &next_step)
+    })
+}
+
+/// Both ends report a blocked link. This keeps the report of the end that has more blocked links,
+/// so that one wrong firewall rule is one problem.
+pub(super) fn remove_mirrored_problems(reports: &mut [AgentReport]) {
+    let count = |it: &AgentReport| it.report.problems.iter().map(|it| it.unreachable.len()).max();
+    let ranked = reports.iter_mut().filter(|it| Some(0) < count(it));
+    let ranked: BTreeMap<_, _> =
+        ranked.map(|it| ((Reverse(count(it)), it.node.clone()), it)).collect();
+    let mut reported = BTreeSet::new();
+    for AgentReport { node, report, .. } in ranked.into_values() {
+        Arc::make_mut(report).problems.retain(|problem| {
+            let is_new = problem.unreachable.iter().any(|other| !reported.contains(other));
+            problem.unreachable.is_empty() || (is_new && reported.insert(node.clone()))
+        });
+    }
+}
+
+const LISTED_MAX: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::agent_problem::ProblemReport;
+
+    use super::*;
+
+    #[test]
+    fn each_blocked_link_is_reported_at_one_end() {
+        let name = |name| NodeName::new(name).unwrap();
+        let links = [("a", "x"), ("b", "x"), ("x", "a b"), ("c", "d"), ("d", "c"), ("e", "older")];
+        let mut reports = links.map(|(node, others)| {
+            let others = others.split(' ').map(|it| (name(it), ([10, 0, 0, 1], 8301).into()));
+            let problem = describe_unreachable_members(&others.collect::<Vec<_>>());
+            let report = Arc::new(ProblemReport::new(Vec::from_iter(problem)));
+            AgentReport { node: name(node), report, is_complete: true }
+        });
+        remove_mirrored_problems(&mut reports);
+        let remaining = reports.iter().filter(|it| !it.report.problems.is_empty());
+        assert_eq!(remaining.map(|it| it.node.as_str()).collect::<Vec<_>>(), ["x", "c", "e"]);
+    }
+}
