@@ -137,10 +137,13 @@ impl DnsMonitor {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
         };
         lock(&self.state).rounds_cached.retain(is_retained);
+        let agents: Vec<u8> = self.agents.numbers().collect();
+        let mut hosted = agents.iter().cycle();
         loop {
             let elapsed = self.servers.start_time.elapsed();
             let cold = rarely_queried_service_name(elapsed.as_secs() % COLD_SERVICES);
-            let hosted = self.agents.numbers().map(file_service_name);
+            let hosted = hosted.by_ref().take(agents.len().min(HOSTED_PER_ROUND_MAX)).copied();
+            let hosted: Vec<_> = hosted.map(file_service_name).collect();
             for service in [FIXED_SERVICE.to_owned(), cold].into_iter().chain(hosted) {
                 let must_answer = self.is_expected_to_resolve(&machine, &service);
                 let started = Instant::now();
@@ -233,6 +236,9 @@ const FIXED_SERVICE: &str = "fixed";
 /// Number of services named `cold-N`. The monitor queries a different one each second, so that
 /// agents have to look up services for the first time while faults are active.
 const COLD_SERVICES: u64 = 12;
+
+/// With more client agents than this, their services are queried in turn.
+const HOSTED_PER_ROUND_MAX: usize = 3;
 
 /// The pause between two rounds of queries to one process.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);

@@ -18,6 +18,17 @@ impl Simulation {
                     groups.iter().map(|selectors| self.resolve_addresses(selectors)).collect();
                 self.partition(&groups);
             }
+            ScriptAction::Firewall(rule, [group, others]) => {
+                for one in self.resolve_addresses(group) {
+                    for other in self.resolve_addresses(others).into_iter().filter(|it| *it != one)
+                    {
+                        self.servers.net.add_firewall(*rule, [one, other]);
+                    }
+                }
+            }
+            ScriptAction::Expect(expectation, selectors) => {
+                self.health.check(*expectation, &self.resolve_hosts(selectors));
+            }
             ScriptAction::Heal => self.servers.net.heal(),
             ScriptAction::Outage(time) => self.servers.net.start_outage(*time),
             ScriptAction::Delay(time) => self.servers.net.set_delay_max(*time),
@@ -38,6 +49,12 @@ impl Simulation {
         match (node_action, process) {
             (NodeAction::Start, _) => self.start(host),
             (NodeAction::Kill, _) => hosts.kill(host),
+            (NodeAction::PowerOff, _) => {
+                self.servers.net.power_off(hosts.ip(host));
+                hosts.kill(host);
+            }
+            (NodeAction::Lag(time), _) => self.servers.net.set_lag(hosts.ip(host), time),
+            (NodeAction::Lossy, _) => self.servers.net.make_lossy(hosts.ip(host)),
             (NodeAction::Move, _) => {
                 hosts.kill(host);
                 hosts.assign_new_ip(host);

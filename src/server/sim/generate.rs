@@ -5,9 +5,13 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::sim::events::add_applications;
+use crate::sim::fleet::generate_fleet_script;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
 
 pub(super) fn generate_script(seed: u64) -> SimScript {
+    if seed % FLEET_SEED_PERIOD == FLEET_SEED_PERIOD - 1 {
+        return generate_fleet_script(seed);
+    }
     let mut rng = Rng::with_seed(seed);
     let servers = *rng.choice(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5]).unwrap();
     let clients = rng.u8(2..=6);
@@ -296,6 +300,9 @@ impl ScriptBuilder {
         }
     }
 }
+
+/// One seed in this many has 20 or more client agents.
+const FLEET_SEED_PERIOD: u64 = 5;
 
 /// Maximum number of server faults in a script.
 const STEPS_MAX: u8 = 12;

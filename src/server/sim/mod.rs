@@ -18,6 +18,7 @@
 //! - [`agent_history`]: external services, and the caches of client agents;
 //! - [`updater`]: dynamic zones;
 //! - [`dns_monitor`]: DNS availability during faults;
+//! - [`node_health`]: no reachable node fails, and no dead one stays in DNS;
 //! - [`problems`]: the servers report exactly the problems that the agents have;
 //! - [`convergence`]: full recovery within seconds of the last fault.
 
@@ -63,11 +64,15 @@ mod agent_history;
 
 mod dns_monitor;
 
+mod node_health;
+
 mod panics;
 
 mod generate;
 
 mod events;
+
+mod fleet;
 
 mod shrink;
 

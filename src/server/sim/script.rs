@@ -20,13 +20,14 @@
 //! - `forgetful`: Raft logs are purged early, so servers that were away receive snapshots.
 //! - `updates`: two clients compete for the names of a dynamic zone.
 //! - `api`: applications on every machine use services, checks, locks and blocking queries.
+//! - `fleet`: the many client agents each hold a session, instead of running the usual workload.
 //! - `routine`: the steps are routine operations, so no agent may raise a problem.
 //! - `acl`: the cluster has ACLs. `enrolled`: it also has join tokens and certificates of 10 s.
 //!
 //! Every other line is a [`ScriptStep`]. Steps are in chronological order, and their times are
 //! relative to the election of the first leader. Servers are `n1`, `n2`, …; `leader` is the leader
 //! at that time, and `f1`, `f2`, … are the servers numbered after it. Client agents are `a1`, `a2`,
-//! …; they support all actions that concern neither Raft nor its disk.
+//! …; they support all actions that concern neither Raft nor its disk. `a1-a9` is a range.
 
 use std::fmt;
 use std::str::FromStr;
@@ -35,6 +36,7 @@ use std::time::Duration;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::sim::client::KvRequestKind;
+use crate::sim::network::FirewallRule;
 use crate::sim::site::Protection;
 
 /// The configuration and fault timeline of one simulation run.
@@ -55,6 +57,8 @@ pub(super) struct SimScript {
     pub(super) has_updates: bool,
     /// Whether the run includes the applications of [`crate::sim::api`].
     pub(super) has_applications: bool,
+    /// Whether the client agents hold sessions, and have no workload of external instances.
+    pub(super) is_fleet: bool,
     /// Whether the run fails if an agent raises a problem.
     pub(super) is_routine: bool,
     pub(super) protection: Protection,
@@ -73,6 +77,9 @@ pub(super) enum ScriptAction {
     /// `split n1 n2 | n2 n3 a1`: partitions the network, so that two nodes can communicate only if
     /// they share a group.
     Partition(Vec<Vec<NodeSelector>>),
+    /// `reject a1 | a2 a3`: puts a firewall between two groups, until the next `heal` or `split`. The
+    /// other rules are `drop` and `drop-gossip`.
+    Firewall(FirewallRule, [Vec<NodeSelector>; 2]),
     /// `heal`: restores full network connectivity.
     Heal,
     /// `off 7s`: drops all network traffic for this long.
@@ -87,8 +94,22 @@ pub(super) enum ScriptAction {
     /// `expect write 5s`: asserts that a write sent after this step is acknowledged within this
     /// time.
     ExpectWrite(Duration),
+    /// `expect failed a1 a2`: asserts something about the selected nodes.
+    Expect(Expectation, Vec<NodeSelector>),
     /// `kill n1 n2`: applies an action to each selected node.
     NodeAction(NodeAction, Vec<NodeSelector>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expectation {
+    /// `never-failed`: their `serfHealth` has never been critical.
+    NeverFailed,
+    /// `failed`: their `serfHealth` is critical now.
+    Failed,
+    /// `stable-members`: their member lists have never shown one of them as failed.
+    StableMembers,
+    /// `problems`: the leader reports problems of exactly these agents.
+    Problems,
 }
 
 /// A fault or operation that applies to one server or client agent.
@@ -103,6 +124,12 @@ pub(super) enum NodeAction {
     Stop,
     /// Kills the node, losing any data that was not fsynced.
     Kill,
+    /// `power-off a1`: kills the node without closing its ports. Its machine is silent until `start`.
+    PowerOff,
+    /// `lag a1 2s`: delays the node's packets in each direction, until the next `heal` or `split`.
+    Lag(Duration),
+    /// `lossy a1`: drops 30 % of the node's packets, until the next `heal` or `split`.
+    Lossy,
     /// Restarts the node with a new IP address.
     Move,
     /// Erases the node's disk. The node must be stopped.
@@ -162,6 +189,8 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("deregister", NodeAction::Deregister),
     ("stop", NodeAction::Stop),
     ("kill", NodeAction::Kill),
+    ("power-off", NodeAction::PowerOff),
+    ("lossy", NodeAction::Lossy),
     ("move", NodeAction::Move),
     ("wipe", NodeAction::WipeDisk),
     ("fail", NodeAction::FailDisk),
@@ -175,12 +204,34 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("lead", NodeAction::TransferLeadership),
 ];
 
+const FIREWALL_RULES: &[(&str, FirewallRule)] = &[
+    ("drop", FirewallRule::Drop),
+    ("reject", FirewallRule::Reject),
+    ("drop-gossip", FirewallRule::DropGossip),
+];
+
+const EXPECTATIONS: &[(&str, Expectation)] = &[
+    ("never-failed", Expectation::NeverFailed),
+    ("failed", Expectation::Failed),
+    ("stable-members", Expectation::StableMembers),
+    ("problems", Expectation::Problems),
+];
+
+fn find_by_keyword<T: Copy>(table: &[(&str, T)], keyword: &str) -> Option<T> {
+    table.iter().find(|(word, _)| *word == keyword).map(|(_, value)| *value)
+}
+
+fn keyword_of<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> Option<&'static str> {
+    table.iter().find(|(_, candidate)| candidate == value).map(|(word, _)| *word)
+}
+
 /// The keyword and constructor of an action that takes a duration.
 type TimedAction = (&'static str, fn(Duration) -> NodeAction);
 
 const TIMED_ACTIONS: &[TimedAction] = &[
     ("slow", NodeAction::SlowDisk),
     ("hang", NodeAction::HangDisk),
+    ("lag", NodeAction::Lag),
     ("pause", NodeAction::Pause),
     ("clock", NodeAction::SkewClock),
     ("rewind", NodeAction::RewindClock),
@@ -219,6 +270,7 @@ impl SimScript {
             ["forgetful"] => self.purges_logs_early = true,
             ["updates"] => self.has_updates = true,
             ["api"] => self.has_applications = true,
+            ["fleet"] => self.is_fleet = true,
             ["routine"] => self.is_routine = true,
             ["acl"] => self.protection = Protection::Acl,
             ["enrolled"] => self.protection = Protection::Enrolled,
@@ -238,22 +290,28 @@ impl SimScript {
 fn parse_action(words: &[&str]) -> Result<ScriptAction, String> {
     let (verb, rest) = words.split_first().ok_or("an action is missing")?;
     match (*verb, rest) {
-        ("split", groups) => {
-            let groups = groups.split(|word| *word == "|").map(parse_selectors);
-            Ok(ScriptAction::Partition(groups.collect::<Result<_, _>>()?))
-        }
+        ("split", groups) => Ok(ScriptAction::Partition(parse_groups(groups)?)),
         ("heal", []) => Ok(ScriptAction::Heal),
         ("save", []) => Ok(ScriptAction::SaveSnapshot),
         ("restore", []) => Ok(ScriptAction::RestoreSnapshot),
         ("off", [time]) => Ok(ScriptAction::Outage(parse_time(time)?)),
         ("delay", [time]) => Ok(ScriptAction::Delay(parse_time(time)?)),
         ("expect", ["write", time]) => Ok(ScriptAction::ExpectWrite(parse_time(time)?)),
+        ("expect", [word, selectors @ ..]) => {
+            let expectation =
+                find_by_keyword(EXPECTATIONS, word).ok_or("there is no such expectation")?;
+            Ok(ScriptAction::Expect(expectation, parse_selectors(selectors)?))
+        }
         (verb, selectors) => {
-            if let Some((_, node_action)) = PLAIN_ACTIONS.iter().find(|(word, _)| *word == verb) {
-                return parse_node_action(*node_action, selectors);
+            if let Some(rule) = find_by_keyword(FIREWALL_RULES, verb) {
+                let groups = parse_groups(selectors)?.try_into();
+                return Ok(ScriptAction::Firewall(rule, groups.or(Err("this needs two groups"))?));
             }
-            let timed = TIMED_ACTIONS.iter().find(|(word, _)| *word == verb);
-            let (_, node_action) = timed.ok_or("there is no such action")?;
+            if let Some(node_action) = find_by_keyword(PLAIN_ACTIONS, verb) {
+                return parse_node_action(node_action, selectors);
+            }
+            let node_action =
+                find_by_keyword(TIMED_ACTIONS, verb).ok_or("there is no such action")?;
             let (time, selectors) = selectors.split_last().ok_or("a server is missing")?;
             parse_node_action(node_action(parse_time(time)?), selectors)
         }
@@ -267,6 +325,9 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         NodeAction::Start
         | NodeAction::Kill
         | NodeAction::Move
+        | NodeAction::PowerOff
+        | NodeAction::Lag(_)
+        | NodeAction::Lossy
         | NodeAction::Pause(_)
         | NodeAction::DropOutbound
         | NodeAction::DropInbound
@@ -287,7 +348,7 @@ fn parse_selectors(words: &[&str]) -> Result<Vec<NodeSelector>, String> {
     if words.is_empty() {
         return Err("a server is missing".to_owned());
     }
-    let parse = |word: &&str| match *word {
+    let parse = |word: &str| match word {
         "leader" => Ok(NodeSelector::Leader),
         "all" => Ok(NodeSelector::All),
         word => {
@@ -301,7 +362,21 @@ fn parse_selectors(words: &[&str]) -> Result<Vec<NodeSelector>, String> {
             }
         }
     };
-    words.iter().map(parse).collect()
+    let mut selectors = Vec::new();
+    for word in words {
+        match word.split('-').map(parse).collect::<Result<Vec<_>, _>>()?[..] {
+            [selector] => selectors.push(selector),
+            [NodeSelector::Agent(first), NodeSelector::Agent(last)] if first < last => {
+                selectors.extend((first..=last).map(NodeSelector::Agent));
+            }
+            _ => return Err(format!("`{word}` is not a range of client agents")),
+        }
+    }
+    Ok(selectors)
+}
+
+fn parse_groups(words: &[&str]) -> Result<Vec<Vec<NodeSelector>>, String> {
+    words.split(|word| *word == "|").map(parse_selectors).collect()
 }
 
 fn parse_time(text: &str) -> Result<Duration, String> {
@@ -324,6 +399,7 @@ impl fmt::Display for SimScript {
             purges_logs_early,
             has_updates,
             has_applications,
+            is_fleet,
             is_routine,
             protection,
             steps,
@@ -338,6 +414,7 @@ impl fmt::Display for SimScript {
             (*purges_logs_early, "forgetful"),
             (*has_updates, "updates"),
             (*has_applications, "api"),
+            (*is_fleet, "fleet"),
             (*is_routine, "routine"),
             (*protection == Protection::Acl, "acl"),
             (*protection == Protection::Enrolled, "enrolled"),
@@ -360,6 +437,14 @@ impl fmt::Display for ScriptStep {
             ScriptAction::Outage(time) => write!(out, "off {}", GoDuration(*time)),
             ScriptAction::Delay(time) => write!(out, "delay {}", GoDuration(*time)),
             ScriptAction::ExpectWrite(time) => write!(out, "expect write {}", GoDuration(*time)),
+            ScriptAction::Expect(expectation, selectors) => {
+                let word = keyword_of(EXPECTATIONS, expectation).unwrap();
+                write!(out, "expect {word}{}", format_selectors(selectors))
+            }
+            ScriptAction::Firewall(rule, [one, other]) => {
+                let word = keyword_of(FIREWALL_RULES, rule).unwrap();
+                write!(out, "{word}{} |{}", format_selectors(one), format_selectors(other))
+            }
             ScriptAction::Partition(groups) => {
                 let groups: Vec<_> =
                     groups.iter().map(|selectors| format_selectors(selectors)).collect();
@@ -367,13 +452,12 @@ impl fmt::Display for ScriptStep {
             }
             ScriptAction::NodeAction(node_action, selectors) => {
                 let selectors = format_selectors(selectors);
-                if let Some((word, _)) =
-                    PLAIN_ACTIONS.iter().find(|(_, plain)| plain == node_action)
-                {
+                if let Some(word) = keyword_of(PLAIN_ACTIONS, node_action) {
                     return write!(out, "{word}{selectors}");
                 }
                 let (NodeAction::SlowDisk(time)
                 | NodeAction::HangDisk(time)
+                | NodeAction::Lag(time)
                 | NodeAction::Pause(time)
                 | NodeAction::SkewClock(time)
                 | NodeAction::RewindClock(time)) = node_action

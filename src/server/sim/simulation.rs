@@ -26,6 +26,7 @@ use crate::sim::history::{ClientOperation, find_windows_without_successful_write
 use crate::sim::hosts::{HostId, Hosts};
 use crate::sim::instance_workload::{CHURNED_SERVICES, InstanceWorkload};
 use crate::sim::membership::{MembershipRequest, apply_membership_changes};
+use crate::sim::node_health::HealthMonitor;
 use crate::sim::operator::{OperatorRequest, send_operator_requests};
 use crate::sim::oracle::find_violations;
 use crate::sim::problems::{await_problem_convergence, change_problems, wait_for_real_problem};
@@ -78,6 +79,7 @@ pub(super) fn run(script: &SimScript) -> RunReport {
         });
         let dns = simulation.dns.take_report();
         report.dns_answers = dns.checked;
+        report.violations.extend(simulation.health.take_violations());
         report.violations.extend(result.err().into_iter().chain(dns.failures));
         report.virtual_time = started.elapsed();
         report
@@ -90,6 +92,7 @@ pub(super) struct Simulation {
     pub(super) agents: SimAgents,
     recorder: HistoryRecorder,
     dns: DnsMonitor,
+    pub(super) health: HealthMonitor,
     /// Every server that has been part of the run, including stopped ones.
     pub(super) server_numbers: BTreeSet<u8>,
     /// The server processes whose disk writes fail.
@@ -122,6 +125,7 @@ impl Simulation {
         let operator = tasks.spawn(send_operator_requests(servers.clone(), receiver));
         Self {
             dns: DnsMonitor::new(&servers, &agents),
+            health: HealthMonitor::new(Hosts { servers: servers.clone(), agents: agents.clone() }),
             servers,
             agents,
             recorder: HistoryRecorder::new(),
@@ -146,7 +150,14 @@ impl Simulation {
         let (stop, claims, agent_history) =
             (CancellationToken::new(), Arc::default(), Arc::default());
         let mut clients = self.start_clients(script, &claims, &stop);
-        if 0 < script.agents {
+        // A restore brings back earlier verdicts.
+        if !script.has_restore() {
+            self.tasks.spawn(self.health.clone().run(self.all_hosts()));
+        }
+        if script.is_fleet {
+            self.start_all();
+            self.health.create_sessions().await;
+        } else if 0 < script.agents {
             self.start_agents(&agent_history, &stop, &mut clients).await?;
         }
         let applications = script.has_applications.then(|| {

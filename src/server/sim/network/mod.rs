@@ -8,6 +8,8 @@ mod stream;
 
 mod sockets;
 
+mod gray;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -21,6 +23,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
+pub(super) use self::gray::FirewallRule;
+use self::gray::GrayFaults;
 pub(crate) use self::sockets::SimListener;
 use crate::sim::network::stream::{SimConnection, SimStream};
 
@@ -50,6 +54,9 @@ struct NetworkState {
     cut_links: BTreeSet<(IpAddr, IpAddr)>,
     /// Hosts whose firewall drops incoming datagrams.
     udp_blocked: BTreeSet<IpAddr>,
+    gray: GrayFaults,
+    /// Hosts that neither send nor receive until a process starts on them.
+    powered_off: BTreeSet<IpAddr>,
     /// All packets are dropped until this time.
     outage_until: Option<Instant>,
     /// Maximum one-way latency.
@@ -103,6 +110,8 @@ impl SimNetwork {
             connections: BTreeMap::new(),
             cut_links: BTreeSet::new(),
             udp_blocked: BTreeSet::new(),
+            gray: GrayFaults::default(),
+            powered_off: BTreeSet::new(),
             outage_until: None,
             delay_max: DELAY_MIN,
             in_flight: BTreeMap::new(),
@@ -121,6 +130,7 @@ impl SimNetwork {
         let mut state = self.shared.lock();
         let process = state.next_id();
         state.hosts.insert(ip, Some(process));
+        state.powered_off.remove(&ip);
         SimHost { shared: Arc::clone(&self.shared), ip, process }
     }
 
@@ -132,6 +142,10 @@ impl SimNetwork {
     /// Removes the host at `ip`, making the address unreachable.
     pub(crate) fn remove_host(&self, ip: IpAddr) {
         self.shared.lock().hosts.remove(&ip);
+    }
+
+    pub(super) fn power_off(&self, ip: IpAddr) {
+        self.shared.lock().powered_off.insert(ip);
     }
 
     /// Drops all packets from `from` to `to` until the link is restored.
@@ -153,11 +167,12 @@ impl SimNetwork {
         self.shared.lock().outage_until = Some(Instant::now() + time);
     }
 
-    /// Restores all links, unblocks UDP and ends any outage.
+    /// Restores all links, and ends any outage and all gray faults.
     pub(crate) fn heal(&self) {
         let mut state = self.shared.lock();
         state.cut_links.clear();
         state.udp_blocked.clear();
+        state.gray = GrayFaults::default();
         state.outage_until = None;
     }
 
@@ -203,12 +218,14 @@ impl SimHost {
     }
 
     /// Simulates one round trip to `peer`. Returns whether both packets arrived.
-    async fn ping(&self, peer: IpAddr) -> bool {
-        for (from, to) in [(self.ip, peer), (peer, self.ip)] {
-            let time = self.shared.lock().random_latency();
+    async fn ping(&self, peer: SocketAddr) -> bool {
+        let local = SocketAddr::new(self.ip, 0);
+        for (from, to) in [(local, peer), (peer, local)] {
+            let time = self.shared.lock().random_latency(from.ip(), to.ip());
             sleep(time).await;
-            let state = self.shared.lock();
-            if !state.is_link_up(from, to) || !state.hosts.contains_key(&peer) {
+            let mut state = self.shared.lock();
+            let arrives = state.is_rejected(from.ip(), to.ip()) || state.is_delivered(from, to);
+            if !arrives || !state.hosts.contains_key(&peer.ip()) {
                 return false;
             }
         }
@@ -228,14 +245,15 @@ impl NetworkState {
         self.last_id
     }
 
-    fn random_latency(&mut self) -> Duration {
+    fn random_latency(&mut self, from: IpAddr, to: IpAddr) -> Duration {
         let more = self.delay_max.saturating_sub(DELAY_MIN);
-        DELAY_MIN + more.mul_f64(self.rng.f64())
+        DELAY_MIN + more.mul_f64(self.rng.f64()) + self.gray.lag(from, to)
     }
 
     fn is_link_up(&self, from: IpAddr, to: IpAddr) -> bool {
         let is_off = self.outage_until.is_some_and(|until| Instant::now() < until);
-        !is_off && !self.cut_links.contains(&(from, to))
+        let has_power = ![from, to].iter().any(|host| self.powered_off.contains(host));
+        !is_off && has_power && !self.cut_links.contains(&(from, to))
     }
 
     /// Schedules `packet` to arrive at time `at`.
@@ -251,8 +269,7 @@ impl NetworkState {
     fn handle_arrival(&mut self, shared: &SharedNetwork, packet: Packet) {
         match packet {
             Packet::Datagram { from, to, bytes } => {
-                let is_lost =
-                    !self.is_link_up(from.ip(), to.ip()) || self.udp_blocked.contains(&to.ip());
+                let is_lost = !self.is_delivered(from, to) || self.udp_blocked.contains(&to.ip());
                 if let Some(inbox) = self.inboxes.get_mut(&to).filter(|_| !is_lost)
                     && inbox.datagrams.len() < DATAGRAMS_MAX
                 {

@@ -40,13 +40,16 @@ impl SimHost {
     /// Opens a connection, retrying with exponential backoff while the host is unreachable.
     async fn open_stream(&self, to: SocketAddr) -> io::Result<SimStream> {
         let mut backoff = SYN_RETRY_TIMEOUT;
-        while !self.ping(to.ip()).await {
+        while !self.ping(to).await {
             sleep(backoff).await;
             backoff *= 2;
         }
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
         let (streams, from, listener) = {
             let mut state = self.shared.lock();
+            if state.is_rejected(self.ip, to.ip()) {
+                return Err(refused());
+            }
             let process = state.hosts.get(&to.ip()).copied().flatten().ok_or_else(refused)?;
             let listener = state.listeners.get(&to).cloned().ok_or_else(refused)?;
             let port = u16::try_from(state.next_id() % 20_000).unwrap_or_default() + 40_000;
@@ -110,10 +113,11 @@ impl StreamDialer for SimHost {
         Box::pin(async move {
             let deadline = Instant::now() + UNREACHABLE_WAIT;
             let is_blocked = self.shared.lock().udp_blocked.contains(&to.ip());
-            if !is_blocked
-                && self.ping(to.ip()).await
-                && !self.shared.lock().inboxes.contains_key(&to)
-            {
+            let is_closed = || {
+                let state = self.shared.lock();
+                state.is_rejected(self.ip, to.ip()) || !state.inboxes.contains_key(&to)
+            };
+            if !is_blocked && self.ping(to).await && is_closed() {
                 return true;
             }
             sleep_until(deadline).await;
@@ -152,7 +156,7 @@ impl DatagramSocket for SimSocket {
     fn send(&self, datagram: &[u8], to: SocketAddr) {
         let shared = &self.host.shared;
         let mut state = shared.lock();
-        let at = Instant::now() + state.random_latency();
+        let at = Instant::now() + state.random_latency(self.address.ip(), to.ip());
         let (from, bytes) = (self.address, datagram.to_vec());
         state.schedule_packet_arrival(shared, at, super::Packet::Datagram { from, to, bytes });
     }

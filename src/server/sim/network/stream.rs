@@ -97,7 +97,9 @@ impl NetworkState {
         end: usize,
         segment: StreamSegment,
     ) {
-        let at = Instant::now() + self.random_latency();
+        let Some(SimConnection { ends }) = self.connections.get(&connection) else { return };
+        let [from, to] = [end, 1 - end].map(|end| ends[end].address.ip());
+        let at = Instant::now() + self.random_latency(from, to);
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         let local = &mut ends[end];
         let at = local.in_flight.back().map_or(at, |(last, _)| at.max(*last));
@@ -121,7 +123,7 @@ impl NetworkState {
         }
         let is_peer_open = !to.is_closed;
         let host_exists = self.hosts.contains_key(&to_ip);
-        let is_link_up = host_exists && self.is_link_up(from_ip, to_ip);
+        let is_link_up = host_exists && self.is_delivered(from.address, to.address);
         let is_return_link_up = self.is_link_up(to_ip, from_ip);
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         if !is_link_up || (!is_peer_open && !is_return_link_up) {
@@ -140,7 +142,7 @@ impl NetworkState {
             );
         }
         if !is_peer_open {
-            let at = now + self.random_latency();
+            let at = now + self.random_latency(to_ip, from_ip);
             return self.schedule_packet_arrival(shared, at, Packet::Reset { connection, end });
         }
         ends[end].retransmit_timeout = None;

@@ -66,13 +66,15 @@ fn check_script_file(path: &Path) {
 
 mod scripts {
     each_file! { "../../tests/sim", "sim", super::check_script_file,
-        agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
-        dead_switch deaf_leader disk_failure_after_a_restart disk_failure_while_timeouts_change
-        dns_during_elections dns_without_servers
-        empty_majority ended_consensus expired_certificates failing_disk hand_over hung_follower hung_leader lease_after_restart moved_alone
-        moved_apart moved_instance moved_together new_addresses removed_leader removed_lease restarted_leader routine_restarts
-        slow_disk slow_disks slow_leader slow_network token_after_restart updates
-        updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
+        agent_at_a_new_leader agent_at_a_removed_server agent_crash agents_without_servers
+        behind_server blocked_gossip_port blocked_udp bridge cold_start dead_switch deaf_leader
+        disk_failure_after_a_restart disk_failure_while_timeouts_change dns_during_elections
+        dns_without_servers empty_majority ended_consensus expired_certificates failing_disk
+        hand_over hung_follower hung_leader isolated_leader isolated_servers lease_after_restart
+        lost_zone moved_alone moved_apart moved_instance moved_together new_addresses rejected_agent
+        removed_leader removed_lease restarted_leader routine_restarts slow_agent slow_disk
+        slow_disks slow_leader slow_network token_after_restart updates updates_at_a_wrong_clock
+        wiped_server write_at_a_failed_disk
     }
 }
 
