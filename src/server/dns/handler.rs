@@ -71,7 +71,7 @@ impl DnsHandler {
         let upstream = responder.fetcher.results_as_upstream_source(FetchResults::NONE, None);
         match responder.respond(snapshot, &upstream, incoming, worker, out) {
             QueryDisposition::Reply(AnswerStats { rcode: ResponseCode::ServFail, .. })
-                if responder.age.is_loading_catalog_after_restart() =>
+                if responder.age.is_loading_catalog_after_restart(&snapshot.view) =>
             {
                 self.defer(incoming, Prerequisite::TokenAndCatalog)
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
+use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -69,11 +70,11 @@ impl CatalogAge {
         }
     }
 
-    /// Returns whether this server has just restarted and is still loading its catalog from disk.
+    /// Returns whether this server had just restarted and was still loading its catalog at `view`.
     /// Always false if the Raft log is empty, or once `load_deadline` has passed.
-    pub(in crate::dns) fn is_loading_catalog_after_restart(&self) -> bool {
+    pub(in crate::dns) fn is_loading_catalog_after_restart(&self, view: &View) -> bool {
         let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
-        !self.reader.load().is_ready()
+        !view.is_ready()
             && Instant::now() < self.load_deadline
             && self.proposer.as_ref().is_some_and(is_member)
     }
@@ -81,16 +82,16 @@ impl CatalogAge {
     /// After a restart, waits until the catalog has been loaded from disk or `load_deadline`
     /// passes. A late answer is better for the DNS client than SERVFAIL.
     pub(in crate::dns) async fn wait_until_catalog_loaded(&self) {
-        if self.reader.load().is_ready() {
+        if self.load_deadline <= Instant::now() {
             return;
         }
         // Any topic works here, because every waiter is woken when the catalog first becomes
         // available.
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
-        if self.is_loading_catalog_after_restart() {
+        if self.is_loading_catalog_after_restart(&self.reader.load()) {
             let _ = timeout_at(self.load_deadline, published.changed()).await;
-            self.refresh();
         }
+        self.refresh();
     }
 }
 

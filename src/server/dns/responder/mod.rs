@@ -64,7 +64,7 @@ pub(crate) struct DnsResponder {
 
 /// The state needed to answer a batch of queries, loaded once per batch.
 pub(crate) struct ResponderSnapshot {
-    view: Guard<Arc<View>>,
+    pub(in crate::dns) view: Guard<Arc<View>>,
     /// The permissions of the agent's DNS token.
     acl: Authorizer,
     pub(in crate::dns) is_token_resolved: bool,
@@ -115,9 +115,11 @@ impl DnsResponder {
     /// Captures the current catalog view, settings, zones and DNS permissions. Hold the result for
     /// one batch of queries only, because it keeps old versions of them in memory.
     pub(crate) fn snapshot(&self) -> ResponderSnapshot {
+        // Load the view first: a token that is looked up before the catalog is ready is unknown.
+        let view = self.reader.load();
         let acl = self.token.authorizer();
         ResponderSnapshot {
-            view: self.reader.load(),
+            view,
             is_token_resolved: acl.is_some(),
             acl: acl.unwrap_or_else(Authorizer::deny_all),
             config: self.config.load(),
