@@ -34,6 +34,7 @@ use crate::cluster::ClusterRole;
 use crate::cluster::sockets::{ClusterSockets, RpcListener};
 use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::DnsSockets;
+use crate::dns::handler::DnsHandler;
 use crate::host::{Host, ProcessResources};
 use crate::http::HttpListener;
 use crate::open_files::OpenFileBudget;
@@ -204,6 +205,10 @@ impl FixtureAgent {
     pub(crate) async fn query_dns(&self, name: &str, qtype: &str) -> Option<Vec<u8>> {
         self.exchange_dns(responder::build_query(name, qtype, &QueryOptions::default(), 1).unwrap())
             .await
+    }
+
+    pub(crate) fn dns(&self) -> &DnsHandler {
+        &self.handle.dns
     }
 
     /// Sends a raw DNS message to this agent and returns the first response message.

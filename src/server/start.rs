@@ -28,6 +28,7 @@ use crate::cluster::{ClusterContext, ClusterService, RpcEndpoint};
 use crate::coordinates::CoordinateReporter;
 use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::DnsServer;
+use crate::dns::overlay::OwnState;
 use crate::dns::prefetch::PrefetchSelector;
 use crate::dns::secondaries::SecondaryNotifier;
 use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
@@ -110,7 +111,7 @@ async fn start_components(
         DuplicateGuard::new(&config, &identity.node, &catalog.reader, &dns.handler.responder);
     let options =
         settings::build_agent_options(&config, &identity, files.checks, &catalog, rng.u64(..));
-    let agent = start_agent(options, &config, &catalog, &shutdown.agent).await?;
+    let agent = start_agent(options, &config, &catalog, &dns, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =
         ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
@@ -201,7 +202,7 @@ fn build_agent_handle(
 }
 
 /// Spawns the background tasks for metrics, user events, member history, duplicate clusters,
-/// problems and certificate expiry.
+/// problems, the DNS overlay and certificate expiry.
 fn spawn_maintenance_tasks(
     handle: &RunningAgentHandle,
     backend: &CatalogBackend,
@@ -226,6 +227,11 @@ fn spawn_maintenance_tasks(
     let (exchange, problems) = (Arc::clone(&handle.problems), handle.problems.own.clone());
     spawn_with_restart_on_panic("problems", stop, &mut tasks, move |stop| {
         Arc::clone(&exchange).run(stop)
+    });
+    let (overlay, proposer) =
+        (Arc::clone(&handle.dns.responder.overlay), Arc::clone(&handle.proposer));
+    spawn_with_restart_on_panic("DNS overlay", stop, &mut tasks, move |stop| {
+        Arc::clone(&overlay).track_sync(Arc::clone(&proposer), stop)
     });
     spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
         certificates::monitor_certificate_expiry(tls.clone(), problems.clone(), stop)
@@ -489,6 +495,7 @@ async fn start_agent(
     mut options: AgentOptions,
     config: &Config,
     catalog: &CatalogAccess,
+    dns: &DnsServer,
     stop: &CancellationToken,
 ) -> Result<Agent, ServerError> {
     let files = settings::configured_services_and_checks(config);
@@ -501,8 +508,11 @@ async fn start_agent(
             ContainerFeed::start(containers.clone(), options.node.clone(), address, stop.clone())
                 .await;
     }
-    let CatalogAccess { reader, proposer, resolver, .. } = catalog.clone();
-    Ok(Agent::start(options, files, reader, proposer, resolver, stop.clone())?)
+    let CatalogAccess { reader, proposer, resolver, tokens, .. } = catalog.clone();
+    let node_info = options.node_info.clone();
+    let agent = Agent::start(options, files, reader, proposer, resolver, stop.clone())?;
+    dns.handler.responder.overlay.attach(OwnState { agent: agent.clone(), node_info, tokens });
+    Ok(agent)
 }
 
 /// Maximum number of API requests that can queue for the main loop during a reload.

@@ -27,6 +27,8 @@ mod legacy;
 
 mod log;
 
+mod preview;
+
 mod principal;
 
 pub(crate) mod refusals;

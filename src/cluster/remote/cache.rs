@@ -17,9 +17,11 @@ use lictor_base::model::limits::{
     PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::lock::lock;
+use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::acl::stored::SecretHash;
+use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
@@ -31,6 +33,7 @@ use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
+use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
 use crate::remote::state::{self, CatalogCacheState, RestoredCache};
 
@@ -124,17 +127,19 @@ impl CatalogCache {
         publisher.publish_and_wake_all(excerpts.view());
         let contact = ServerContact::disconnected(age);
         let prefetcher = Prefetcher::new(prefetched);
-        let state = CatalogCacheState {
+        let mut state = CatalogCacheState {
             excerpts,
             pinned: pinned.iter().cloned().collect(),
             publisher,
             contact,
+            outage: OutageTracker::default(),
             command_level: CommandLevel::CURRENT,
             prefetcher,
             cluster,
             switch: ClusterSwitch::None,
             unwritten,
         };
+        state.track_outage();
         let shared = CatalogCacheInner {
             transport,
             route,
@@ -174,6 +179,21 @@ impl CatalogCache {
     #[must_use]
     pub fn time_since_last_confirmation(&self) -> Duration {
         lock(&self.shared.state).contact.age()
+    }
+
+    /// Returns the time since the last confirmation and, during and shortly after an outage, the
+    /// state before it. DNS needs both for each batch of queries, so they share one lock.
+    #[must_use]
+    pub fn age_and_outage_baseline(&self) -> (Duration, Option<Arc<OutageBaseline>>) {
+        let mut state = lock(&self.shared.state);
+        (state.contact.age(), state.outage.baseline())
+    }
+
+    /// Returns whether all services have been prefetched, and `name` is not among them.
+    #[must_use]
+    pub fn is_service_known_absent(&self, name: &ServiceName) -> bool {
+        let store = &lock(&self.shared.state).prefetcher.store;
+        store.known != Revision(0) && store.service_revision(name).is_none()
     }
 
     /// Returns whether a server that has a leader is keeping the cache current.
@@ -380,6 +400,7 @@ impl CatalogCache {
         let mut state = lock(&self.shared.state);
         if state.contact.is_connected() {
             state.contact.record_disconnect();
+            state.track_outage();
             // Persist the time of the last contact, so that the cache's age is known after a
             // restart.
             self.shared.needs_save.notify_one();
@@ -412,6 +433,7 @@ impl CatalogCache {
         let mut state = lock(&self.shared.state);
         if state.switch == ClusterSwitch::None {
             state.contact.record_response(answer.age);
+            state.track_outage();
         }
         state.command_level = answer.level.unwrap_or(CommandLevel::CURRENT);
         if let Some(prefetch) = &request.prefetch {

@@ -20,6 +20,8 @@ mod excerpts;
 
 mod contact;
 
+mod outage;
+
 mod file;
 
 mod cache;

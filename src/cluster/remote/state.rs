@@ -9,6 +9,7 @@ use std::time::Duration;
 use lictor_base::model::limits::{EXCERPTS_MAX, PRIMARY_TOKENS_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
@@ -20,6 +21,7 @@ use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::excerpts::ExcerptStore;
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
+use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
 
 pub(super) struct CatalogCacheState {
@@ -28,6 +30,7 @@ pub(super) struct CatalogCacheState {
     pub(super) pinned: BTreeSet<ExcerptKey>,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
+    pub(super) outage: OutageTracker,
     /// The level in the latest response of a server, or `CURRENT` if it had none.
     pub(super) command_level: CommandLevel,
     pub(super) prefetcher: Prefetcher,
@@ -58,6 +61,19 @@ pub(super) struct RestoredCache {
 }
 
 impl CatalogCacheState {
+    /// Passes a change of `contact` on to `outage`. Call it before a response changes the cache.
+    pub(super) fn track_outage(&mut self) {
+        if self.contact.is_connected() {
+            self.outage.record_contact();
+            return;
+        }
+        self.outage.record_loss(|| {
+            let revisions = self.excerpts.revisions().map(|(_, revision)| revision);
+            let revision = revisions.fold(self.prefetcher.store.known, Revision::max);
+            OutageBaseline { view: self.excerpts.view(), revision }
+        });
+    }
+
     /// Stores a server's data for the service, node or token `key` in the cache, and notifies
     /// readers. Data that is too large is not cached, and neither is a new key that does not exist.
     /// `excerpt` is a delta against revision `known`; returns `None` if the cache entry is no

@@ -39,6 +39,8 @@ pub(super) struct AnswerCache {
     /// The configuration, zones and ACL that the entries were built with; a change clears the
     /// cache. The zones are held weakly, so that an idle thread does not keep old ones alive.
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
+    /// A change of the view's overlay also clears the cache, because it advances no revision.
+    overlay_id: u64,
     /// Encoded NXDOMAIN answers, each shared by many query names so that a flood of random names
     /// does not grow the cache. Such answers differ only in their compression pointers into the
     /// query name, so they are indexed by those offsets: first `DenialKey::domain_at`, then
@@ -132,6 +134,7 @@ impl AnswerCache {
         Self {
             answers: QuickCache::with(INITIAL_ENTRIES, weight, EntryWeighter, hasher, lifecycle),
             inputs: None,
+            overlay_id: 0,
             denials: Vec::new(),
             denials_revision: Revision(0),
             share: BudgetShare { total_bytes: &TOTAL_BYTES, own_bytes: 0 },
@@ -167,7 +170,8 @@ impl AnswerCache {
                 && zones.as_ptr() == Arc::as_ptr(context.zones)
                 && acl.is_clone_of(context.acl)
         });
-        if !is_current {
+        if !is_current || self.overlay_id != view.overlay_id() {
+            self.overlay_id = view.overlay_id();
             self.answers.clear();
             self.share.update(0);
             self.denials.clear();

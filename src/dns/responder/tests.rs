@@ -15,8 +15,10 @@ use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::{AclsDisabled, Authorizer};
-use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::{NodeAttributes, Registration};
+use lictor_state::catalog::apply::{apply, overlay_own_commands};
+use lictor_state::catalog::command::{
+    Deregistration, DeregistrationTarget, NodeAttributes, Registration,
+};
 use lictor_state::catalog::{Catalog, Command};
 
 use super::query::EdnsOptions;
@@ -165,6 +167,24 @@ fn check(view: &View, name: &str, qtype: &str, expected: &Expect) {
         DnsTransport::Udp,
         1,
     )));
+}
+
+#[test]
+fn cached_answers_follow_overlays_with_the_same_revision() {
+    let (view, config) = (view_with_instances(3), Arc::new(ResponderConfig::new(test_config())));
+    let without_node = |id| {
+        let (mut overlay, node) = (view.to_overlay(id), NodeName::new(&format!("n{id}")).unwrap());
+        let removal = Deregistration { node, target: DeregistrationTarget::Node };
+        overlay_own_commands(&mut overlay, &[Command::Deregister(removal)], Now(0));
+        overlay
+    };
+    let bytes = build_query("web.service.consul", "A", &QueryOptions::default(), 7).unwrap();
+    let (transport, source) = (DnsTransport::Udp, client_address(5353));
+    let incoming = IncomingQuery { bytes: &bytes, transport, source };
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    for view in [&view, &without_node(1), &without_node(2), &view] {
+        respond_and_compare(&query_context(view, &config), &incoming, &mut worker, 1).unwrap();
+    }
 }
 
 #[test]

@@ -6,6 +6,8 @@ pub(crate) mod responder;
 
 mod pending;
 
+pub(crate) mod overlay;
+
 mod token;
 
 pub(crate) mod explain;

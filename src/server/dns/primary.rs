@@ -211,7 +211,7 @@ impl DnsPrimary {
     ) -> DnsReplies {
         let client = message.source.ip();
         match primary::build_transfer(
-            &self.responder.query_context(&self.responder.snapshot(), &NoUpstream),
+            &self.responder.query_context(&self.responder.snapshot_without_overlay(), &NoUpstream),
             &message.as_incoming(),
             &mut builder,
         ) {

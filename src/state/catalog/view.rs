@@ -1,6 +1,7 @@
 //! Defines `View`, the immutable version of the catalog that queries read. On a server it is
 //! complete; on a client agent it contains only cached services, nodes and tokens.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,8 +17,11 @@ use crate::catalog::state::Catalog;
 /// An immutable version of the catalog, which all readers share until the next one replaces it.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    catalog: Catalog,
+    pub(in crate::catalog) catalog: Catalog,
     coverage: ViewCoverage,
+    overlay_id: u64,
+    /// The services that an overlay has changed. See `apply/overlay.rs`.
+    pub(in crate::catalog) overlaid_services: BTreeSet<ServiceName>,
 }
 
 /// How much of the cluster's state a view contains.
@@ -49,7 +53,7 @@ impl View {
     /// Creates a view of the cluster's complete catalog.
     #[must_use]
     pub fn new(catalog: Catalog) -> Self {
-        Self { catalog, coverage: ViewCoverage::Complete }
+        Self::with_coverage(catalog, ViewCoverage::Complete)
     }
 
     /// Creates an empty placeholder view, which must not be used to answer queries.
@@ -62,7 +66,42 @@ impl View {
     /// nodes and tokens listed in `excerpts`.
     #[must_use]
     pub fn from_client_cache(catalog: Catalog, excerpts: ExcerptSet) -> Self {
-        Self { catalog, coverage: ViewCoverage::Excerpts(excerpts) }
+        Self::with_coverage(catalog, ViewCoverage::Excerpts(excerpts))
+    }
+
+    fn with_coverage(catalog: Catalog, coverage: ViewCoverage) -> Self {
+        Self { catalog, coverage, overlay_id: 0, overlaid_services: BTreeSet::new() }
+    }
+
+    /// Returns a copy for an agent's own corrections. `id` must be unique and not zero.
+    #[must_use]
+    pub fn to_overlay(&self, id: u64) -> Self {
+        Self { overlay_id: id, ..self.clone() }
+    }
+
+    /// Returns zero unless this view is an overlay. Revisions identify data only among the views
+    /// with the same ID.
+    #[must_use]
+    pub fn overlay_id(&self) -> u64 {
+        self.overlay_id
+    }
+
+    #[must_use]
+    pub fn has_overlaid_services(&self) -> bool {
+        !self.overlaid_services.is_empty()
+    }
+
+    #[must_use]
+    pub fn is_service_overlaid(&self, folded_name: &str) -> bool {
+        self.overlaid_services.contains(folded_name)
+    }
+
+    /// Lets a client agent answer for the overlaid services that have no instances elsewhere.
+    pub fn cover_overlaid_services(&mut self, is_only_local: impl Fn(&ServiceName) -> bool) {
+        let ViewCoverage::Excerpts(excerpts) = &mut self.coverage else { return };
+        for name in self.overlaid_services.iter().filter(|name| is_only_local(name)) {
+            excerpts.services.entry(name.clone()).or_default();
+        }
     }
 
     /// Returns whether the view may be used to answer queries.

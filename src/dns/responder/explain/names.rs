@@ -69,11 +69,19 @@ impl LookupObserver for NameTrace {
             | NameKind::Absent(_)
             | NameKind::Elsewhere => Vec::new(),
         };
+        let mut outcome = describe::describe_outcome(outcome, &drafts, &self.viewer);
+        if let NameKind::Service(ServiceLookup { name, .. })
+        | NameKind::Instance { service: name, .. } = &target.kind
+            && view.is_service_overlaid(name)
+            && !drafts.is_empty()
+        {
+            outcome.push_str("; this agent overrides the catalog because of an outage");
+        }
         let report = NameReport {
             name: zone::format_name(&answer_context.question.name.to_name()),
             zone: describe::zone_report(target.zone),
             meaning: describe::describe_query_name_meaning(target),
-            outcome: describe::describe_outcome(outcome, &drafts, &self.viewer),
+            outcome,
             revision: revision.map(|revision| revision.0),
             instances: Vec::new(),
         };

@@ -32,6 +32,7 @@ use crate::dns::DnsCatalog;
 use crate::dns::caller::{DnsCaller, ForwardedCaller};
 use crate::dns::explain::log_empty_answer_reason;
 use crate::dns::fetch::UpstreamFetcher;
+use crate::dns::overlay::{DnsOverlay, OverlayInputs};
 use crate::dns::query_metrics::QueryMetrics;
 use crate::dns::responder::age::CatalogAge;
 use crate::dns::servers::ServerResolver;
@@ -41,6 +42,7 @@ use crate::dns::zone_state::ZoneState;
 /// Answers DNS queries from the catalog view, the zones and the settings.
 pub(crate) struct DnsResponder {
     pub(in crate::dns) reader: ViewReader,
+    pub(crate) overlay: Arc<DnsOverlay>,
     /// The ACL token that determines which data DNS clients may see.
     pub(crate) token: DnsToken,
     /// The DNS settings, which are replaced when the configuration is reloaded.
@@ -96,7 +98,9 @@ impl DnsResponder {
         let cookie_secret = CookieSecret(rng.u128(..).to_ne_bytes());
         let (node, seed) = (config.node.clone(), rng.u64(..));
         let config = Arc::new(ArcSwap::from_pointee(build_responder_config(config, &forwarder)));
+        let cache = servers.as_ref().map(|servers| servers.cache.clone());
         Self {
+            overlay: Arc::new(DnsOverlay::new(node.clone(), Arc::clone(&tokens), cache)),
             token: DnsToken::new(tokens),
             reconfigured: Notify::new(),
             zones: Arc::new(ZoneState::new(&reader, &config, zones)),
@@ -115,8 +119,18 @@ impl DnsResponder {
     /// Captures the current catalog view, settings, zones and DNS permissions. Hold the result for
     /// one batch of queries only, because it keeps old versions of them in memory.
     pub(crate) fn snapshot(&self) -> ResponderSnapshot {
-        // Load the view first: a token that is looked up before the catalog is ready is unknown.
-        let view = self.reader.load();
+        // The order matters. The local view is dropped only after a sync has changed the catalog,
+        // the baseline is set before failures arrive, and a token is unknown until the view is ready.
+        let local = self.overlay.unsynced_local_view();
+        let mut view = self.reader.load();
+        let (age, baseline) = match self.fetcher.servers() {
+            Some(servers) => servers.cache.age_and_outage_baseline(),
+            None => (self.age.get(), None),
+        };
+        if local.is_some() || baseline.is_some() {
+            let inputs = OverlayInputs { view: Guard::into_inner(view), local, baseline };
+            view = Guard::from_inner(self.overlay.view(inputs));
+        }
         let acl = self.token.authorizer();
         ResponderSnapshot {
             view,
@@ -125,8 +139,13 @@ impl DnsResponder {
             config: self.config.load(),
             zones: self.zones.published.load(),
             now: clock::now(),
-            age: self.age(),
+            age,
         }
+    }
+
+    /// Like `snapshot`, for zone transfers: all servers must send the same records for one serial.
+    pub(in crate::dns) fn snapshot_without_overlay(&self) -> ResponderSnapshot {
+        ResponderSnapshot { view: self.reader.load(), ..self.snapshot() }
     }
 
     /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions instead of

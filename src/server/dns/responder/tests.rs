@@ -10,7 +10,8 @@ use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
 
 use super::*;
-use crate::dns::handler::DnsHandler;
+use crate::dns::handler::{DnsHandler, MessageOutcome};
+use crate::sim::SimServers;
 
 /// An `UpstreamSource` that panics when it is used.
 struct PanickingUpstream;
@@ -58,6 +59,21 @@ async fn only_a_resolved_token_causes_negative_answers() {
             assert_eq!(reply[3] & 0x0f, expected.low(), "{name} with {error:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_that_began_before_the_catalog_loaded_gets_no_servfail() {
+    let servers = SimServers::start_cluster(1).await;
+    let handler = servers.server(1).unwrap().agent.dns().clone();
+    let view = Guard::from_inner(Arc::new(View::not_ready()));
+    let snapshot = ResponderSnapshot { view, ..handler.responder.snapshot() };
+    let bytes = responder::build_query("x.node.consul", "A", &QueryOptions::default(), 7).unwrap();
+    let source = SocketAddr::from(([127, 0, 0, 1], 53));
+    let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
+    let mut worker = handler.responder.new_worker();
+    let outcome = handler.handle(&snapshot, &incoming, &mut worker, &mut Vec::new());
+    let MessageOutcome::Deferred(replies) = outcome else { panic!("the query was not delayed") };
+    assert_eq!(replies.await.next().unwrap()[3] & 0x0f, ResponseCode::NXDomain.low());
 }
 
 #[tokio::test]

@@ -13,6 +13,8 @@ mod hung_disk;
 
 mod leader_loss;
 
+mod outage;
+
 mod timing;
 
 mod recovery;

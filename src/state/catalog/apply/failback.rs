@@ -98,7 +98,7 @@ fn review_service(catalog: &Catalog, name: &ServiceName) -> ServiceReview {
     ServiceReview { primaries: is_used.then(|| primaries.into()), replaced }
 }
 
-fn is_healthy(instance: &Instance) -> bool {
+pub(super) fn is_healthy(instance: &Instance) -> bool {
     instance.status() != HealthStatus::Critical
 }
 

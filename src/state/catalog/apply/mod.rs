@@ -32,6 +32,8 @@ mod pki;
 
 mod excerpt;
 
+mod overlay;
+
 mod serial;
 
 mod zones;
@@ -47,6 +49,7 @@ pub use self::autopilot::AutopilotSet;
 pub use self::excerpt::{advance_cache_revision, update_cached_node, update_cached_token_grants};
 pub use self::macros::CommandMetricNames;
 use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
+pub use self::overlay::{OutageBaseline, overlay_node_health, overlay_own_commands};
 pub(super) use self::registration::has_node_attributes;
 use self::serial::DnsTables;
 pub use self::serial::{DnsSettingsChanged, is_newer_serial};

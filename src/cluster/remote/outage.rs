@@ -1,0 +1,102 @@
+//! Decides for how long a client agent's DNS ignores the node failures of an outage.
+//!
+//! The fault that cut this agent off may have cut off other nodes too. When it is repaired, the
+//! catalog lists them as failed until the leader has heard from each of them again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_state::catalog::apply::OutageBaseline;
+use tokio::time::Instant;
+
+/// Retains an [`OutageBaseline`] from the loss of contact until [`GRACE`] after its return.
+#[derive(Default)]
+pub(super) struct OutageTracker(Option<Outage>);
+
+struct Outage {
+    baseline: Arc<OutageBaseline>,
+    /// `None` while the agent has contact.
+    lost_at: Option<Instant>,
+    grace_end: Instant,
+    /// The number of grace periods that have started with this baseline.
+    grace_periods: u32,
+}
+
+impl OutageTracker {
+    /// Records that the agent has no contact. During a grace period the earlier baseline stays,
+    /// because the cache already contains the failures that are in doubt.
+    pub(super) fn record_loss(&mut self, capture: impl FnOnce() -> OutageBaseline) {
+        let now = Instant::now();
+        match &mut self.0 {
+            Some(outage) if outage.lost_at.is_some() => {}
+            Some(outage) if now < outage.grace_end && outage.grace_periods < GRACE_PERIODS_MAX => {
+                outage.lost_at = Some(now);
+            }
+            Some(_) | None => {
+                let (baseline, lost_at) = (Arc::new(capture()), Some(now));
+                self.0 = Some(Outage { baseline, lost_at, grace_end: now, grace_periods: 0 });
+            }
+        }
+    }
+
+    pub(super) fn record_contact(&mut self) {
+        if let Some(outage) = &mut self.0
+            && outage.lost_at.take().is_some_and(|lost_at| OUTAGE_MIN <= lost_at.elapsed())
+        {
+            outage.grace_end = Instant::now() + GRACE;
+            outage.grace_periods += 1;
+        }
+    }
+
+    /// Returns the baseline during an outage and its grace period.
+    pub(super) fn baseline(&mut self) -> Option<Arc<OutageBaseline>> {
+        self.0.take_if(|it| it.lost_at.is_none() && it.grace_end <= Instant::now());
+        self.0.as_ref().map(|outage| Arc::clone(&outage.baseline))
+    }
+}
+
+/// The time that the leader gets to find the nodes of a repaired network alive.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// A start or a switch to another server takes less time, and must not delay real failures.
+const OUTAGE_MIN: Duration = Duration::from_secs(1);
+
+/// Keeps a flapping link from hiding a real failure indefinitely.
+const GRACE_PERIODS_MAX: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::number::Revision;
+    use lictor_state::catalog::View;
+    use tokio::time::advance;
+
+    use super::*;
+
+    /// Simulates an outage that begins at `revision`, and returns the baseline's revision after it.
+    async fn interrupt(tracker: &mut OutageTracker, revision: u64, time: Duration) -> Option<u64> {
+        let revision = Revision(revision);
+        tracker.record_loss(|| OutageBaseline { view: View::not_ready(), revision });
+        advance(time).await;
+        tracker.record_contact();
+        tracker.baseline().map(|baseline| baseline.revision.0)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn switch_of_servers_neither_starts_nor_extends_a_grace_period() {
+        let tracker = &mut OutageTracker::default();
+        assert_eq!(interrupt(tracker, 1, OUTAGE_MIN / 2).await, None);
+        assert_eq!(interrupt(tracker, 2, GRACE * 100).await, Some(2));
+        advance(GRACE / 2).await;
+        assert_eq!(interrupt(tracker, 3, Duration::ZERO).await, Some(2));
+        advance(GRACE / 2).await;
+        assert!(tracker.baseline().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn flapping_link_retains_a_baseline_only_three_times() {
+        let tracker = &mut OutageTracker::default();
+        for (revision, expected) in [(1, 1), (2, 1), (3, 1), (4, 4)] {
+            assert_eq!(interrupt(tracker, revision, GRACE).await, Some(expected));
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Tests an agent's DNS answers while it has no leader, and just after it has found one again.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use lictor_base::model::health::HealthStatus;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::sim::SimServers;
+use crate::sim::agents::SimAgents;
+use crate::sim::convergence::resolve_addresses;
+use crate::sim::process::AgentHandle;
+use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN, Protection, put_until_accepted};
+
+#[tokio::test(start_paused = true)]
+async fn agents_without_a_leader_follow_their_own_instances() {
+    for protection in [Protection::None, Protection::Acl] {
+        let cluster = TestCluster::start(3, protection).await;
+        let (client, server) = (cluster.agent(1), cluster.server());
+        register(&client, instance("web", 1)).await;
+        register(&server, instance("web", 2)).await;
+        wait(2).await;
+        cluster.servers.kill(2);
+        cluster.servers.kill(3);
+        wait(10).await;
+        for (agent, own, other) in [(&client, 1, 2), (&server, 2, 1)] {
+            for (path, expected) in [
+                (format!("check/fail/service:web{own}"), &[other][..]),
+                (format!("check/pass/service:web{own}"), &[1, 2]),
+                (format!("service/maintenance/web{own}?enable=true"), &[other]),
+                (format!("service/maintenance/web{own}?enable=false"), &[1, 2]),
+                ("maintenance?enable=true".to_owned(), &[other]),
+                ("maintenance?enable=false".to_owned(), &[1, 2]),
+                (format!("service/deregister/web{own}"), &[other]),
+            ] {
+                if protection == Protection::None || !path.starts_with("maintenance") {
+                    put(agent, &format!("agent/{path}")).await;
+                    assert_eq!(resolve(agent, "web").await, expected, "{path}");
+                }
+            }
+            register(agent, instance("web", 3)).await;
+            register(agent, instance("new", 4)).await;
+            assert_eq!(resolve(agent, "web").await, [other, 3]);
+            assert_eq!(resolve(agent, "new").await, [4]);
+        }
+        cluster.servers.start(2).await;
+        assert_steady(&[&client, &server], "new", &[4], 15).await;
+        assert_steady(&[&client, &server], "web", &[3], 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_failure_outlasts_a_restart_and_the_return_of_the_servers() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    register(&cluster.agent(1), instance("web", 1)).await;
+    register(&cluster.server(), instance("web", 2)).await;
+    cluster.cut_off(&[1]).await;
+    put(&cluster.agent(1), "agent/check/fail/service:web1").await;
+    wait(5).await;
+    cluster.agents.kill(1);
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    assert_eq!(resolve(&cluster.agent(1), "web").await, [2]);
+    let explain = "GET /v1/dns/explain?name=web.service.consul";
+    let explanation = cluster.agent(1).send(explain, &Value::Null).await.unwrap().json();
+    assert!(explanation.to_string().contains("overrides the catalog"), "{explanation}");
+    cluster.servers.net.heal();
+    assert_steady(&[&cluster.agent(1)], "web", &[2], 20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn instance_with_an_unverifiable_token_does_not_resolve() {
+    let cluster = TestCluster::start(1, Protection::Acl).await;
+    register(&cluster.server(), instance("web", 2)).await;
+    cluster.cut_off(&[1]).await;
+    cluster.agents.kill(1);
+    let mut site = cluster.servers.site();
+    site.common_config = format!(
+        r#"services = [{{ id = "w1"  name = "web"  address = "192.0.2.1"  token = "{APP_TOKEN}" }},
+        {{ id = "w3"  name = "web"  address = "192.0.2.3"  token = "{OPERATOR_TOKEN}" }}]"#
+    );
+    cluster.servers.set_site(site);
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    assert_eq!(resolve(&cluster.agent(1), "web").await, [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn local_changes_override_no_decision_of_the_cluster() {
+    for is_server in [false, true] {
+        let cluster = TestCluster::start(3, Protection::None).await;
+        let agent = if is_server { cluster.server() } else { cluster.agent(1) };
+        for name in ["db", "held"] {
+            register(&agent, ranked_instance(name, 1)).await;
+            register(&cluster.agent(2), ranked_instance(name, 2)).await;
+        }
+        put(&agent, "agent/check/fail/service:held1").await;
+        register(&agent, instance("web", 1)).await;
+        register(&cluster.agent(2), instance("web", 2)).await;
+        put(&agent, "agent/service/maintenance/web1?enable=true").await;
+        put(&agent, "catalog/maintenance?name=web").await;
+        wait(2).await;
+        cluster.servers.kill(2);
+        cluster.servers.kill(3);
+        wait(10).await;
+        register(&agent, instance("web", 3)).await;
+        for (path, service, expected) in [
+            ("agent/service/maintenance/web1?enable=false", "web", &[][..]),
+            ("agent/check/pass/service:held1", "held", &[2]),
+            ("agent/check/fail/service:db1", "db", &[1]),
+            ("agent/service/deregister/db1", "db", &[1]),
+        ] {
+            put(&agent, path).await;
+            assert_eq!(resolve(&agent, service).await, expected, "{path}");
+        }
+        cluster.servers.start(2).await;
+        wait(15).await;
+        assert_eq!(resolve(&agent, "db").await, [2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_failures_of_an_outage_apply_only_after_the_grace_period() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    let (agent, server) = (cluster.agent(1), cluster.server());
+    for service in ["web", "unqueried"] {
+        for number in 1..=3 {
+            register(&cluster.agent(number), instance(service, number)).await;
+        }
+    }
+    register(&server, instance("web", 4)).await;
+    register(&cluster.agent(2), ranked_instance("db", 1)).await;
+    register(&server, ranked_instance("db", 2)).await;
+    cluster.agents.kill(3);
+    cluster.wait_for_failure("a3").await;
+    wait(15).await;
+    assert_eq!(resolve(&agent, "web").await, [1, 2, 4]);
+    cluster.cut_off(&[1, 2]).await;
+    cluster.wait_for_failure("a1").await;
+    cluster.wait_for_failure("a2").await;
+    put(&server, "agent/check/fail/service:web4").await;
+    cluster.agents.kill(2);
+    cluster.servers.net.heal();
+    let has_contact = || agent.agent.proposer().leader_contact().has_leader.then_some(());
+    cluster.servers.wait_for("contact with the server", has_contact).await;
+    assert_steady(&[&agent], "web", &[1, 2], 8).await;
+    assert_eq!(resolve(&agent, "unqueried").await, [1, 2]);
+    assert_eq!(resolve(&agent, "db").await, [2]);
+    wait(3).await;
+    assert_eq!(resolve(&agent, "web").await, [1]);
+}
+
+/// Servers and four client agents.
+struct TestCluster {
+    servers: SimServers,
+    agents: SimAgents,
+}
+
+impl TestCluster {
+    async fn start(count: u8, protection: Protection) -> Self {
+        let servers = SimServers::new(1, count);
+        let mut site = servers.site();
+        site.protection = protection;
+        servers.set_site(site.clone());
+        for number in 1..=count {
+            servers.start(number).await;
+        }
+        let leader = servers.server(servers.wait_for_leader().await).unwrap();
+        let agents = SimAgents::new(&servers, 4, 1);
+        let names: Vec<_> = agents.numbers().map(|number| format!("a{number}")).collect();
+        site.create_tokens(&leader, &names).await;
+        for number in agents.numbers() {
+            agents.start(number).unwrap().wait_for_startup().await;
+        }
+        wait(3).await;
+        Self { servers, agents }
+    }
+
+    fn agent(&self, number: u8) -> AgentHandle {
+        self.agents.agent(number).unwrap().handle
+    }
+
+    fn server(&self) -> AgentHandle {
+        self.servers.server(1).unwrap().handle
+    }
+
+    /// Lets the caches catch up, then separates the client agents in `zone` from all other agents.
+    async fn cut_off(&self, zone: &[u8]) {
+        wait(2).await;
+        let others = self.agents.numbers().filter(|number| !zone.contains(number));
+        for other in others.map(|number| self.agents.ip(number)).chain([self.servers.ip(1)]) {
+            for ip in zone.iter().map(|number| self.agents.ip(*number)) {
+                self.servers.net.cut_link(ip, other);
+                self.servers.net.cut_link(other, ip);
+            }
+        }
+        wait(10).await;
+    }
+
+    async fn wait_for_failure(&self, node: &str) {
+        let find = || {
+            let status = self.servers.reader(1).load().node(node)?.checks.get("serfhealth")?.status;
+            (status == HealthStatus::Critical).then_some(())
+        };
+        self.servers.wait_for("a node to fail", find).await;
+    }
+}
+
+fn instance(name: &str, number: u8) -> Value {
+    json!({
+        "ID": format!("{name}{number}"), "Name": name, "Address": format!("192.0.2.{number}"),
+        "Check": {"TTL": "1h", "Status": "passing"},
+    })
+}
+
+fn ranked_instance(name: &str, priority: u8) -> Value {
+    let mut instance = instance(name, priority);
+    instance["Priority"] = priority.into();
+    instance["Failback"] = false.into();
+    instance
+}
+
+async fn register(agent: &AgentHandle, instance: Value) {
+    put_until_accepted(agent, APP_TOKEN, "/v1/agent/service/register", instance).await;
+}
+
+async fn put(agent: &AgentHandle, path: &str) {
+    agent.put(&format!("/v1/{path}"), &Value::Null).await.expect(path);
+}
+
+/// Returns the last octet of each address in the answer.
+async fn resolve(agent: &AgentHandle, service: &str) -> Vec<u8> {
+    let last_octet = |ip| match ip {
+        IpAddr::V4(ip) => ip.octets()[3],
+        IpAddr::V6(ip) => panic!("an A query returned {ip}"),
+    };
+    resolve_addresses(agent, service).await.expect(service).into_iter().map(last_octet).collect()
+}
+
+async fn assert_steady(agents: &[&AgentHandle], service: &str, expected: &[u8], seconds: u64) {
+    for step in 0..seconds * 100 {
+        for agent in agents {
+            assert_eq!(resolve(agent, service).await, expected, "{} at step {step}", agent.name());
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn wait(seconds: u64) {
+    sleep(Duration::from_secs(seconds)).await;
+}
