@@ -280,6 +280,8 @@ impl Proposer for FakeCluster {
 /// future, and `torn` panics once in `run` itself, before the future is created.
 #[derive(Default)]
 pub(crate) struct FakeProber {
+    /// How long each run takes.
+    pub(crate) delay: Mutex<Duration>,
     /// Preset results by check ID. Other checks pass with empty output.
     pub(crate) results: Mutex<BTreeMap<String, (HealthStatus, String)>>,
     /// The check ID and start time of every run.
@@ -302,7 +304,11 @@ impl Prober for FakeProber {
         self.runs.lock().unwrap().push((id.clone(), Instant::now()));
         assert!(!id.starts_with("torn") || 1 < self.run_count(&id), "injected scheduler panic");
         let result = self.results.lock().unwrap().get(&id).cloned();
+        let delay = *self.delay.lock().unwrap();
         Box::pin(async move {
+            if !delay.is_zero() {
+                advance_time(delay).await;
+            }
             if id.starts_with("hang") {
                 std::future::pending::<()>().await;
             }
@@ -331,6 +337,8 @@ pub(crate) struct HarnessOptions<'a> {
     pub(crate) script_policy: Option<ScriptPolicy>,
     /// If set, the agent starts with this catalog as a client agent's cache.
     pub(crate) cache: Option<Catalog>,
+    /// The cluster of an earlier agent. Defaults to a new one.
+    pub(crate) cluster: Option<(Arc<FakeCluster>, ViewReader)>,
     /// Whether the cluster starts without a leader.
     pub(crate) is_leaderless: bool,
     pub(crate) runs_remote_jobs: bool,
@@ -348,7 +356,7 @@ impl AgentHarness {
     }
 
     pub(crate) fn try_start(setup: HarnessOptions<'_>) -> Result<Self, AgentError> {
-        let (cluster, reader) = FakeCluster::start();
+        let (cluster, reader) = setup.cluster.unwrap_or_else(FakeCluster::start);
         if let Some(cache) = setup.cache {
             let view = View::from_client_cache(cache, ExcerptSet::default());
             cluster.state.lock().unwrap().1.publish_and_wake_all(view);

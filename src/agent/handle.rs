@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use imbl::ordmap::DiffItem;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::health::HealthStatus;
@@ -256,7 +257,8 @@ impl Agent {
         self.execute_and_await_sync(AgentAction::DeregisterService(id.clone())).await
     }
 
-    /// Registers a check. On return it is persisted and, if there is a leader, in the catalog.
+    /// Registers a check. On return it is persisted and, if there is a leader, in the catalog,
+    /// unless its first run takes longer than [`RESULT_WAIT_MAX`].
     ///
     /// # Errors
     /// Returns [`AgentError::ServiceMissing`], [`AgentError::RemoteScriptsDisabled`] or
@@ -371,20 +373,46 @@ impl Agent {
     /// Sends an action to the agent task and awaits its result. Then waits up to `CATALOG_WAIT_MAX`
     /// until the sync task has tried to write the change to the catalog.
     async fn execute_and_await_sync(&self, action: AgentAction) -> Result<(), AgentError> {
+        let before = (!matches!(action, AgentAction::UpdateTtl { .. })).then(|| self.local());
         let (done, reply) = oneshot::channel();
         self.requests
             .send(ActionRequest { action, acl: self.acl.clone(), done })
             .await
             .map_err(|_| shutting_down_error())?;
-        let Some(generation) = reply.await.map_err(|_| shutting_down_error())?? else {
+        let Some(mut generation) = reply.await.map_err(|_| shutting_down_error())?? else {
             return Ok(());
         };
+        if let Some(before) = before {
+            generation = self.wait_for_pending_results(&before).await;
+        }
         let mut progress = self.progress.clone();
         let attempted = progress.wait_for(|progress| generation <= progress.attempted);
         // A timeout is not an error: the change is applied locally, and the sync task retries on
         // its own.
         let _ = tokio::time::timeout(CATALOG_WAIT_MAX, attempted).await;
         Ok(())
+    }
+
+    /// Waits up to [`RESULT_WAIT_MAX`] for the checks that have become pending since `before`.
+    /// Returns the generation that contains their results.
+    async fn wait_for_pending_results(&self, before: &LocalView) -> Generation {
+        let mut watcher = self.watch_local_view();
+        let after = self.local();
+        let changed = before.checks.diff(&after.checks).filter_map(|difference| match difference {
+            DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } => Some(id),
+            DiffItem::Remove(..) => None,
+        });
+        let changed: Vec<&CheckId> = changed.collect();
+        let results = async {
+            for id in &changed {
+                while self.local().checks.get(*id).is_some_and(|check| check.pending.is_some()) {
+                    watcher.changed().await;
+                }
+            }
+        };
+        // A timeout is not an error: the result of a slow check is synced when it arrives.
+        let _ = tokio::time::timeout(RESULT_WAIT_MAX, results).await;
+        *self.generation.borrow()
     }
 }
 
@@ -396,3 +424,7 @@ fn shutting_down_error() -> AgentError {
 /// returns anyway. A Raft commit takes milliseconds, so a longer wait means that the cluster is
 /// unhealthy.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// How long a request that adds a check or ends maintenance waits for the results that it needs, so
+/// that the caller's next read usually shows the change.
+pub const RESULT_WAIT_MAX: Duration = Duration::from_millis(500);

@@ -31,6 +31,8 @@ mod handle;
 
 mod local;
 
+mod pending;
+
 mod task;
 
 mod containers;
@@ -75,6 +77,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
+use lictor_base::model::check::Check;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
@@ -82,9 +85,11 @@ use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 use lictor_state::acl::Denial;
 use lictor_state::catalog::command::NodeAttributes;
 
+use self::pending::PendingResult;
+
 pub use self::change_log::CheckStatusChange;
 pub use self::containers::ContainerFeed;
-pub use self::handle::{Agent, LocalViewWatcher};
+pub use self::handle::{Agent, LocalViewWatcher, RESULT_WAIT_MAX};
 pub use self::probe::handler::WatchHandlerRunner;
 pub use self::schedule::LateChecks;
 pub use self::store::import::{import_consul_state, is_first_start};
@@ -157,7 +162,7 @@ pub struct AgentOptions {
     pub flap_hold: Duration,
     /// Whether this agent runs `lictor exec` jobs (`disable_remote_exec = false`).
     pub runs_remote_jobs: bool,
-    /// Seed for the random delays that spread out the first runs of checks and the catalog syncs.
+    /// Seed for the random delays that spread out the runs of checks and the catalog syncs.
     /// The same seed gives the same timing.
     pub seed: u64,
 }
@@ -214,9 +219,22 @@ pub struct LocalCheck {
     /// Whether this critical check was passing or warning earlier. The catalog records the same,
     /// but forgets it when the agent leaves the cluster.
     pub has_passed_before: bool,
+    /// Set while `status` is not based on a current result.
+    pending: Option<PendingResult>,
 }
 
 impl LocalCheck {
+    /// Returns the status that counts towards the health of the check's instance or node. It differs
+    /// from `status` only while the check awaits a result.
+    #[must_use]
+    pub fn effective_status(&self) -> HealthStatus {
+        match self.pending {
+            None => self.status,
+            Some(PendingResult::Added) => HealthStatus::Passing,
+            Some(PendingResult::Required | PendingResult::Expired) => HealthStatus::Critical,
+        }
+    }
+
     fn set_status(&mut self, status: HealthStatus) {
         let has_passed = self.status != HealthStatus::Critical || self.has_passed_before;
         self.has_passed_before = has_passed && status == HealthStatus::Critical;
@@ -232,6 +250,8 @@ pub struct LocalView {
     pub services: OrdMap<ServiceId, LocalService>,
     /// Checks are wrapped in `Arc` so that publishing a view does not copy their output.
     pub checks: OrdMap<CheckId, Arc<LocalCheck>>,
+    /// The catalog's checks for current and ending cluster maintenance that this view accounts for.
+    cluster_maintenance: OrdMap<CheckId, Arc<Check>>,
 }
 
 /// An error from an agent operation. Messages match Consul's if it has an equivalent.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::damping::FlapDamper;
 use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId};
-use crate::threshold::StatusThreshold;
+use crate::threshold::{ResultStreak, StatusThreshold};
 use crate::{CheckConcurrency, DefinitionSource, LocalCheck, LocalView};
 
 /// The scheduling and runtime state of all local checks.
@@ -34,6 +34,8 @@ struct TrackedCheck {
     /// The definition for which this state was created.
     definition: Arc<CheckDefinition>,
     threshold: StatusThreshold,
+    /// The wall-clock time of the latest probe result.
+    last_result_at: Option<Now>,
     damper: FlapDamper,
     /// When the TTL check expires unless it is updated. `None` for other checks and after expiry.
     ttl_deadline: Option<Now>,
@@ -79,6 +81,7 @@ impl CheckTracker {
             self.schedule.set_source(id, check.origin);
             return run.record_status(check.status, now);
         }
+        let last_result_at = self.checks.get(id).and_then(|run| run.last_result_at);
         self.stop_tracking_check(id);
         match check.definition.probe.timing() {
             Some(timing) => {
@@ -87,7 +90,7 @@ impl CheckTracker {
                 self.schedule.insert(id, timing.interval, queue, now);
                 // A container has just started, and its server may need a moment to listen.
                 if check.origin == DefinitionSource::Container {
-                    self.schedule.start_warmup(id, now);
+                    self.schedule.start_warmup(id);
                 }
             }
             None => self.schedule.remove(id),
@@ -96,6 +99,7 @@ impl CheckTracker {
             definition: Arc::clone(&check.definition),
             threshold: StatusThreshold::new(&check.definition),
             ttl_deadline: ttl_deadline(&check.definition, now),
+            last_result_at,
             damper: FlapDamper::default(),
             critical_since: None,
             has_failed: false,
@@ -145,6 +149,7 @@ impl CheckTracker {
         &mut self,
         due: &DueRun,
         status: Option<HealthStatus>,
+        wall_time: Now,
     ) -> Option<HealthStatus> {
         if !self.schedule.finish_run(due) {
             return None;
@@ -154,7 +159,41 @@ impl CheckTracker {
         }
         let run = self.checks.get_mut(&due.id)?;
         run.cancel = None;
-        run.threshold.record_result(status?)
+        let status = status?;
+        run.last_result_at = Some(wall_time);
+        run.threshold.record_result(status)
+    }
+
+    /// Runs a periodic check now, instead of any run in progress.
+    pub(crate) fn rerun(&mut self, id: &CheckId, now: Now) {
+        self.checks.get_mut(id).into_iter().for_each(TrackedCheck::cancel_run);
+        self.schedule.restart(id, now);
+    }
+
+    /// Treats a check's target as a process that is starting: the next failure applies regardless
+    /// of thresholds, and the check is retried quickly until it succeeds.
+    pub(crate) fn expect_new_process(&mut self, id: &CheckId) {
+        if let Some(run) = self.checks.get_mut(id).filter(|run| run.critical_since.is_none()) {
+            run.threshold.streak = ResultStreak::Empty;
+        }
+        self.schedule.start_warmup(id);
+    }
+
+    /// Returns the wall-clock time of each check's latest probe result, and its streak.
+    pub(crate) fn last_results(&self) -> impl Iterator<Item = (&CheckId, Now, ResultStreak)> {
+        self.checks
+            .iter()
+            .filter_map(|(id, run)| Some((id, run.last_result_at?, run.threshold.streak)))
+    }
+
+    /// Restores an item of [`Self::last_results`] after a restart.
+    pub(crate) fn resume_last_result(&mut self, id: &CheckId, at: Now, streak: ResultStreak) {
+        let Some(run) = self.checks.get_mut(id) else { return };
+        (run.last_result_at, run.threshold.streak) = (Some(at), streak);
+        // Quick retries would use up `failures_before_critical` in a fraction of its time.
+        if run.critical_since.is_none() {
+            self.schedule.end_warmup(id);
+        }
     }
 
     /// Restarts a TTL check's timer after an update.

@@ -110,9 +110,12 @@ impl LeaderLoop {
             }
             for (until, target) in ends {
                 if until <= clock::now() && self.term_as_leader().is_some() {
+                    let awaits_checks =
+                        !self.reader.load().instances_to_recheck(&target).is_empty();
                     self.propose(Command::MaintenanceEnd(MaintenanceEnd {
                         target,
                         only_if_expired: true,
+                        awaits_checks,
                     }))
                     .await;
                 }

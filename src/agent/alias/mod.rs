@@ -31,6 +31,8 @@ pub(crate) struct AliasState {
     /// The worst status among the aliased checks.
     pub(crate) status: HealthStatus,
     pub(crate) output: String,
+    /// Whether the alias only keeps its previous status, because that of its target is unknown.
+    is_provisional: bool,
 }
 
 /// Indexes the local alias checks and the checks that they may mirror, so that re-evaluating the
@@ -103,10 +105,13 @@ pub(crate) fn reevaluate_alias_checks(
     let mut is_changed = false;
     for (id, state) in states {
         let Some(check) = local.checks.get_mut(&id) else { continue };
-        if check.status != state.status || check.output != state.output {
+        let pending = check.pending.filter(|_| state.is_provisional);
+        if check.pending != pending || check.status != state.status || check.output != state.output
+        {
             let check = Arc::make_mut(check);
             check.set_status(state.status);
             check.output = state.output;
+            check.pending = pending;
             is_changed = true;
         }
     }
@@ -193,7 +198,9 @@ impl<'a> AliasResolver<'a> {
                 targets.push(mirrored);
                 continue;
             };
-            let (status, output) = match self.find_mirrored_checks(check, node, service) {
+            let found = self.find_mirrored_checks(check, node, service);
+            let is_provisional = !matches!(found, Err(AliasError::Critical(_)));
+            let (status, output) = match found {
                 Ok(found) => {
                     for mut next in found {
                         next.is_hidden |= mirrored.is_hidden;
@@ -213,9 +220,20 @@ impl<'a> AliasResolver<'a> {
                 Err(AliasError::NodeUnavailable) => (check.status, check.output.clone()),
                 Err(AliasError::TokenUnavailable) => (check.status, UNRESOLVED_OUTPUT.to_owned()),
             };
-            return AliasState { status, output };
+            return AliasState { status, output, is_provisional };
         }
-        combine_into_worst_status(&targets)
+        let count = targets.len();
+        targets.retain(|target| target.local.is_none_or(|check| check.pending.is_none()));
+        let state = combine_into_worst_status(&targets);
+        // While a mirrored check awaits its result, the others can only make the alias worse.
+        match self.local.checks.get(root) {
+            Some(alias) if targets.len() < count && state.status < alias.status => AliasState {
+                status: alias.status,
+                output: alias.output.clone(),
+                is_provisional: true,
+            },
+            Some(_) | None => state,
+        }
     }
 
     /// Returns the checks of `node` and `service`, as far as the token of `alias` permits.
@@ -319,7 +337,11 @@ impl<'a> AliasResolver<'a> {
 /// Returns the worst status among `targets`, with the output that Consul would report.
 fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
     let Some(worst) = targets.iter().max_by_key(|check| (check.status, !check.is_hidden)) else {
-        return AliasState { status: HealthStatus::Passing, output: "No checks found.".to_owned() };
+        return AliasState {
+            status: HealthStatus::Passing,
+            output: "No checks found.".to_owned(),
+            is_provisional: false,
+        };
     };
     let MirroredCheck { status, name, output, is_hidden, .. } = *worst;
     let output = match status {
@@ -329,7 +351,7 @@ fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
             format!("Aliased check {name:?} failing: {output}")
         }
     };
-    AliasState { status, output }
+    AliasState { status, output, is_provisional: false }
 }
 
 const HIDDEN_OUTPUT: &str =

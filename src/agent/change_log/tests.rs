@@ -213,7 +213,7 @@ async fn hung_checks_are_reported_and_do_not_block_another_source() {
     advance_time(Duration::from_secs(80)).await;
     assert!(79 <= harness.prober.run_count("db"));
     let late: Vec<_> = harness.agent.late_checks().iter().map(ToString::to_string).collect();
-    expect!["Network checks from configuration files run up to 1m29s late (332 waiting), because slow checks hold all 768 slots available to them; `hang315` has been running for 1m29s"].assert_eq(&late.join("\n"));
+    expect!["Network checks from configuration files run up to 1m29s late (332 waiting), because slow checks hold all 768 slots available to them; `hang0` has been running for 1m29s"].assert_eq(&late.join("\n"));
     assert_eq!(count_lines("because slow checks"), 2, "one warning per minute");
 
     harness.agent.reload(FileDefinitions::default()).await.unwrap();

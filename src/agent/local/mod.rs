@@ -12,6 +12,7 @@ use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::service::TaggedAddress;
 
+use crate::pending::is_evaluated_by_agent;
 use crate::sync::AdoptedTags;
 use crate::{
     AgentError, DefinitionSource, FileDefinitions, LocalCheck, LocalService, LocalView,
@@ -27,8 +28,8 @@ pub(crate) enum ExistingChecks {
     Drop,
 }
 
-/// The effect of a new result on a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The effect of a new result on a check, from the least to the most significant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CheckChange {
     /// The result equals the previous one, or the check no longer exists.
     Unchanged,
@@ -36,6 +37,8 @@ pub(crate) enum CheckChange {
     Output,
     /// Only the output of a warning or critical check changed, that is, the reason for its failure.
     FailureOutput,
+    /// The check was awaiting this result, which confirms its status.
+    Confirmed,
     Status,
 }
 
@@ -169,7 +172,9 @@ pub(crate) fn upsert_check(
     let definition = reuse_arc_if_equal(before.map(|check| &check.definition), definition);
     let status = status.unwrap_or(HealthStatus::Critical);
     let has_passed_before = before.is_some_and(|check| check.has_passed_before);
-    let after = LocalCheck { definition, origin, status, output, has_passed_before };
+    let pending =
+        before.and_then(|check| check.pending).filter(|_| is_evaluated_by_agent(&definition));
+    let after = LocalCheck { definition, origin, status, output, has_passed_before, pending };
     if before.is_none_or(|before| **before != after) {
         local.checks.insert(id, Arc::new(after));
     }
@@ -217,17 +222,19 @@ pub(crate) fn set_check_result(
     output: String,
 ) -> CheckChange {
     let Some(check) = local.checks.get_mut(id) else { return CheckChange::Unchanged };
-    if check.status == status && check.output == output {
+    if check.status == status && check.output == output && check.pending.is_none() {
         return CheckChange::Unchanged;
     }
     let change = match status {
         _ if check.status != status => CheckChange::Status,
+        _ if check.pending.is_some() => CheckChange::Confirmed,
         HealthStatus::Passing => CheckChange::Output,
         _ => CheckChange::FailureOutput,
     };
     let check = Arc::make_mut(check);
     check.set_status(status);
     check.output = output;
+    check.pending = None;
     change
 }
 

@@ -1,10 +1,10 @@
 //! Schedules periodic checks. `start_due_runs` returns the runs that are due, and `next_deadline`
 //! returns when to call it again.
 //!
-//! A hash of the seed and the check ID places a check's first run within its first interval, and
-//! later runs keep that offset. Checks with the same interval therefore stay spread across it. A
-//! run is skipped if the previous one is still in progress. A check can also start with a warm-up,
-//! in which it runs at once and then at growing intervals.
+//! A check's first run is due at once. A hash of the seed and the check ID places the second within
+//! the first interval, and later runs keep that offset. Checks with the same interval therefore stay
+//! spread across it. A run is skipped if the previous one is still in progress. A check can also
+//! start with a warm-up, in which it is retried at growing intervals.
 //!
 //! Checks that spawn a process and checks that probe over the network have separate limits
 //! (`ProbeLane`), so that hung checks of one kind cannot block the other kind. `lane` shares each
@@ -64,6 +64,10 @@ struct ActiveRun {
 #[derive(Clone, Copy, Debug)]
 struct ScheduleEntry {
     interval: Duration,
+    /// When the first run was due.
+    inserted: Now,
+    /// The time of the first regular run. The others follow at multiples of `interval`.
+    phase: Now,
     /// The time of the next run.
     due: Now,
     queue: QueueId,
@@ -95,17 +99,19 @@ impl CheckSchedule {
         }
     }
 
-    /// Schedules a new or redefined check. Its first run is due within one interval.
+    /// Schedules a new or redefined check. Its first run is due at once.
     pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, queue: QueueId, now: Now) {
         self.remove(id);
         let interval = interval.max(Duration::from_millis(CHECK_INTERVAL_MIN_MS));
-        let due = now.after(self.offset_within_interval(id, interval));
-        self.queue_mut(queue).due.insert((due, id.clone()));
+        let phase = now.after(self.offset_within_interval(id, interval));
+        self.queue_mut(queue).due.insert((now, id.clone()));
         self.entries.insert(
             id.clone(),
             ScheduleEntry {
                 interval,
-                due,
+                inserted: now,
+                phase,
+                due: now,
                 queue,
                 warmup_delay: None,
                 last_stale_run: self.last_run_id,
@@ -113,15 +119,27 @@ impl CheckSchedule {
         );
     }
 
-    /// Runs a scheduled check now, and then at growing intervals until [`Self::end_warmup`] is
+    /// Makes a scheduled check due now, and discards the result of a run in progress.
+    pub(crate) fn restart(&mut self, id: &CheckId, now: Now) {
+        if let Some(entry) = self.entries.get(id).copied() {
+            self.insert(id, entry.interval, entry.queue, now);
+        }
+    }
+
+    /// Retries a check at growing intervals after its next run, until [`Self::end_warmup`] is
     /// called or they reach its own interval.
-    pub(crate) fn start_warmup(&mut self, id: &CheckId, now: Now) {
+    pub(crate) fn start_warmup(&mut self, id: &CheckId) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.warmup_delay = Some(WARMUP_DELAY_MIN);
+        }
+    }
+
+    fn set_due(&mut self, id: &CheckId, due: Now) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        entry.warmup_delay = Some(WARMUP_DELAY_MIN);
-        let (before, queue) = (std::mem::replace(&mut entry.due, now), entry.queue);
+        let (before, queue) = (std::mem::replace(&mut entry.due, due), entry.queue);
         let queue = &mut self.queue_mut(queue).due;
         queue.remove(&(before, id.clone()));
-        queue.insert((now, id.clone()));
+        queue.insert((due, id.clone()));
     }
 
     pub(crate) fn end_warmup(&mut self, id: &CheckId) {
@@ -158,11 +176,12 @@ impl CheckSchedule {
     }
 
     fn collect_due_runs(&mut self, lane: ProbeLane, now: Now, runs: &mut Vec<DueRun>) {
-        while let Some((due, id)) = self.lane_mut(lane).pop_due(now) {
+        while let Some((_, id)) = self.lane_mut(lane).pop_due(now) {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             entry.due = match entry.warmup_delay {
                 Some(delay) => now.after(delay),
-                None => next_aligned_run_time(due, entry.interval, now),
+                None if now < entry.phase => entry.phase,
+                None => next_aligned_run_time(entry.phase, entry.interval, now),
             };
             let longer = entry.warmup_delay.map(|delay| delay + delay / 4);
             entry.warmup_delay = longer.filter(|delay| *delay < entry.interval);
@@ -189,7 +208,13 @@ impl CheckSchedule {
         self.running.remove(&run.id);
         let queue = self.queue_mut(active.queue);
         queue.running = queue.running.saturating_sub(1);
-        self.entries.get(&run.id).is_some_and(|entry| entry.last_stale_run < run.run_id)
+        let Some(entry) = self.entries.get(&run.id) else { return false };
+        let is_current = entry.last_stale_run < run.run_id;
+        if !is_current {
+            // The check's first run may have been skipped because this one was in progress.
+            self.set_due(&run.id, entry.inserted);
+        }
+        is_current
     }
 
     /// Returns when to call `start_due_runs` next. `None` means that no run can start until one

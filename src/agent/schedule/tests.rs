@@ -43,6 +43,7 @@ fn checks_are_spread_over_their_interval() {
                 Now(0),
             );
         }
+        assert_eq!(run_until(&mut schedule, Now(1)).len(), 1000, "each runs at once");
         let starts = run_until(&mut schedule, Now(60_000));
         assert_eq!(starts.len(), 2000, "each twice in two intervals");
         let mut bins = BTreeMap::<u64, u64>::new();
@@ -60,6 +61,7 @@ fn checks_are_spread_over_their_interval() {
 fn runs_keep_phase_after_late_poll() {
     let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
     schedule.insert(&check_id("c"), seconds(10), SOCKET, Now(500));
+    assert_eq!(run_until(&mut schedule, Now(501)).len(), 1);
     let first = schedule.next_deadline().unwrap();
     assert!(Now(500) <= first && first < Now(10_500));
     let late = first.after(seconds(25));
@@ -89,7 +91,7 @@ fn result_of_redefined_check_is_discarded() {
     schedule.insert(&check_id("c"), seconds(1), SOCKET, Now(1_000));
     assert_eq!(schedule.start_due_runs(Now(5_000)), [], "the old run is still in progress");
     assert!(!schedule.finish_run(&old));
-    let new = schedule.start_due_runs(Now(7_000)).remove(0);
+    let new = schedule.start_due_runs(Now(5_000)).remove(0);
     assert!(!schedule.finish_run(&old), "a run can finish only once");
     assert!(schedule.finish_run(&new));
     schedule.remove(&check_id("c"));
@@ -106,7 +108,7 @@ fn concurrency_is_limited_and_most_overdue_runs_next() {
         for number in 0..running_max + 2 {
             schedule.insert(&check_id(&format!("c{number}")), seconds(10), lane, Now(0));
         }
-        let running: Vec<DueRun> = schedule.start_due_runs(Now(10_000));
+        let running: Vec<DueRun> = schedule.start_due_runs(Now(0));
         assert_eq!(running.len(), running_max);
         assert_eq!(schedule.next_deadline(), None, "the lane is full until a run finishes");
         assert_eq!(schedule.start_due_runs(Now(11_000)), []);

@@ -43,6 +43,7 @@ pub async fn import_consul_state(
             output,
             until: Some(until),
             has_passed_before: false,
+            last_run: None,
         });
     }
     let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
@@ -96,7 +97,13 @@ async fn run_checks_for_initial_status(
         let bytes_max = check.output_bytes_max.unwrap_or(options.check_output_bytes_max);
         let ProbeResult { status, output } = prober.run(Arc::new(check.clone()), bytes_max).await?;
         let output = if options.discard_check_output { String::new() } else { output };
-        let state = PersistedCheckState { status, output, until: None, has_passed_before: false };
+        let state = PersistedCheckState {
+            status,
+            output,
+            until: None,
+            has_passed_before: false,
+            last_run: None,
+        };
         Some((check.id.clone(), state))
     });
     // The compiler cannot prove that a future which holds the closure is `Send`.

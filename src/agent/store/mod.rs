@@ -28,6 +28,7 @@ use lictor_base::supervise::spawn_blocking;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::threshold::ResultStreak;
 use crate::{AgentError, DefinitionSource, LocalCheck, LocalService, LocalView};
 
 pub(crate) use self::disk::FileWrite;
@@ -74,6 +75,18 @@ pub(crate) struct PersistedCheckState {
     /// See [`LocalCheck::has_passed_before`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_passed_before: bool,
+    /// `None` if the agent has never run the check, or an older version wrote the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_run: Option<PersistedRun>,
+}
+
+/// The latest run of a periodic check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PersistedRun {
+    /// The wall-clock time of the result, or zero if the result no longer applies.
+    pub(crate) at: Now,
+    pub(crate) boot_id: String,
+    pub(crate) streak: ResultStreak,
 }
 
 /// Identifies the service or check that a file contains.
@@ -265,12 +278,14 @@ pub(crate) async fn write_check_states(
     path: PathBuf,
     local: LocalView,
     expiries: BTreeMap<CheckId, Now>,
+    mut runs: BTreeMap<CheckId, PersistedRun>,
 ) -> Result<(), AgentError> {
     let write = move || {
         let state = |(id, check): (_, &Arc<LocalCheck>)| {
             let (status, output) = (check.status, check.output.clone());
             let (until, has_passed_before) = (expiries.get(id).copied(), check.has_passed_before);
-            (id, PersistedCheckState { status, output, until, has_passed_before })
+            let last_run = runs.remove(id);
+            (id, PersistedCheckState { status, output, until, has_passed_before, last_run })
         };
         let persisted: BTreeMap<&CheckId, PersistedCheckState> =
             local.checks.iter().map(state).collect();

@@ -49,6 +49,7 @@ async fn planned_writes_round_trip() {
         store.check_states_path().unwrap(),
         one.clone(),
         std::collections::BTreeMap::new(),
+        std::collections::BTreeMap::new(),
     )
     .await
     .unwrap();

@@ -8,7 +8,7 @@
 //! sync does not. The agent adopts tags written by other clients into its own definition.
 //!
 //! The commands of a plan are independent of each other, except that
-//! [`SyncPlan::node_registration`] must be applied first and [`SyncPlan::overflow_commands`] last.
+//! [`SyncPlan::node_registration`] must be applied first and [`SyncPlan::final_commands`] last.
 //!
 //! The checks in one command total at most [`SYNC_CHECKS_BYTES_MAX`]. If many checks change at once
 //! or have large output, they are split across several commands.
@@ -31,6 +31,8 @@ mod preview;
 
 mod principal;
 
+mod withhold;
+
 pub(crate) mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +41,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use lictor_base::model::check::Check;
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_CHECKS_BYTES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, Tag};
 use lictor_base::model::node::Node;
@@ -52,6 +55,7 @@ use lictor_state::catalog::state::NodeEntry;
 
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
+use crate::sync::withhold::{RemovalFilter, is_registration_withheld};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -72,9 +76,9 @@ pub(crate) struct SyncPlan {
     pub(crate) node_registration: Option<Command>,
     /// Service and check updates, which may be applied in any order.
     pub(crate) commands: Vec<Command>,
-    /// Further check registrations for services that have too many checks to fit into one command.
-    /// Must be applied after `commands`, in any order.
-    pub(crate) overflow_commands: Vec<Command>,
+    /// Registers the checks that did not fit into their service's command, and removes checks. Must
+    /// be applied after `commands`, so that maintenance ends only once the new results are stored.
+    pub(crate) final_commands: Vec<Command>,
     /// Checks that differ only in their output. Their sync is deferred by `check_update_interval`.
     pub(crate) deferred_outputs: BTreeSet<CheckId>,
     /// Services whose tags were overridden in the catalog, and must be updated locally.
@@ -151,16 +155,19 @@ impl SyncScope {
     }
 
     /// Selects the checks of `scope` that only the catalog has. The command that removes one may name
-    /// only its service, and becomes obsolete if that service is registered again.
-    pub(crate) fn add_checks_to_remove(
+    /// only its service, and becomes obsolete if that service is registered again. Also selects the
+    /// pending checks, which must accompany their service if it is registered before their result.
+    pub(crate) fn add_unsettled_checks(
         &mut self,
         scope: &Self,
         entry: &NodeEntry,
         local: &LocalView,
     ) {
-        let is_obsolete =
-            |id: &&CheckId| entry.checks.contains_key(*id) && !local.checks.contains_key(*id);
-        self.checks.extend(scope.checks.iter().filter(is_obsolete).cloned());
+        let is_unsettled = |id: &&CheckId| match local.checks.get(*id) {
+            Some(check) => check.pending.is_some(),
+            None => entry.checks.contains_key(*id),
+        };
+        self.checks.extend(scope.checks.iter().filter(is_unsettled).cloned());
     }
 
     pub(crate) fn from_checks(checks: &BTreeSet<CheckId>) -> Self {
@@ -258,7 +265,7 @@ pub(crate) fn plan_sync(
         let mut chunks = split_checks_by_command_size(own).into_iter();
         let first_chunk = chunks.next().unwrap_or_default();
         diff.commands.push(build_register_command(desired, None, Some(service), first_chunk));
-        diff.overflow_commands
+        diff.final_commands
             .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
     }
     for checks in group_by_token(desired.local, checks.into_values().flatten()) {
@@ -267,7 +274,7 @@ pub(crate) fn plan_sync(
             .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
     }
     if let Some(entry) = entry {
-        diff.commands.extend(plan_deregistrations(entry, desired, scope));
+        plan_deregistrations(entry, desired, scope, &mut diff);
     }
     diff
 }
@@ -283,6 +290,9 @@ fn collect_differing_checks(
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
+        if entry.is_some_and(|entry| is_registration_withheld(entry, desired.local, local)) {
+            continue;
+        }
         let state = to_check_registration(local);
         let before = entry.and_then(|entry| entry.checks.get(id));
         let comparison = before.map(|before| compare_check(before, &state, scope));
@@ -357,12 +367,13 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
     CHECK_FRAME_BYTES + service_id + settings + texts.iter().map(|text| text.len()).sum::<usize>()
 }
 
-/// Returns commands that deregister the node's catalog entries that are not registered locally.
+/// Adds commands that deregister the node's catalog entries that are not registered locally.
 fn plan_deregistrations(
     entry: &NodeEntry,
     desired: &DesiredState<'_>,
     scope: &SyncScope,
-) -> Vec<Command> {
+    plan: &mut SyncPlan,
+) {
     let local = desired.local;
     let services = scope.services.iter().filter(|id| !local.services.contains_key(*id));
     let services = services.filter_map(|id| entry.services.get(id));
@@ -381,11 +392,13 @@ fn plan_deregistrations(
             && !is_removed_with_service
             && !local.checks.contains_key(&check.id)
     });
-    let checks = checks.map(|check| DeregistrationTarget::Check(check.id.clone()));
-    services
-        .chain(checks)
-        .map(|target| Command::Deregister(Deregistration { node: desired.node.clone(), target }))
-        .collect()
+    let remove =
+        |target| Command::Deregister(Deregistration { node: desired.node.clone(), target });
+    plan.commands.extend(services.map(remove));
+    let filter = RemovalFilter::new(local);
+    let checks = checks.filter(|check| !filter.is_withheld(check));
+    plan.final_commands
+        .extend(checks.map(|check| remove(DeregistrationTarget::Check(check.id.clone()))));
 }
 
 fn build_register_command(
@@ -441,7 +454,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
     CheckRegistration {
         id: definition.id.clone(),
         name: definition.name.clone(),
-        status: local.status,
+        status: if local.pending.is_some() { HealthStatus::Critical } else { local.status },
         notes: definition.notes.clone(),
         output: local.output.clone(),
         service_id: definition.service_id.clone(),

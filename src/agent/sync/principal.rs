@@ -98,7 +98,11 @@ impl PrincipalSelector<'_> {
             }) => {
                 let check = self.view.node(node.folded())?.checks.get(id);
                 let service = check.filter(|check| check.is_maintenance())?.service.as_ref()?;
-                return Some((service_token(&service.id)?, TokenUse::Preferred));
+                let checks = self.local.checks.values().map(|check| &check.definition);
+                let mut checks = checks.filter(|it| it.service_id.as_ref() == Some(&service.id));
+                let token = service_token(&service.id)
+                    .or_else(|| checks.find_map(|it| to_principal(&it.token)));
+                return Some((token?, TokenUse::Preferred));
             }
             _ => return None,
         };

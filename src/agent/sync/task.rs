@@ -208,7 +208,7 @@ impl CatalogSyncer {
             // Plan again, because removing a service also removes its unchanged checks.
             (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
         }
-        let SyncPlan { node_registration, commands, overflow_commands, deferred_outputs, adopted } =
+        let SyncPlan { node_registration, commands, final_commands, deferred_outputs, adopted } =
             plan;
         self.request_local_tag_update(&adopted);
         lock(&self.refused_items).clear();
@@ -233,11 +233,10 @@ impl CatalogSyncer {
             }
         }
         let mut result = self.propose_commands_concurrently(commands).await;
-        // Register the checks that did not fit into their service's command even if an earlier
-        // command was refused, since they may belong to other services.
+        // Continue even if a command was refused, since the rest may concern other services.
         if result != SyncOutcome::NoLeader {
             result =
-                worst_outcome(result, self.propose_commands_concurrently(overflow_commands).await);
+                worst_outcome(result, self.propose_commands_concurrently(final_commands).await);
         }
         if result == SyncOutcome::InSync
             && let Some(compared) = &mut self.baseline
@@ -257,8 +256,7 @@ impl CatalogSyncer {
         let plan = self.plan_for_scope(entry.as_ref(), &local, &BTreeSet::new(), &scope);
         let refused = lock(&self.refused_items);
         let commands = plan.node_registration.iter().chain(&plan.commands);
-        let mut items =
-            commands.chain(&plan.overflow_commands).filter_map(SyncedItem::from_command);
+        let mut items = commands.chain(&plan.final_commands).filter_map(SyncedItem::from_command);
         items.any(|item| !refused.contains(&item))
     }
 
@@ -296,9 +294,9 @@ impl CatalogSyncer {
         let plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
         self.baseline = entry.map(|entry| {
             let mut pending =
-                SyncScope::from_commands(plan.commands.iter().chain(&plan.overflow_commands));
+                SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));
             pending.copy_reregistered_services_from(&scope);
-            pending.add_checks_to_remove(&scope, &entry, &local);
+            pending.add_unsettled_checks(&scope, &entry, &local);
             Box::new(SyncBaseline { local, entry, pending })
         });
         (plan, scope)
@@ -422,7 +420,7 @@ impl CatalogSyncer {
     /// whether it removed any.
     async fn remove_displaced_entries(&self, plan: &SyncPlan) -> bool {
         let (selector, mut is_removed) = (self.principal_selector(), false);
-        for command in plan.commands.iter().chain(&plan.overflow_commands) {
+        for command in plan.commands.iter().chain(&plan.final_commands) {
             for removal in selector.plan_displacements(command).await {
                 is_removed |= self.propose_and_log_command(removal).await == SyncOutcome::InSync;
             }

@@ -54,8 +54,7 @@ fn apply_commands(catalog: &mut Catalog, commands: impl IntoIterator<Item = Comm
 /// Formats a plan with one line per command, per service whose tags were overridden in the catalog,
 /// and per deferred check output.
 fn format_plan(plan: &SyncPlan) -> String {
-    let commands =
-        plan.node_registration.iter().chain(&plan.commands).chain(&plan.overflow_commands);
+    let commands = plan.node_registration.iter().chain(&plan.commands).chain(&plan.final_commands);
     let mut lines: Vec<String> = commands.map(format_command).collect();
     let adopted = plan.adopted.iter();
     lines.extend(adopted.map(|it| format!("adopted: {} {:?}", it.after.id, it.after.tags)));
@@ -94,16 +93,15 @@ fn check(before: &LocalView, after: &LocalView, expected: &Expect) {
         let plan = plan_full_sync(&View::new(catalog.clone()), &desired);
         let rendered = format_plan(&plan);
         for command in
-            plan.node_registration.iter().chain(&plan.commands).chain(&plan.overflow_commands)
+            plan.node_registration.iter().chain(&plan.commands).chain(&plan.final_commands)
         {
             let bytes = rmp_serde::to_vec_named(command).unwrap().len();
             assert!(bytes <= COMMAND_BYTES_MAX, "{bytes} bytes: {}", format_command(command));
         }
         let commands = plan.node_registration.into_iter().chain(plan.commands);
-        apply_commands(&mut catalog, commands.chain(plan.overflow_commands));
+        apply_commands(&mut catalog, commands.chain(plan.final_commands));
         let remaining = plan_full_sync(&View::new(catalog.clone()), &desired);
-        let remaining =
-            (remaining.node_registration, remaining.commands, remaining.overflow_commands);
+        let remaining = (remaining.node_registration, remaining.commands, remaining.final_commands);
         assert_eq!(
             remaining,
             (None, Vec::new(), Vec::new()),
@@ -261,7 +259,7 @@ fn leader_owned_entries_are_not_removed() {
         deregister n1 service x
         deregister n1 check stray"]]
     .assert_eq(&format_plan(&plan));
-    apply_commands(&mut catalog, plan.commands);
+    apply_commands(&mut catalog, plan.commands.into_iter().chain(plan.final_commands));
     expect![[r#"
         service consul:80
         check of-consul passing ""
@@ -414,10 +412,11 @@ fn incremental_sync_equals_full_sync() {
                 rendered.lines().map(str::to_owned).collect::<BTreeSet<_>>()
             };
             assert_eq!(sorted(found), sorted(&full), "{seed} {step}");
-            let pending = SyncScope::from_commands(&full.commands);
+            let commands = [full.commands, full.final_commands].concat();
+            let pending = SyncScope::from_commands(&commands);
             before = entry.map(|entry| (Arc::clone(entry), local.clone(), pending));
             // Drop a quarter of the commands to simulate failed writes.
-            let others = full.commands.into_iter().filter(|_| rng.u8(..4) != 0);
+            let others = commands.into_iter().filter(|_| rng.u8(..4) != 0);
             apply_commands(&mut catalog, full.node_registration.into_iter().chain(others));
         }
     }

@@ -16,7 +16,7 @@ use crate::sync::task::Generation;
 use crate::task::authorize::LocalAuthorizer;
 use crate::task::results::PublishTo;
 use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphaned_checks};
-use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
+use crate::{AgentError, DefinitionSource, LocalView, maintenance, pending, store};
 
 impl AgentTask {
     /// Executes an action. If the caller should wait for a catalog sync, returns the generation
@@ -113,7 +113,7 @@ impl AgentTask {
     /// Persists the view `after`, makes it the current view, and publishes it.
     pub(super) async fn persist_and_publish_view(
         &mut self,
-        after: LocalView,
+        mut after: LocalView,
         source: ChangeSource,
     ) -> Result<Option<Generation>, AgentError> {
         if after == self.local {
@@ -129,8 +129,10 @@ impl AgentTask {
         }
         let now = self.clock.now();
         self.log.log_definition_changes(&self.local, &after, source, now);
-        self.local = after;
+        pending::mark_added_checks(&self.local, &mut after);
+        let before = std::mem::replace(&mut self.local, after);
         self.tracker.reconcile_with_local_view(&self.local, now);
+        self.rerun_after_agent_maintenance(&before);
         self.refresh_alias_checks();
         Ok(self.publish_local_view(PublishTo::Catalog))
     }

@@ -7,7 +7,11 @@ mod authorize;
 
 mod containers;
 
+mod expiry;
+
 mod late_checks;
+
+mod rerun;
 
 mod results;
 
@@ -24,9 +28,11 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
+use lictor_base::platform::host::boot_id;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
+use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -107,10 +113,15 @@ pub(crate) struct AgentTask {
     states_due: Option<Now>,
     /// The most recently started background write of the check states.
     states_write: Option<JoinHandle<Result<(), AgentError>>>,
+    boot_id: String,
+    /// When the checks with an expired result become critical in the catalog.
+    expiry_due: Option<Now>,
+    /// Wakes when this node's catalog entry changes, which may end its cluster maintenance.
+    own_node: TopicWaiter,
     /// When to next look for services to deregister because a check has been critical for too long
     /// (`deregister_critical_service_after`).
     reap_due: Now,
-    /// Reads the catalog, for alias checks that refer to other nodes.
+    /// Reads the catalog, for cluster maintenance and for alias checks that refer to other nodes.
     reader: ViewReader,
     /// Subscribes a client agent to those nodes.
     proposer: Arc<dyn Proposer>,
@@ -166,6 +177,7 @@ impl AgentTask {
         let mut task = Self {
             prober,
             tracker: CheckTracker::new(options.seed, options.check_concurrency),
+            own_node: reader.register_waiter(vec![Topic::Node(options.node.clone())]),
             options,
             local: view,
             published,
@@ -180,6 +192,8 @@ impl AgentTask {
             store,
             states_due: None,
             states_write: None,
+            boot_id: boot_id(),
+            expiry_due: None,
             reap_due: now.after(REAP_INTERVAL),
             reader,
             proposer,
@@ -193,6 +207,8 @@ impl AgentTask {
         // Expire overdue TTL checks before the view is first published, so that readers never see a
         // persisted status whose TTL ran out while the agent was down.
         task.resume_ttl_checks(&states);
+        task.resume_or_expire_results(&states);
+        task.refresh_cluster_maintenance();
         task.refresh_alias_checks();
         task.publish_local_view(PublishTo::Catalog);
         Ok(task)
@@ -227,6 +243,7 @@ impl AgentTask {
                 () = stop.cancelled() => break,
                 _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_probe_results(&mut batch),
                 () = self.containers.changed() => self.refresh_containers().await,
+                () = self.own_node.changed() => self.handle_own_node_change(),
                 request = requests.recv(), if is_open => match request {
                     Some(ActionRequest { action, acl, done }) => {
                         let result = self.handle_action_catching_panic(action, &acl).await;
@@ -251,6 +268,7 @@ impl AgentTask {
         let fixed = [
             Some(self.reap_due),
             self.states_due,
+            self.expiry_due,
             self.tracker.next_deadline(),
             self.log.next_deadline(),
             self.late_checks.next_deadline(),
@@ -280,11 +298,11 @@ impl AgentTask {
         }
     }
 
-    /// Runs the work that is due: expires TTL checks, deregisters services that have been critical
+    /// Runs the work that is due: expires results, deregisters services that have been critical
     /// for too long, persists check states, and logs summaries of suppressed lines.
     async fn run_due_timers(&mut self) {
         let now = self.clock.now();
-        let change = self.expire_ttl_checks(now);
+        let change = self.expire_ttl_checks(now).max(self.fail_expired_checks_if_due(now));
         self.publish_view_after_check_change(change);
         if self.reap_due <= now {
             self.reap_due = now.after(REAP_INTERVAL);
@@ -340,9 +358,10 @@ impl AgentTask {
         }
         self.states_due = None;
         let Some(path) = self.store.check_states_path() else { return };
-        let (local, expiries) = (self.local.clone(), self.ttl_expiry_times());
+        let (local, expiries, runs) =
+            (self.local.clone(), self.ttl_expiry_times(), self.last_runs());
         self.states_write = Some(self.tasks.spawn(in_current_sim_process(async move {
-            let result = store::write_check_states(path, local, expiries).await;
+            let result = store::write_check_states(path, local, expiries, runs).await;
             if let Err(error) = &result {
                 tracing::error!(
                     "cannot persist check states, which may be lost on restart: {error}"
@@ -359,8 +378,13 @@ impl AgentTask {
             let _ = write.await;
         }
         let Some(path) = self.store.check_states_path() else { return };
-        let result =
-            store::write_check_states(path, self.local.clone(), self.ttl_expiry_times()).await;
+        let result = store::write_check_states(
+            path,
+            self.local.clone(),
+            self.ttl_expiry_times(),
+            self.last_runs(),
+        )
+        .await;
         if let Err(error) = result {
             tracing::error!("cannot persist check states at shutdown: {error}");
         }

@@ -14,6 +14,7 @@ use lictor_state::catalog::reply::Topic;
 use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
 use crate::sync::task::Generation;
+use crate::task::expiry::result_lifetime;
 use crate::task::{AgentTask, FinishedRun, STATES_WRITE_DELAY};
 use crate::{alias, history};
 
@@ -31,10 +32,20 @@ impl AgentTask {
         let mut change = CheckChange::Unchanged;
         for FinishedRun { due, result } in batch.drain(..) {
             let probe_status = result.as_ref().map(|result| result.status);
-            let Some(status) = self.tracker.finish_run(&due, probe_status) else { continue };
-            let output = result.map(|result| result.output).unwrap_or_default();
-            change =
-                more_significant_change(change, self.apply_and_log_result(&due.id, status, output));
+            let status = self.tracker.finish_run(&due, probe_status, wall_time());
+            let Some((result, check)) = result.zip(self.local.checks.get(&due.id)) else {
+                continue;
+            };
+            // The warning of `failures_before_warning` must not return an instance to DNS.
+            let status =
+                status.filter(|status| check.pending.is_none() || *status == result.status);
+            // Persist the time of an unchanged result too, so that it is still valid after a crash.
+            if let Some(lifetime) = result_lifetime(&check.definition) {
+                self.schedule_persisting_check_states(lifetime / 3);
+            }
+            if let Some(status) = status {
+                change = change.max(self.apply_and_log_result(&due.id, status, result.output));
+            }
         }
         self.publish_view_after_check_change(change);
     }
@@ -78,7 +89,7 @@ impl AgentTask {
             };
         let output = if self.options.discard_check_output { String::new() } else { output };
         let change = local::set_check_result(&mut self.local, id, status, output);
-        if change == CheckChange::Status {
+        if CheckChange::Confirmed <= change {
             self.tracker.record_status(id, status, self.clock.now());
             self.schedule_persisting_check_states(STATES_WRITE_DELAY);
         }
@@ -94,10 +105,7 @@ impl AgentTask {
                 "" => "TTL expired".to_owned(),
                 last => format!("TTL expired (last output before timeout follows): {last}"),
             };
-            change = more_significant_change(
-                change,
-                self.apply_check_result(&id, HealthStatus::Critical, output),
-            );
+            change = change.max(self.apply_check_result(&id, HealthStatus::Critical, output));
             if let Some(check) = self.local.checks.get(&id) {
                 self.log.log_ttl_expiry(&id, check, now);
             }
@@ -157,9 +165,10 @@ impl AgentTask {
             {
                 self.publish_local_view(PublishTo::Readers)
             }
-            CheckChange::Output | CheckChange::FailureOutput | CheckChange::Status => {
-                self.publish_local_view(PublishTo::Catalog)
-            }
+            CheckChange::Output
+            | CheckChange::FailureOutput
+            | CheckChange::Confirmed
+            | CheckChange::Status => self.publish_local_view(PublishTo::Catalog),
         }
     }
 
@@ -216,17 +225,5 @@ impl AgentTask {
                 Some(next)
             }
         }
-    }
-}
-
-/// Returns the more significant of two changes.
-pub(super) fn more_significant_change(one: CheckChange, other: CheckChange) -> CheckChange {
-    match (one, other) {
-        (CheckChange::Status, _) | (_, CheckChange::Status) => CheckChange::Status,
-        (CheckChange::FailureOutput, _) | (_, CheckChange::FailureOutput) => {
-            CheckChange::FailureOutput
-        }
-        (CheckChange::Output, _) | (_, CheckChange::Output) => CheckChange::Output,
-        (CheckChange::Unchanged, CheckChange::Unchanged) => CheckChange::Unchanged,
     }
 }

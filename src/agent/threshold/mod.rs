@@ -3,6 +3,7 @@
 
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
+use serde::{Deserialize, Serialize};
 
 /// Counts consecutive probe results, and decides when a check's status changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,12 +15,13 @@ pub(crate) struct StatusThreshold {
     warning: u32,
     /// Consecutive failures required before the check becomes critical.
     critical: u32,
-    streak: ResultStreak,
+    pub(crate) streak: ResultStreak,
 }
 
 /// The kind and length of the current streak of probe results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ResultStreak {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ResultStreak {
     Empty,
     Successes(u32),
     Failures(u32),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use axum::response::Response;
+use lictor_agent::RESULT_WAIT_MAX;
 use lictor_base::model::check::{Check, maintenance_reason};
 use lictor_base::model::limits::MAINTENANCE_REASON_BYTES_MAX;
 use lictor_base::model::maintenance::{
@@ -87,12 +88,28 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
 /// Responds with whether the target had a record.
 async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
-    let end = MaintenanceEnd { target: target.clone(), only_if_expired: false };
+    // The flag prevents the rollback of a server, so set it only if it has an effect.
+    let awaits_checks = !api.services.reader.load().instances_to_recheck(&target).is_empty();
+    let end = MaintenanceEnd { target: target.clone(), only_if_expired: false, awaits_checks };
     let has_ended = api.propose(&call, Command::MaintenanceEnd(end)).await?;
     if !has_ended && !api.services.reader.load().is_registered(&target) {
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
     }
+    // A timeout is not an error: an instance with a slow check returns later.
+    let _ = tokio::time::timeout(RESULT_WAIT_MAX, wait_for_agents(&api, &target)).await;
     json(call.pretty, &has_ended)
+}
+
+/// Waits until the agents have rerun the checks of the target's instances.
+async fn wait_for_agents(api: &Api, target: &MaintenanceTarget) {
+    let reader = &api.services.reader;
+    let mut checks = reader.register_waiter(vec![Topic::Checks]);
+    let is_ending = |view: &View| {
+        view.instances_of(target).iter().any(|it| it.checks().any(|it| it.is_ending_maintenance()))
+    };
+    while is_ending(&reader.load()) {
+        checks.changed().await;
+    }
 }
 
 /// Lists all maintenance, or that which applies to a target or to one of its instances.
@@ -105,7 +122,9 @@ async fn list_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError>
         let related = target.as_ref().map(|target| find_related_targets(view, &call, target));
         let stored = view.maintenance_records().map(|it| (it.kind(), Maintenance::clone(it)));
         let checks = view.nodes().flat_map(|entry| entry.checks.values());
-        let checks = checks.filter(|it| it.is_maintenance() && !it.is_cluster_maintenance());
+        let checks = checks.filter(|it| {
+            it.is_maintenance() && !it.is_cluster_maintenance() && !it.is_ending_maintenance()
+        });
         let all =
             stored.chain(checks.map(|check| (MaintenanceKind::Agent, from_agent_check(check))));
         let visible = all.filter(|(_, it)| {

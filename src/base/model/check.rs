@@ -103,6 +103,13 @@ impl Check {
         self.name == CLUSTER_MAINTENANCE_NAME && self.is_maintenance()
     }
 
+    /// Returns whether this check excludes an instance whose cluster maintenance has ended. The
+    /// instance's agent removes it after rerunning the instance's checks.
+    #[must_use]
+    pub fn is_ending_maintenance(&self) -> bool {
+        self.name == ENDING_MAINTENANCE_NAME && self.is_maintenance()
+    }
+
     /// Returns whether this is the `serfHealth` check of a node that was restored from a snapshot
     /// and whose agent has not joined the cluster yet.
     #[must_use]
@@ -248,6 +255,9 @@ pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
 /// The name of a maintenance check that the cluster has created.
 pub const CLUSTER_MAINTENANCE_NAME: &str = "Cluster Maintenance Mode";
+
+/// The name of a maintenance check that the cluster has handed over to an agent for removal.
+pub const ENDING_MAINTENANCE_NAME: &str = "Ending Maintenance Mode";
 
 /// Returns whether a check of `service` uses an ID that belongs to the node: `serfHealth`, or the
 /// maintenance check of the node or of another service.

@@ -313,4 +313,7 @@ pub struct MaintenanceEnd {
     pub target: MaintenanceTarget,
     /// Set by the leader, so that it does not end a maintenance that has just been extended.
     pub only_if_expired: bool,
+    /// Whether the instances stay excluded until their agents have rerun their checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_checks: bool,
 }

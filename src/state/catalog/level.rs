@@ -35,8 +35,10 @@ impl CommandLevel {
     pub const EXTENDED_FIELDS: Self = Self(6);
     /// Adds maintenance that the cluster stores, and `failback`.
     pub const MAINTENANCE: Self = Self(7);
+    /// Lets agents rerun their checks before the end of cluster maintenance takes effect.
+    pub const CHECK_RERUN: Self = Self(8);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::MAINTENANCE;
+    pub const CURRENT: Self = Self::CHECK_RERUN;
 }
 
 impl Command {
@@ -86,6 +88,7 @@ impl Command {
             | Self::JoinTokenRevoke(_)
             | Self::Enrol(_)
             | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
+            Self::MaintenanceEnd(end) if end.awaits_checks => CommandLevel::CHECK_RERUN,
             Self::MaintenanceStart(_) | Self::MaintenanceEnd(_) => CommandLevel::MAINTENANCE,
             Self::Restore(CommitRestore { level: Some(level), .. }) => *level,
             Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
@@ -139,6 +142,9 @@ impl Command {
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
         legacy::downgrade(&mut command, level);
+        if let Self::MaintenanceEnd(end) = &mut command {
+            end.awaits_checks &= CommandLevel::CHECK_RERUN <= level;
+        }
         for registration in command.registrations_mut() {
             registration
                 .clear_fields(|it| level < it.level && it.fallback != FieldFallback::Refuse);

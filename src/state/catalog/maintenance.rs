@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 
@@ -49,6 +50,23 @@ impl Catalog {
                 self.services.get(name).into_iter().flat_map(|it| it.instances.values()).collect()
             }
         }
+    }
+
+    /// Returns the instances of `target` that have a periodic check and a live agent to rerun it.
+    #[must_use]
+    pub fn instances_to_recheck(&self, target: &MaintenanceTarget) -> Vec<&Arc<Instance>> {
+        let mut instances = self.instances_of(target);
+        instances.retain(|instance| {
+            let has_agent = instance.checks().any(|check| {
+                check.is_leader_managed()
+                    && check.status == HealthStatus::Passing
+                    && !check.is_restored_node_awaiting_agent()
+            });
+            let is_checked =
+                instance.checks().any(|it| it.settings.is_some() && it.definition.is_none());
+            has_agent && is_checked && !instance.service.is_leader_managed()
+        });
+        instances
     }
 
     /// Returns the record that the maintenance check of a node, or of its instance `id`, shows.

@@ -98,9 +98,10 @@ fn http_check_status_determines_dns_answer() {
         "Header": { "X-Probe": ["one", "two"], "Host": ["probe.example"] }, "Body": "are you there",
         "Interval": "10ms", "Timeout": "9s",
     });
+    target.set_status(503);
     for agent in [&agent, &strict] {
         register_service(agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
-        assert_eq!(dig(agent, "web.service.consul"), DNS_CRITICAL, "the check has not run yet");
+        assert_eq!(dig(agent, "web.service.consul"), DNS_CRITICAL, "the check has not passed yet");
     }
     let cases = [
         (200, "passing", DNS_PASSING, DNS_PASSING),

@@ -130,7 +130,7 @@ fn anti_entropy_reverts_catalog_edits_to_local_node() {
     );
     let no_such = "NXDOMAIN; ede 0 Other: no such service";
     wait_for_json(&agent, "/v1/catalog/services", |services| services.get("foreign").is_none());
-    wait_for_check(&agent, "web", "passing");
+    wait_for_json(&agent, "/v1/health/service/web?passing", |instances| instances.get(0).is_some());
     assert_eq!(dig(&agent, "web.service.consul"), DNS_PASSING);
     assert_eq!(dig(&agent, "foreign.service.consul"), no_such);
     // The sync preserves the entries that the leader manages.

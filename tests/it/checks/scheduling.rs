@@ -25,6 +25,8 @@ fn check_runs_are_spread_over_their_interval() {
     let path = dir.path().join("services.json");
     fs_err::write(path, json!({ "services": services }).to_string()).unwrap();
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    // Only the runs after the first are spread.
+    listener.incoming().take(1_000).for_each(drop);
     // After a slow startup, a whole round of connections can be waiting already.
     listener.set_nonblocking(true).unwrap();
     while listener.accept().is_ok() {}

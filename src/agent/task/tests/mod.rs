@@ -2,6 +2,8 @@ mod persistence;
 
 mod panics;
 
+mod pending;
+
 mod selection_fields;
 
 mod repair;
@@ -427,7 +429,7 @@ async fn hanging_probe_does_not_delay_others() {
     for number in 0..100 {
         let id = format!("c{number}");
         let count = harness.prober.run_count(&id);
-        assert!((9..=10).contains(&count), "{id} ran {count} times in 100 s");
+        assert!((10..=11).contains(&count), "{id} ran {count} times in 100 s");
         assert_eq!(check_status(&harness, &id), Some(HealthStatus::Passing));
     }
     assert_eq!(harness.prober.run_count("hang"), 1, "two runs of one check at once");

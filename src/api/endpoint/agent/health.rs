@@ -106,7 +106,9 @@ fn evaluate_service_health<'a>(
     let aggregated = if in_maintenance {
         AggregatedStatus::Maintenance
     } else {
-        AggregatedStatus::Checks(HealthStatus::worst(checks.iter().map(|check| check.status)))
+        AggregatedStatus::Checks(HealthStatus::worst(
+            checks.iter().map(|check| check.effective_status()),
+        ))
     };
     let (node, datacenter) = (options.node.as_str(), options.datacenter.folded());
     let health = LocalHealthJson {

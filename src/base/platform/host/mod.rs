@@ -10,6 +10,18 @@ use serde_json::{Map, Value, json};
 
 use crate::model::time::Now;
 use crate::platform::files::disk_usage;
+use crate::platform::{IS_LINUX, utility_output};
+
+/// Returns an ID that changes with every boot of the machine, or an empty string if it is unknown.
+#[must_use]
+pub fn boot_id() -> String {
+    let id = if IS_LINUX {
+        fs::read_to_string(BOOT_ID_PATH).unwrap_or_default()
+    } else {
+        utility_output("/usr/sbin/sysctl", &["-n", "kern.bootsessionuuid"])
+    };
+    id.trim().to_owned()
+}
 
 /// Returns the body of `/v1/agent/host`.
 #[must_use]
@@ -27,7 +39,7 @@ pub fn collect_host_info(now: Now) -> Value {
     let uptime = file("/proc/uptime");
     let uptime_s: u64 = uptime.split('.').next().and_then(|text| text.parse().ok()).unwrap_or(0);
     let kernel = file("/proc/sys/kernel/osrelease");
-    let boot_id = file("/proc/sys/kernel/random/boot_id");
+    let boot_id = file(BOOT_ID_PATH);
     let release = file("/etc/os-release");
     let mounts = file("/proc/mounts");
     let hostname = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
@@ -164,6 +176,8 @@ fn root_fs_type(mounts: &str) -> &str {
 fn percent(part: u64, total: u64) -> f64 {
     if total == 0 { 0.0 } else { part as f64 * 100.0 / total as f64 }
 }
+
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lictor_base::model::check::{
-    CLUSTER_MAINTENANCE_NAME, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
+    CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
 };
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::MAINTENANCE_RECORDS_MAX;
@@ -70,7 +70,7 @@ pub(super) fn store(
 pub(super) fn end(
     catalog: &mut Catalog,
     revision: Revision,
-    MaintenanceEnd { target, only_if_expired }: &MaintenanceEnd,
+    MaintenanceEnd { target, only_if_expired, awaits_checks }: &MaintenanceEnd,
     changes: &mut Changes,
 ) -> Reply {
     let Some(record) = catalog.maintenance(target) else { return Reply::CasMismatch };
@@ -78,8 +78,37 @@ pub(super) fn end(
         return Reply::CasMismatch;
     }
     catalog.maintenance.remove(target);
+    if *awaits_checks {
+        hand_over_to_agents(catalog, revision, target, changes);
+    }
     record_change(catalog, revision, target, changes);
     Reply::Done(revision)
+}
+
+/// Gives the instances a maintenance check that their agents will remove, so that none returns to
+/// DNS on a result from before the end of the maintenance. An older agent removes the check at once,
+/// like any other that it has not defined.
+fn hand_over_to_agents(
+    catalog: &mut Catalog,
+    revision: Revision,
+    target: &MaintenanceTarget,
+    changes: &mut Changes,
+) {
+    let instances: Vec<_> = catalog.instances_to_recheck(target).into_iter().cloned().collect();
+    for instance in instances {
+        let (node, service) = (&instance.node.name, &instance.service.id);
+        let Ok(id) = CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{service}")) else {
+            continue;
+        };
+        let has_other_maintenance =
+            catalog.maintenance_shown_by_check(node, Some(service)).is_some()
+                || instance.checks().any(|check| check.id == id && !check.is_cluster_maintenance());
+        if !has_other_maintenance {
+            let notes = "waiting for the agent to rerun the checks".to_owned();
+            let check = build_check(id, Some(service.clone()), ENDING_MAINTENANCE_NAME, notes);
+            register_check(catalog, revision, node, &check, changes);
+        }
+    }
 }
 
 fn record_change(
@@ -157,19 +186,28 @@ fn update_check(
             && (!check.is_cluster_maintenance() || check.notes == notes)
     });
     if !is_shown {
-        let check = CheckRegistration {
-            id: check_id,
-            name: CLUSTER_MAINTENANCE_NAME.to_owned(),
-            status: HealthStatus::Critical,
-            notes,
-            output: String::new(),
-            service_id: id.clone(),
-            kind: "maintenance".to_owned(),
-            definition: None,
-            has_passed: None,
-            settings: None,
-        };
+        let check = build_check(check_id, id.clone(), CLUSTER_MAINTENANCE_NAME, notes);
         register_check(catalog, revision, node, &check, changes);
+    }
+}
+
+fn build_check(
+    id: CheckId,
+    service_id: Option<ServiceId>,
+    name: &str,
+    notes: String,
+) -> CheckRegistration {
+    CheckRegistration {
+        id,
+        name: name.to_owned(),
+        status: HealthStatus::Critical,
+        notes,
+        output: String::new(),
+        service_id,
+        kind: "maintenance".to_owned(),
+        definition: None,
+        has_passed: None,
+        settings: None,
     }
 }
 

@@ -1,0 +1,304 @@
+//! Tests that a check without a current result neither removes a healthy instance from DNS nor
+//! returns a dead one.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use fs_err as fs;
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::health::HealthStatus::{self, Critical, Passing};
+use lictor_base::model::maintenance::Failback;
+use lictor_base::model::time::Now;
+use lictor_base::supervise::process::SimProcess;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::CommandLevel;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use super::seconds;
+use crate::FileDefinitions;
+use crate::fixture::{
+    AgentHarness, HarnessOptions, advance_time, alias_check, interval_check, service, service_id,
+    ttl_check,
+};
+
+/// An agent with the service `web`, whose wall clock follows the virtual one.
+struct Machine {
+    harness: AgentHarness,
+    process: SimProcess,
+    dir: TempDir,
+    files: FileDefinitions,
+}
+
+impl Machine {
+    /// Starts the agent and lets its checks pass. Another node has a standby for `web`.
+    async fn start(web: ServiceDefinition) -> Self {
+        let (process, dir) =
+            (SimProcess::new("n1", 1, Instant::now()), tempfile::tempdir().unwrap());
+        let files = FileDefinitions { services: vec![web], ..FileDefinitions::default() };
+        let setup = HarnessOptions {
+            data_dir: Some(dir.path()),
+            files: files.clone(),
+            ..HarnessOptions::default()
+        };
+        let harness = process.run(async { AgentHarness::start(setup) }).await;
+        let machine = Self { harness, process, dir, files };
+        assert_eq!(machine.observe(1).await, "+", "the first run is not delayed");
+        machine.apply(json!({"op": "register", "node": "n1", "checks": [{"id": "serfHealth", "status": "passing"}]}));
+        machine.apply(json!({
+            "op": "register", "node": "n2", "machine": {"address": "10.0.0.2"},
+            "service": {"id": "web", "name": "web", "priority": 9},
+        }));
+        machine
+    }
+
+    /// Restarts the agent as if it had crashed. `edit` changes the persisted state of the check `c`.
+    async fn restart(&mut self, downtime_s: u64, edit: fn(&mut Value)) {
+        advance_time(seconds(100)).await;
+        let path = self.dir.path().join("agent/states.json");
+        let mut states: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        self.harness.stop.cancel();
+        self.harness.agent.wait_until_stopped().await;
+        edit(&mut states["kept"]["c"]);
+        fs::write(path, states.to_string()).unwrap();
+        advance_time(seconds(downtime_s)).await;
+        let setup = HarnessOptions {
+            data_dir: Some(self.dir.path()),
+            files: self.files.clone(),
+            cluster: Some((self.harness.cluster.clone(), self.harness.reader.clone())),
+            ..HarnessOptions::default()
+        };
+        self.harness = self.process.run(async { AgentHarness::start(setup) }).await;
+    }
+
+    fn apply(&self, command: Value) {
+        let command: Command = serde_json::from_value(command).unwrap();
+        let command =
+            command.downgrade_to_command_set_version(*self.harness.cluster.level.lock().unwrap());
+        assert!(self.harness.cluster.apply(command.unwrap()).into_result().unwrap());
+    }
+
+    /// Sets the result of the check `c`, and the duration of every run.
+    fn set_probe(&self, status: HealthStatus, delay_s: u64) {
+        self.harness.prober.set_result("c", status, "");
+        *self.harness.prober.delay.lock().unwrap() = seconds(delay_s);
+    }
+
+    /// Starts and ends maintenance of a target in the cluster, or of `node` or `web` in the agent.
+    async fn cycle_maintenance(&self, target: &Value) {
+        let agent = &self.harness.agent;
+        for (reason, op) in [(Some(String::new()), "maintenance_start"), (None, "maintenance_end")]
+        {
+            advance_time(seconds(1)).await;
+            match target.as_str() {
+                Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
+                Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),
+                None => self.apply(json!({
+                    "op": op, "target": target, "reason": "", "only_if_expired": false, "awaits_checks": true,
+                })),
+            }
+        }
+    }
+
+    /// Returns `+` if `web` is healthy in the catalog, `m` if it is in maintenance, and else `-`.
+    fn state(&self) -> char {
+        let view = self.harness.reader.load();
+        let instances = &view.service("web").unwrap().instances;
+        let web = instances.values().find(|it| it.node.name.as_str() == "n1").unwrap();
+        match web.status() {
+            Critical if web.checks().any(|check| check.is_maintenance()) => 'm',
+            Critical => '-',
+            _ => '+',
+        }
+    }
+
+    /// Returns the state early in each of the next `count` seconds.
+    async fn observe(&self, count: usize) -> String {
+        let mut states = String::new();
+        for _ in 0..count {
+            advance_time(Duration::from_millis(200)).await;
+            states.push(self.state());
+            advance_time(Duration::from_millis(800)).await;
+        }
+        states
+    }
+}
+
+/// Builds `web` with the check `c`, which warns at the second failure and fails at the third.
+fn web(interval_s: u64) -> ServiceDefinition {
+    let check = CheckDefinition {
+        failures_before_warning: 2,
+        failures_before_critical: 3,
+        ..interval_check("c", interval_s)
+    };
+    service("web", vec![check])
+}
+
+fn primary(service: ServiceDefinition) -> ServiceDefinition {
+    ServiceDefinition { failback: Failback(false), ..service }
+}
+
+fn maintenance_targets() -> [Value; 5] {
+    [
+        json!("node"),
+        json!("web"),
+        json!({"node": "n1"}),
+        json!({"instance": ["n1", "web"]}),
+        json!({"service": "web"}),
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn added_check_changes_nothing_before_its_result() {
+    let periodic = || interval_check("c", 600);
+    for owner in [None, Some(service_id("web"))] {
+        for (check, result, expected) in [
+            (periodic(), Passing, "+++"),
+            (periodic(), Critical, "++-"),
+            (CheckDefinition { initial_status: Some(Critical), ..periodic() }, Passing, "--+"),
+            (ttl_check("c", 600), Passing, "---"),
+        ] {
+            let machine = Machine::start(service("web", vec![alias_check("a", None, None)])).await;
+            machine.set_probe(result, 2);
+            let check = CheckDefinition { service_id: owner.clone(), ..check };
+            machine.harness.agent.register_check(check).await.unwrap();
+            assert_eq!(machine.observe(3).await, expected, "{owner:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_added_during_a_restart_causes_no_failover() {
+    let mut machine = Machine::start(primary(web(600))).await;
+    machine.files.checks.push(interval_check("new", 600));
+    machine.restart(1, |_| ()).await;
+    machine.set_probe(Passing, 2);
+    assert_eq!(machine.observe(3).await, "+++");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacing_a_failed_check_does_not_return_its_instance() {
+    let machine = Machine::start(service("web", Vec::new())).await;
+    let agent = &machine.harness.agent;
+    agent.register_service(service("web", vec![ttl_check("old", 9)]), true).await.unwrap();
+    machine.set_probe(Passing, 2);
+    agent.register_service(web(600), true).await.unwrap();
+    assert_eq!(machine.observe(3).await, "--+");
+}
+
+#[tokio::test(start_paused = true)]
+async fn instance_that_reaches_the_catalog_late_waits_for_its_added_check() {
+    let machine = Machine::start(service("web", Vec::new())).await;
+    let AgentHarness { agent, cluster, .. } = &machine.harness;
+    cluster.has_leader.store(false, Ordering::SeqCst);
+    for checks in [Vec::new(), vec![interval_check("hang", 600)]] {
+        agent.register_service(service("new", checks), false).await.unwrap();
+    }
+    cluster.has_leader.store(true, Ordering::SeqCst);
+    agent.wait_for_catalog_sync().await;
+    assert!(machine.harness.format_catalog().contains("check hang critical"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_expires_after_three_intervals_but_at_least_30_seconds() {
+    // A valid result keeps the thresholds, so that one failure changes nothing.
+    for (interval_s, downtime_s, expected) in
+        [(1, 15, "++++"), (1, 31, "+---"), (60, 60, "++++"), (60, 181, "+---")]
+    {
+        let mut machine = Machine::start(web(interval_s)).await;
+        machine.restart(downtime_s, |_| ()).await;
+        machine.set_probe(Critical, 3);
+        assert_eq!(machine.observe(4).await, expected, "{interval_s} {downtime_s}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_expires_with_a_reboot_or_a_clock_step_but_not_with_an_upgrade() {
+    let edits: [fn(&mut Value); 3] = [
+        |state| state["last_run"]["boot_id"] = "earlier".into(),
+        |state| state["last_run"]["at"] = json!(Now(u64::MAX / 2)),
+        |state| *state = json!({"status": "passing"}),
+    ];
+    for (edit, expected) in edits.into_iter().zip(["+-+", "+-+", "+++"]) {
+        let mut machine = Machine::start(web(600)).await;
+        machine.restart(0, edit).await;
+        machine.set_probe(Passing, 2);
+        assert_eq!(machine.observe(3).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expiry_causes_no_failover() {
+    for (result, expected) in [(Passing, "++++"), (Critical, "+++m")] {
+        let mut machine = Machine::start(primary(web(10))).await;
+        machine.restart(60, |_| ()).await;
+        machine.set_probe(result, 3);
+        assert_eq!(machine.observe(4).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn maintenance_ends_only_with_a_new_result() {
+    for target in maintenance_targets() {
+        for (result, expected) in [(Passing, "mm+"), (Critical, "mm-")] {
+            let machine = Machine::start(web(600)).await;
+            machine.set_probe(result, 2);
+            machine.cycle_maintenance(&target).await;
+            assert_eq!(machine.state(), 'm', "{target}");
+            assert_eq!(machine.observe(3).await, expected, "{target}");
+            machine.set_probe(Passing, 0);
+            assert!(machine.observe(4).await.ends_with('+'), "{target} is retried quickly");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_of_maintenance_discards_a_run_in_progress() {
+    let machine = Machine::start(web(600)).await;
+    machine.set_probe(Passing, 4);
+    machine.harness.agent.register_service(web(601), false).await.unwrap();
+    machine.harness.wait_until("it runs", |it| it.prober.run_count("c") == 2).await;
+    machine.set_probe(Critical, 3);
+    machine.cycle_maintenance(&json!("web")).await;
+    assert_eq!(machine.observe(4).await, "mmm-");
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_of_maintenance_keeps_the_status_of_a_ttl_check() {
+    for target in maintenance_targets() {
+        let check = CheckDefinition { initial_status: Some(Passing), ..ttl_check("c", 600) };
+        let machine = Machine::start(service("web", vec![check])).await;
+        machine.cycle_maintenance(&target).await;
+        assert_eq!(machine.state(), '+', "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_of_maintenance_keeps_the_thresholds_of_a_primary() {
+    let machine = Machine::start(primary(web(600))).await;
+    machine.set_probe(Critical, 0);
+    machine.cycle_maintenance(&json!("web")).await;
+    machine.harness.wait_until("it fails twice", |it| it.prober.run_count("c") == 3).await;
+    assert_eq!(machine.observe(1).await, "m");
+    machine.set_probe(Passing, 0);
+    advance_time(seconds(600)).await;
+    assert_eq!(machine.state(), '+');
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_are_rerun_if_an_older_server_ends_the_maintenance() {
+    let machine = Machine::start(web(600)).await;
+    *machine.harness.cluster.level.lock().unwrap() = CommandLevel::MAINTENANCE;
+    machine.set_probe(Critical, 1);
+    machine.cycle_maintenance(&json!({"service": "web"})).await;
+    assert_eq!(machine.observe(2).await, "+-");
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_maintenance_does_not_wait_for_a_failed_agent() {
+    let machine = Machine::start(web(600)).await;
+    machine.apply(json!({"op": "register", "node": "n1", "checks": [{"id": "serfHealth", "status": "critical"}]}));
+    machine.cycle_maintenance(&json!({"node": "n1"})).await;
+    assert_eq!(machine.state(), '-');
+}
