@@ -76,7 +76,9 @@ async fn build_drain_report(
     let policy = selection_policy(call, settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
+    let mut is_healthy = view.is_registered(&target);
     for instance in view.instances_of(&target) {
+        is_healthy &= criteria.exclusion(instance).is_none();
         report.is_out &= instance.checks().any(|check| check.is_maintenance());
         report.services.insert(instance.service.name.folded().to_owned());
     }
@@ -85,7 +87,11 @@ async fn build_drain_report(
             report.last_of.insert(name.clone());
         }
     }
-    Ok(DrainReport { ttl: prepared_query_ttl_max(&view, &report), ..report })
+    Ok(DrainReport {
+        ttl: prepared_query_ttl_max(&view, &report),
+        is_healthy: Some(is_healthy),
+        ..report
+    })
 }
 
 /// Returns whether draining takes a service's last healthy instance out of DNS or, if the service

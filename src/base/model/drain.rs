@@ -1,4 +1,4 @@
-//! Defines the report that `lictor maint -drain` fetches from the API. Draining puts an instance or
+//! Defines the report that `lictor maint` fetches from the API. Draining puts an instance or
 //! node into maintenance and waits until it can be stopped without clients still resolving it.
 
 use std::collections::BTreeSet;
@@ -15,6 +15,10 @@ pub struct DrainReport {
     pub last_of: BTreeSet<String>,
     /// Whether the catalog shows every drained instance as in maintenance.
     pub is_out: bool,
+    /// Whether the target is registered and no check excludes any of its instances from DNS. `None`
+    /// in the report of an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_healthy: Option<bool>,
     /// The longest TTL, in seconds, of an answer that contains a drained instance.
     #[serde(rename = "TTL")]
     pub ttl: u32,

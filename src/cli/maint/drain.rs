@@ -96,11 +96,13 @@ pub(super) fn wait_until_drained(
 }
 
 fn fetch_drain_report(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {
-    client.fetch_json(&flags.with_target(ApiRequest::get("Error draining", "/v1/dns/drain")))
+    client.fetch_json(&flags.with_target(ApiRequest::get("Error draining", REPORT_PATH)))
 }
+
+pub(super) const REPORT_PATH: &str = "/v1/dns/drain";
 
 const GRACE_DEFAULT: Duration = Duration::from_secs(5);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const POLLS_MAX: usize = 150;

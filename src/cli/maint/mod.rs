@@ -5,6 +5,8 @@ mod cluster;
 
 mod drain;
 
+mod wait;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -50,6 +52,8 @@ pub(super) struct Flags {
     list: bool,
     #[command(flatten)]
     drain: drain::DrainFlags,
+    #[command(flatten)]
+    wait: wait::WaitFlags,
     /// Ignored, as in Consul: `maint -enable web` puts the whole node into maintenance.
     #[arg(hide = true)]
     operands: Vec<String>,
@@ -83,7 +87,7 @@ impl Flags {
     }
 
     /// Returns the error for an invalid use of the flags that Consul does not have.
-    fn find_cluster_flag_error(&self) -> Option<&'static str> {
+    fn find_flag_error(&self) -> Option<&'static str> {
         let (is_stored, has_action) = (self.is_stored_in_cluster(), self.enable || self.disable);
         let has_empty_name =
             [&self.node, &self.name, &self.service].iter().any(|it| it.as_deref() == Some(""));
@@ -97,13 +101,17 @@ impl Flags {
             }
             () if is_stored && !has_action => "-node and -name require either -enable or -disable",
             () if is_stored && has_empty_name => "-node, -name and -service must not be empty",
+            () if self.wait.wait && !self.disable => "-wait may only be provided with -disable",
+            () if self.wait.timeout.is_some() && !self.wait.wait => {
+                "-timeout may only be provided with -wait"
+            }
             () => return None,
         })
     }
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    if let Some(message) = flags.find_cluster_flag_error() {
+    if let Some(message) = flags.find_flag_error() {
         return Err(CliError::Message(message.to_owned()));
     }
     if flags.is_stored_in_cluster() {
@@ -145,7 +153,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (true, true) => cluster::enable(&client, flags, output),
         (true, false) => cluster::disable(&client, flags, output),
         (false, _) => set_agent_maintenance(&client, flags, output),
-    }
+    }?;
+    if flags.wait.wait { wait::wait_until_healthy(&client, flags, output) } else { Ok(()) }
 }
 
 fn set_agent_maintenance(
