@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use lictor_agent::Agent;
-use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
@@ -19,9 +18,9 @@ use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::Unavailability;
 
-/// Waits until the agent is in sync with the catalog, and the catalog has the node's `serfHealth`
-/// check, its coordinate and the initial management token. The first query after `ready` can then
-/// rely on them.
+/// Waits until the agent is in sync with the catalog, and the catalog has the node's passing
+/// `serfHealth`, its coordinate and the initial management token. The first query after `ready` can
+/// then rely on them.
 ///
 /// Gives up after `READY_TIMEOUT`, because an agent can still answer from local state without a
 /// leader.
@@ -47,11 +46,10 @@ pub(crate) async fn wait_until_ready(
         let initial_token = initial_token.filter(|_| config.server && config.acl.enabled);
         let initial_token = initial_token.map(|secret| SecretHash::from_secret(secret.as_str()));
         let needs_machine = config.server && config.enrolment.is_enrolled;
-        let serf_health = SERF_HEALTH.to_ascii_lowercase();
         let is_known_to_leader = || {
             let view = reader.load();
             let entry = view.node(node.folded());
-            entry.is_some_and(|entry| entry.checks.contains_key(serf_health.as_str()))
+            entry.is_some_and(|entry| entry.serf_health().is_some() && !entry.is_marked_failed())
                 && (!reports_coordinates || view.node_coordinates(node.folded()).is_some())
                 && (!needs_machine || view.pki().machine(node).is_some())
                 && initial_token.is_none_or(|secret| view.acl_token_by_secret(secret).is_some())

@@ -21,10 +21,6 @@ impl LocalView {
         let entry = catalog.node(node.folded());
         let desired = DesiredState { node, node_info, local: self, outputs_due: &BTreeSet::new() };
         let plan = plan_sync(entry, &desired, &SyncScope::all_services_and_checks(entry, self));
-        plan.node_registration
-            .into_iter()
-            .chain(plan.commands)
-            .chain(plan.overflow_commands)
-            .collect()
+        plan.node_registration.into_iter().chain(plan.commands).chain(plan.final_commands).collect()
     }
 }

@@ -6,7 +6,7 @@
 //! Invariants:
 //! - A node fails only if gossip accuses it, and this leader has looked for a sign of life for the
 //!   whole timeout. Evidence from before its term, or from a time without a quorum, is not used.
-//! - A failed node passes again only after a sign of life.
+//! - A failed node passes again only after a sign of life, and after time to sync its checks.
 //! - Without a verdict, `serfHealth` does not change.
 
 mod nodes;
@@ -84,6 +84,8 @@ struct Inquiry {
     last_ping: Option<PingOutcome>,
     answered_at: Option<Now>,
     called_at: Option<Now>,
+    /// Since when the agent has shown signs of life without a gap as long as the timeout.
+    alive_since: Option<Now>,
 }
 
 impl LivenessJudge {
@@ -181,13 +183,13 @@ impl LivenessJudge {
         }
     }
 
-    fn add_verdicts(&self, now: Now, plan: &mut LivenessPlan) {
+    fn add_verdicts(&mut self, now: Now, plan: &mut LivenessPlan) {
         let LivenessTimeouts { failure, mass_failure_grace } = self.timeouts;
         let silence = self.silence.duration(now).unwrap_or_default();
         let is_in_grace = self.silence.is_total() && silence < mass_failure_grace;
         plan.is_holding_back = is_in_grace && failure + CLOSED_PORT_EXTRA_TIME <= silence;
-        for (name, inquiry) in &self.inquiries {
-            let Some(verdict) = inquiry.verdict(now, failure) else { continue };
+        for (name, inquiry) in &mut self.inquiries {
+            let Some(verdict) = inquiry.decide(now, failure) else { continue };
             if verdict == Verdict::Failed && is_in_grace && inquiry.node.is_passing_client() {
                 continue;
             }
@@ -231,20 +233,23 @@ impl Inquiry {
             last_ping: node.gossip_address.is_none().then_some(PingOutcome::Unanswered),
             answered_at: None,
             called_at: None,
+            alive_since: None,
             node,
         }
     }
 
-    fn verdict(&self, now: Now, timeout: Duration) -> Option<Verdict> {
+    fn decide(&mut self, now: Now, timeout: Duration) -> Option<Verdict> {
+        let is_recent = |time: Option<Now>| time.is_some_and(|time| now.since(time) < timeout);
+        let has_answered = self.node.role == NodeRole::Leader || is_recent(self.answered_at);
+        let is_alive = has_answered || is_recent(self.called_at);
+        self.alive_since = self.alive_since.or(Some(now)).filter(|_| is_alive);
         if !self.node.is_accused() && !self.node.is_marked_failed {
             return None;
         }
-        let is_recent = |time: Option<Now>| time.is_some_and(|time| now.since(time) < timeout);
-        if self.node.role == NodeRole::Leader || is_recent(self.answered_at) {
-            return Some(Verdict::Alive);
-        }
-        if is_recent(self.called_at) {
-            return Some(Verdict::AliveOverRpc);
+        if let Some(since) = self.alive_since {
+            let verdict = if has_answered { Verdict::Alive } else { Verdict::AliveOverRpc };
+            return (!self.node.has_old_results || RESYNC_TIME <= now.since(since))
+                .then_some(verdict);
         }
         let extra_time = match self.last_ping? {
             PingOutcome::Answered => return None,
@@ -280,6 +285,10 @@ impl Inquiry {
 
 /// Added to the timeout of an agent that may still be starting, or looking for a server.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
+
+/// The time that a returning agent gets to replace the check results from before its failure. It
+/// exceeds the time for which a restarted agent withholds an expired result.
+const RESYNC_TIME: Duration = Duration::from_millis(1_500);
 
 /// Minimum interval between two pings of an agent, and between two queries of the servers.
 const PROBE_INTERVAL: Duration = Duration::from_millis(400);

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::View;
+use lictor_state::catalog::state::NodeEntry;
 use lictor_state::cluster::RaftPeer;
 
 use crate::leader::admitted_members;
@@ -17,6 +19,8 @@ pub struct ObservedNode {
     pub(super) opinion: GossipOpinion,
     /// Whether the node's `serfHealth` is critical.
     pub(super) is_marked_failed: bool,
+    /// Whether the failed node has check results that would return its instances to DNS.
+    pub(super) has_old_results: bool,
     pub(super) role: NodeRole,
     /// `None` if the node has a host name instead of an IP address.
     pub(super) gossip_address: Option<SocketAddr>,
@@ -84,10 +88,12 @@ impl NodeSources<'_> {
             _ if member.is_server() => NodeRole::Other,
             _ => NodeRole::Client,
         };
+        let entry = self.view.node(member.name.folded())?;
         Some(ObservedNode {
             name: member.name.clone(),
             opinion,
-            is_marked_failed: self.view.node(member.name.folded())?.is_marked_failed(),
+            is_marked_failed: entry.is_marked_failed(),
+            has_old_results: has_old_results(entry),
             role,
             gossip_address: Some(member.gossip_address()),
             caller_address: Some(caller_address(member)),
@@ -103,6 +109,7 @@ impl NodeSources<'_> {
             name: name.clone(),
             opinion: GossipOpinion::Absent,
             is_marked_failed: entry.is_marked_failed(),
+            has_old_results: has_old_results(entry),
             role: NodeRole::Other,
             gossip_address,
             caller_address: peer.map(|peer| peer.address).or(gossip_address),
@@ -124,6 +131,10 @@ impl ObservedNode {
     pub(super) fn is_passing_client(&self) -> bool {
         self.role == NodeRole::Client && !self.is_marked_failed
     }
+}
+
+fn has_old_results(entry: &NodeEntry) -> bool {
+    entry.is_marked_failed() && entry.checks.values().any(|it| it.status != HealthStatus::Critical)
 }
 
 fn caller_address(member: &Member) -> SocketAddr {

@@ -22,6 +22,7 @@ impl Site {
                 name: NodeName::new(&format!("c{number}")).unwrap(),
                 opinion: GossipOpinion::Alive,
                 is_marked_failed: false,
+                has_old_results: false,
                 role: NodeRole::Client,
                 gossip_address: address,
                 caller_address: address,
@@ -114,6 +115,13 @@ fn rumor_does_not_revive_a_failed_node() {
     assert_eq!(site.run(10_000), 1);
     site.agents[0].ping = PingOutcome::Answered;
     assert_eq!(site.run(600), 0);
+}
+
+#[test]
+fn returning_agent_gets_time_to_replace_old_check_results() {
+    let mut site = Site::new(5);
+    (site.agents[0].node.is_marked_failed, site.agents[0].node.has_old_results) = (true, true);
+    assert_eq!([site.run(1_500), site.run(200)], [1, 0]);
 }
 
 #[test]
