@@ -246,5 +246,5 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of agent tasks that wait on the catalog from shortly after startup: the leader's node
 /// and session tasks, and the tasks that publish this node's coordinate, re-register services after
 /// a restore, repair this node's entry, track the catalog's age, publish zones, end maintenance,
-/// and find the nodes of Kubernetes clusters.
-const INTERNAL_WAITERS: usize = 9;
+/// rerun checks after maintenance, and find the nodes of Kubernetes clusters.
+const INTERNAL_WAITERS: usize = 10;

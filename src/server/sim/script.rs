@@ -256,6 +256,14 @@ impl SimScript {
         self.steps.iter().any(|step| step.action == ScriptAction::RestoreSnapshot)
     }
 
+    pub(super) fn lag_max(&self) -> Duration {
+        let lags = self.steps.iter().filter_map(|step| match step.action {
+            ScriptAction::NodeAction(NodeAction::Lag(time), _) => Some(time),
+            _ => None,
+        });
+        lags.max().unwrap_or_default()
+    }
+
     fn parse_line(&mut self, line: &str) -> Result<(), String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match *words.as_slice() {

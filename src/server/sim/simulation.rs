@@ -179,6 +179,8 @@ impl Simulation {
         applications.iter().for_each(ApiWorkload::stop_changes);
         self.heal_all_faults(script).await?;
         let recovery_deadline = Instant::now() + RECOVERY_DEADLINE;
+        // Delayed packets and their replies are still in flight after the repair.
+        sleep(2 * script.lag_max()).await;
         let recovered = self.await_recovery(recovery_deadline).await;
         stop.cancel();
         if let Some(applications) = applications {
