@@ -105,6 +105,10 @@ impl NodeSources<'_> {
         let (entry, port) = (self.view.node(name.folded())?, self.members.first()?.port);
         let gossip_address = entry.node.address.ip().map(|ip| SocketAddr::new(ip, port));
         let peer = self.peers.iter().find(|peer| peer.node == *name);
+        if port == 0 && peer.is_some() {
+            // Gossip is disabled, so no other server can be a member.
+            return None;
+        }
         Some(ObservedNode {
             name: name.clone(),
             opinion: GossipOpinion::Absent,
