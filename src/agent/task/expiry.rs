@@ -36,15 +36,43 @@ impl AgentTask {
             let age = wall.since(run.at).max(run.at.since(wall));
             if age <= lifetime && run.boot_id == self.boot_id {
                 self.tracker.resume_last_result(id, run.at, run.streak);
+                self.resumed_checks.insert(id.clone());
                 continue;
             }
-            let output = if self.options.discard_check_output { "" } else { EXPIRED_OUTPUT };
-            local::set_check_result(&mut self.local, id, HealthStatus::Critical, output.to_owned());
+            self.expire_result(id, now);
             set_pending(&mut self.local, id, Some(PendingResult::Expired));
-            self.tracker.record_status(id, HealthStatus::Critical, now);
-            self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
             self.expiry_due = Some(now.after(EXPIRY_GRACE));
         }
+    }
+
+    /// Expires the resumed results if the restart took so long that the node has failed. They would
+    /// then return instances to DNS, instead of keeping them there.
+    pub(super) fn expire_resumed_results_if_node_failed(&mut self) -> CheckChange {
+        let view = self.reader.load_full();
+        let has_failed =
+            view.node(self.options.node.folded()).is_some_and(|it| it.is_marked_failed());
+        if !has_failed || self.resumed_checks.is_empty() {
+            return CheckChange::Unchanged;
+        }
+        let exempt = find_failover_triggers(&self.local);
+        for id in std::mem::take(&mut self.resumed_checks) {
+            let is_affected = self.local.checks.get(&id).is_some_and(|check| {
+                check.status != HealthStatus::Critical
+                    && result_lifetime(&check.definition).is_some()
+                    && !exempt.contains(&check.definition.service_id)
+            });
+            if is_affected {
+                self.expire_result(&id, self.clock.now());
+            }
+        }
+        CheckChange::Status
+    }
+
+    fn expire_result(&mut self, id: &CheckId, now: Now) {
+        let output = if self.options.discard_check_output { "" } else { EXPIRED_OUTPUT };
+        local::set_check_result(&mut self.local, id, HealthStatus::Critical, output.to_owned());
+        self.tracker.record_status(id, HealthStatus::Critical, now);
+        self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
     }
 
     /// Releases the critical status of the checks that still have only an expired result to the

@@ -116,6 +116,8 @@ pub(crate) struct AgentTask {
     boot_id: String,
     /// When the checks with an expired result become critical in the catalog.
     expiry_due: Option<Now>,
+    /// The checks whose status still rests on a result from before the agent started.
+    resumed_checks: BTreeSet<CheckId>,
     /// Wakes when this node's catalog entry changes, which may end its cluster maintenance.
     own_node: TopicWaiter,
     /// When to next look for services to deregister because a check has been critical for too long
@@ -194,6 +196,7 @@ impl AgentTask {
             states_write: None,
             boot_id: boot_id(),
             expiry_due: None,
+            resumed_checks: BTreeSet::new(),
             reap_due: now.after(REAP_INTERVAL),
             reader,
             proposer,

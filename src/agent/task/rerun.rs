@@ -28,6 +28,8 @@ impl AgentTask {
     }
 
     pub(super) fn handle_own_node_change(&mut self) {
+        let change = self.expire_resumed_results_if_node_failed();
+        self.publish_view_after_check_change(change);
         if self.refresh_cluster_maintenance() {
             self.publish_local_view(PublishTo::Catalog);
         }

@@ -36,6 +36,9 @@ impl AgentTask {
             let Some((result, check)) = result.zip(self.local.checks.get(&due.id)) else {
                 continue;
             };
+            if result.status != HealthStatus::Critical {
+                self.resumed_checks.remove(&due.id);
+            }
             // The warning of `failures_before_warning` must not return an instance to DNS.
             let status =
                 status.filter(|status| check.pending.is_none() || *status == result.status);

@@ -229,6 +229,18 @@ async fn result_expires_with_a_reboot_or_a_clock_step_but_not_with_an_upgrade() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_node_does_not_return_on_a_stored_result() {
+    let mut machine = Machine::start(web(600)).await;
+    machine.restart(6, |_| ()).await;
+    machine.set_probe(Passing, 4);
+    for status in ["critical", "passing"] {
+        machine.apply(json!({"op": "register", "node": "n1", "checks": [{"id": "serfHealth", "status": status}]}));
+        assert_eq!(machine.observe(1).await, "-", "{status}");
+    }
+    assert!(machine.observe(4).await.ends_with('+'));
+}
+
+#[tokio::test(start_paused = true)]
 async fn expiry_causes_no_failover() {
     for (result, expected) in [(Passing, "++++"), (Critical, "+++m")] {
         let mut machine = Machine::start(primary(web(10))).await;
