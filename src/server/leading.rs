@@ -27,6 +27,7 @@ use uuid::Uuid;
 use crate::clock;
 use crate::cluster::liveness::LivenessMonitor;
 use crate::cluster::pool::PoolHandle;
+use crate::diagnostics::reachability::find_leader_outside_gossip;
 
 /// The task that performs a server's leader duties.
 pub(crate) struct LeaderLoop {
@@ -72,6 +73,8 @@ impl LeaderLoop {
             }
             self.sync_catalog_with_gossip_members().await;
             self.destroy_expired_sessions(&mut timers).await;
+            let is_gossip_blocked =
+                self.liveness.verdicts().values().any(|it| *it == Verdict::AliveOverRpc);
             tokio::select! {
                 // Priority order: shutdown, catalog reconciliation, then removing old tombstones
                 // and unfinished snapshot uploads.
@@ -80,6 +83,7 @@ impl LeaderLoop {
                 () = changed.changed() => {}
                 () = members.changed() => changed = self.register_member_node_waiter(),
                 Ok(()) = verdicts.changed() => {}
+                () = tokio::time::sleep(NEW_NODE_POLL_INTERVAL), if is_gossip_blocked => {}
                 () = sessions_changed.changed() => {}
                 () = self.renewals.wait_for_renewal() => {}
                 () = timers.wait_for_session_expiry() => {}
@@ -151,7 +155,7 @@ impl LeaderLoop {
     /// others.
     async fn sync_catalog_with_gossip_members(&self) {
         if !self.proposer.cluster_status().is_leader {
-            return;
+            return self.introduce_members_to_leader().await;
         }
         let started = clock::monotonic();
         let view = self.reader.load_full();
@@ -188,6 +192,17 @@ impl LeaderLoop {
         }
         let elapsed_ms = (clock::monotonic() - started).as_secs_f64() * 1_000.0;
         metrics::histogram!("consul.leader.reconcile").record(elapsed_ms);
+    }
+
+    /// On a follower, gives new members their `serfHealth` while gossip does not reach the leader.
+    async fn introduce_members_to_leader(&self) {
+        let members = self.members.members();
+        if find_leader_outside_gossip(&*self.proposer, &members).is_some() {
+            let commands = leader::plan_missing_serf_health(&self.reader.load(), &members);
+            for command in commands {
+                self.propose(command).await;
+            }
+        }
     }
 
     /// Returns the commands that delete expired tokens and create the initial management token.
@@ -293,6 +308,9 @@ impl LeaderTimers {
 }
 
 const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// While gossip is blocked, no change of the members announces a new node.
+const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
 use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::member::PingOutcome;
 use lictor_base::model::name::NodeName;
@@ -18,7 +18,7 @@ use lictor_cluster::leader::{
     LivenessJudge, LivenessPlan, LivenessTimeouts, NodeSources, Verdict, Verdicts,
 };
 use lictor_cluster::remote::{decode_message, encode_message};
-use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcMethod, RpcTransport};
+use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -46,6 +46,8 @@ pub(crate) struct LivenessMonitor {
 enum ProbeResult {
     Ping(NodeName, PingOutcome),
     Contacts(ContactAges),
+    /// A server is too old to report its callers.
+    OlderServer,
 }
 
 type RunningProbes<'a> = FuturesUnordered<BoxFuture<'a, ProbeResult>>;
@@ -178,15 +180,15 @@ impl LivenessMonitor {
         let (method, body) = (RpcMethod::Contacts, encode_message(&plan.callers));
         let call = RpcCall { method, body, timeout: time_limit, connect_timeout: time_limit };
         for peer in cluster.peers.iter().filter(|peer| Some(peer.id) != cluster.leader) {
-            let ages = self.query_contacts(peer.address, call.clone());
-            probes.push(Box::pin(ages.map(ProbeResult::Contacts)));
+            probes.push(Box::pin(self.query_contacts(peer.address, call.clone())));
         }
     }
 
-    /// Returns nothing for a server that is unreachable, or too old to know the method.
-    async fn query_contacts(&self, server: SocketAddr, call: RpcCall) -> ContactAges {
-        let response = self.transport.call(server, call).await;
-        response.and_then(|body| decode_message(&body)).unwrap_or_default()
+    async fn query_contacts(&self, server: SocketAddr, call: RpcCall) -> ProbeResult {
+        match self.transport.call(server, call).await.and_then(|body| decode_message(&body)) {
+            Err(RpcError::Refused(_)) => ProbeResult::OlderServer,
+            ages => ProbeResult::Contacts(ages.unwrap_or_default()),
+        }
     }
 
     /// Passes the results of the probes to the judge. Never returns.
@@ -194,6 +196,7 @@ impl LivenessMonitor {
         while let Some(result) = probes.next().await {
             match result {
                 ProbeResult::Ping(name, outcome) => judge.record_ping(self.now(), &name, outcome),
+                ProbeResult::OlderServer => judge.record_older_server(),
                 ProbeResult::Contacts(ages) => judge.record_contacts(self.now(), &ages),
             }
         }

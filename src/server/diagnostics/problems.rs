@@ -16,6 +16,7 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::severity::describe_overdue_renewal;
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -24,11 +25,14 @@ use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterRole;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::Unavailability;
-use crate::diagnostics::reachability::{describe_unreachable_members, remove_mirrored_problems};
+use crate::diagnostics::reachability::{
+    describe_unreachable_members, find_leader_outside_gossip, remove_mirrored_problems,
+};
 
 pub(crate) struct ProblemExchange {
     pub(crate) own: ProblemList,
     reader: ViewReader,
+    proposer: Arc<dyn Proposer>,
     node: NodeName,
     members: PoolHandle,
     role: ClusterRole,
@@ -44,7 +48,8 @@ impl ProblemExchange {
         role: ClusterRole,
     ) -> Arc<Self> {
         let (own, reader) = (catalog.problems.clone(), catalog.reader.clone());
-        Arc::new(Self { own, reader, node, members, role, fetched: Mutex::default() })
+        let proposer = Arc::clone(&catalog.proposer);
+        Arc::new(Self { own, reader, proposer, node, members, role, fetched: Mutex::default() })
     }
 
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
@@ -91,7 +96,7 @@ impl ProblemExchange {
 
     /// Raises a problem once two successive polls have found it, so that a failover is none.
     async fn poll_cluster_state(&self) {
-        let mut were_found = [false; 2];
+        let (mut were_found, mut polls_without_leader) = ([false; 2], 0);
         loop {
             for ((source, problem), was_found) in
                 self.diagnose_cluster_state().into_iter().zip(&mut were_found)
@@ -99,8 +104,13 @@ impl ProblemExchange {
                 let is_lasting = std::mem::replace(was_found, problem.is_some());
                 self.own.set(source, problem.filter(|_| is_lasting));
             }
-            let unreachable = describe_unreachable_members(&self.members.unreachable_members());
-            self.own.set(ProblemSource::Gossip, unreachable);
+            // Such a leader reports the blocked port too, but its report cannot arrive here.
+            let leader = find_leader_outside_gossip(&*self.proposer, &self.members.members())
+                .map(|leader| (leader.name.clone(), leader.gossip_address()));
+            polls_without_leader = if leader.is_some() { polls_without_leader + 1 } else { 0 };
+            let mut unreachable = self.members.unreachable_members();
+            unreachable.extend(leader.filter(|_| POLLS_WITHOUT_LEADER_MAX < polls_without_leader));
+            self.own.set(ProblemSource::Gossip, describe_unreachable_members(&unreachable));
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -168,6 +178,9 @@ pub(crate) fn overdue_renewal(expiry: &str) -> AgentProblem {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Gossip needs a few seconds longer than Raft to recover from a partition.
+const POLLS_WITHOUT_LEADER_MAX: u64 = 5;
 
 /// Limits the gossip that a problem causes if it keeps coming and going.
 const PUBLISH_INTERVAL_MIN: Duration = Duration::from_secs(1);

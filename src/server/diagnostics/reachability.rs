@@ -8,7 +8,9 @@ use std::sync::Arc;
 use lictor_api::AgentReport;
 use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
+use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
+use lictor_state::cluster::Proposer;
 
 /// Describes the running agents, if any, whose gossip addresses this agent cannot reach.
 pub(crate) fn describe_unreachable_members(
@@ -26,6 +28,18 @@ pub(crate) fn describe_unreachable_members(
         unreachable: names.collect(),
         ..AgentProblem::warning("gossip", &cause, &next_step)
     })
+}
+
+/// Returns the leader if this server has contact with it over RPC, but not through gossip.
+pub(crate) fn find_leader_outside_gossip<'a>(
+    proposer: &dyn Proposer,
+    members: &'a [Member],
+) -> Option<&'a Member> {
+    let has_leader = members.first()?.is_server() && proposer.leader_contact().has_leader;
+    let leader = has_leader.then(|| proposer.cluster_status().leader)??;
+    let mut entries = members.iter().filter(|member| member.tags.raft_id() == Some(leader));
+    // A renamed server also has a failed entry under its old name.
+    entries.clone().all(|it| it.status == MemberStatus::Failed).then(|| entries.next())?
 }
 
 /// Both ends report a blocked link. This keeps the report of the end that has more blocked links,

@@ -34,6 +34,8 @@ pub struct LivenessJudge {
     silence: SilenceDetector,
     last_poll: Option<Now>,
     next_contact_query: Now,
+    /// Whether some server is too old to report its callers.
+    may_miss_calls: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,8 +86,8 @@ struct Inquiry {
     last_ping: Option<PingOutcome>,
     answered_at: Option<Now>,
     called_at: Option<Now>,
-    /// Since when the agent has shown signs of life without a gap as long as the timeout.
-    alive_since: Option<Now>,
+    /// Since when the agent has been able to sync its checks.
+    connected_since: Option<Now>,
 }
 
 impl LivenessJudge {
@@ -96,6 +98,7 @@ impl LivenessJudge {
             inquiries: BTreeMap::new(),
             silence: SilenceDetector::default(),
             last_poll: None,
+            may_miss_calls: false,
             next_contact_query: Now::default(),
         }
     }
@@ -139,6 +142,11 @@ impl LivenessJudge {
                     inquiry.node.is_accused() && age.is_some_and(|age| *age <= IDLE_INTERVAL);
             }
         }
+    }
+
+    /// Records that a server is too old to report its callers.
+    pub fn record_older_server(&mut self) {
+        self.may_miss_calls = true;
     }
 
     /// Returns `true` if a total silence of the client agents has just ended.
@@ -189,7 +197,7 @@ impl LivenessJudge {
         let is_in_grace = self.silence.is_total() && silence < mass_failure_grace;
         plan.is_holding_back = is_in_grace && failure + CLOSED_PORT_EXTRA_TIME <= silence;
         for (name, inquiry) in &mut self.inquiries {
-            let Some(verdict) = inquiry.decide(now, failure) else { continue };
+            let Some(verdict) = inquiry.decide(now, failure, self.may_miss_calls) else { continue };
             if verdict == Verdict::Failed && is_in_grace && inquiry.node.is_passing_client() {
                 continue;
             }
@@ -233,23 +241,25 @@ impl Inquiry {
             last_ping: node.gossip_address.is_none().then_some(PingOutcome::Unanswered),
             answered_at: None,
             called_at: None,
-            alive_since: None,
+            connected_since: None,
             node,
         }
     }
 
-    fn decide(&mut self, now: Now, timeout: Duration) -> Option<Verdict> {
+    fn decide(&mut self, now: Now, timeout: Duration, may_miss_calls: bool) -> Option<Verdict> {
         let is_recent = |time: Option<Now>| time.is_some_and(|time| now.since(time) < timeout);
-        let has_answered = self.node.role == NodeRole::Leader || is_recent(self.answered_at);
-        let is_alive = has_answered || is_recent(self.called_at);
-        self.alive_since = self.alive_since.or(Some(now)).filter(|_| is_alive);
+        let is_leader = self.node.role == NodeRole::Leader;
+        let (has_answered, has_called) =
+            (is_leader || is_recent(self.answered_at), is_recent(self.called_at));
+        let is_connected = is_leader || has_called || (has_answered && may_miss_calls);
+        self.connected_since = self.connected_since.or(Some(now)).filter(|_| is_connected);
         if !self.node.is_accused() && !self.node.is_marked_failed {
             return None;
         }
-        if let Some(since) = self.alive_since {
+        if has_answered || has_called {
             let verdict = if has_answered { Verdict::Alive } else { Verdict::AliveOverRpc };
-            return (!self.node.has_old_results || RESYNC_TIME <= now.since(since))
-                .then_some(verdict);
+            let has_synced = self.connected_since.is_some_and(|it| RESYNC_TIME <= now.since(it));
+            return (has_synced || !self.node.has_old_results).then_some(verdict);
         }
         let extra_time = match self.last_ping? {
             PingOutcome::Answered => return None,

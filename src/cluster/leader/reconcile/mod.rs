@@ -57,6 +57,18 @@ pub fn reconcile(
     commands
 }
 
+/// Returns the commands that add `serfHealth` to the nodes that live members have registered. A
+/// follower proposes them if gossip does not reach the leader, which would take those nodes for
+/// external ones and never fail them.
+#[must_use]
+pub fn plan_missing_serf_health(view: &View, members: &[Member]) -> Vec<Command> {
+    let members = admitted_members(view, members);
+    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+    let entries = alive.filter_map(|member| view.node(member.name.folded()));
+    let unchecked = entries.filter(|entry| entry.serf_health().is_none());
+    unchecked.filter_map(|entry| plan_serf_health(entry, Verdict::Alive)).collect()
+}
+
 fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
     let Ok(alive) = build_serf_health_check(HealthStatus::Passing, ALIVE_OUTPUT) else {
         return;

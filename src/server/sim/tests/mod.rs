@@ -15,6 +15,8 @@ mod leader_loss;
 
 mod outage;
 
+mod blocked_leader;
+
 mod timing;
 
 mod recovery;
