@@ -38,6 +38,12 @@ async fn leader_is_stable_with_high_latency() {
     let started = Instant::now();
     while servers.set_key(2, "first").await.is_err() {}
     assert!(started.elapsed() < Duration::from_secs(15), "{:?}", started.elapsed());
+    // Round trips of 400 to 500 ms all need the same timeouts. With more jitter, a chance series of
+    // samples changes the timeouts, which transfers the leadership.
+    servers.net.set_delay_max(Duration::from_millis(50));
+    for number in 1..=3 {
+        servers.net.set_lag(servers.ip(number), Duration::from_millis(100));
+    }
     wait_for_timing_to_adapt().await;
     assert_steady_writes(&servers).await;
     servers.stop().await;
