@@ -28,9 +28,10 @@ use crate::harness::{TestAgent, http_exchange, wait_until};
 /// response.
 fn wait_for_json(agent: &TestAgent, path: &str, predicate: impl Fn(&Value) -> bool) -> Value {
     let (mut index, mut answer) = (0u64, Value::Null);
+    let separator = if path.contains('?') { '&' } else { '?' };
     wait_until(&format!("{path} returns the expected result"), || {
-        let (status, head, body) =
-            http_exchange(agent.http, "GET", &format!("{path}?index={index}&wait=60s"), b"");
+        let target = format!("{path}{separator}index={index}&wait=60s");
+        let (status, head, body) = http_exchange(agent.http, "GET", &target, b"");
         assert_eq!(status, 200, "{path}: {}", String::from_utf8_lossy(&body));
         answer = serde_json::from_slice(&body).unwrap();
         if predicate(&answer) {
