@@ -31,7 +31,7 @@ mod preview;
 
 mod principal;
 
-mod withhold;
+pub(crate) mod withhold;
 
 pub(crate) mod refusals;
 
@@ -396,9 +396,13 @@ fn plan_deregistrations(
         |target| Command::Deregister(Deregistration { node: desired.node.clone(), target });
     plan.commands.extend(services.map(remove));
     let filter = RemovalFilter::new(local);
-    let checks = checks.filter(|check| !filter.is_withheld(check));
-    plan.final_commands
-        .extend(checks.map(|check| remove(DeregistrationTarget::Check(check.id.clone()))));
+    for check in checks.filter(|check| !filter.is_withheld(check)) {
+        if check.is_maintenance() && check.service.is_none() {
+            let register = |check| build_register_command(desired, None, None, vec![check]);
+            plan.commands.extend(filter.plan_instance_maintenance(entry).into_iter().map(register));
+        }
+        plan.final_commands.push(remove(DeregistrationTarget::Check(check.id.clone())));
+    }
 }
 
 fn build_register_command(

@@ -90,6 +90,12 @@ impl PrincipalSelector<'_> {
         let to_principal =
             |secret: &str| (!secret.is_empty()).then(|| Principal::from_secret(Some(secret)));
         let service_token = |id| to_principal(&self.local.services.get(id)?.definition.token);
+        let maintenance_token = |id| {
+            let checks = self.local.checks.values().map(|check| &check.definition);
+            let mut checks = checks.filter(|it| it.service_id.as_ref() == Some(id));
+            let token = service_token(id).or_else(|| checks.find_map(|it| to_principal(&it.token)));
+            Some((token?, TokenUse::Preferred))
+        };
         let registration = match command {
             Command::Register(registration) => registration,
             Command::Deregister(Deregistration {
@@ -98,11 +104,7 @@ impl PrincipalSelector<'_> {
             }) => {
                 let check = self.view.node(node.folded())?.checks.get(id);
                 let service = check.filter(|check| check.is_maintenance())?.service.as_ref()?;
-                let checks = self.local.checks.values().map(|check| &check.definition);
-                let mut checks = checks.filter(|it| it.service_id.as_ref() == Some(&service.id));
-                let token = service_token(&service.id)
-                    .or_else(|| checks.find_map(|it| to_principal(&it.token)));
-                return Some((token?, TokenUse::Preferred));
+                return maintenance_token(&service.id);
             }
             _ => return None,
         };
@@ -113,7 +115,11 @@ impl PrincipalSelector<'_> {
             let own = service_token(&service.id).map(|token| (token, TokenUse::Required));
             return own.or_else(|| Some((check_token()?, TokenUse::Preferred)));
         }
-        let (service, probe) = (check?.service_id.as_ref(), &check?.probe);
+        let Some(check) = check else {
+            // Only the check of an ending maintenance has no local definition.
+            return maintenance_token(registration.checks.first()?.service_id.as_ref()?);
+        };
+        let (service, probe) = (check.service_id.as_ref(), &check.probe);
         let (token, is_optional) = match service.and_then(service_token) {
             Some(token) => (token, *probe == Probe::Maintenance),
             // An alias check may have inherited its token from a request, only to read its target.

@@ -1,13 +1,14 @@
 //! Decides which writes must wait for the result of a [pending](crate::pending) check.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
-use lictor_base::model::check::Check;
+use lictor_base::model::check::{Check, ENDING_MAINTENANCE_NAME};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::name::ServiceId;
+use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
 
-use crate::pending::CheckOwners;
 use crate::{LocalCheck, LocalView};
 
 /// Returns whether the registration of `check` must wait for its result. A new instance is
@@ -34,13 +35,14 @@ pub(super) fn is_registration_withheld(
 /// place are pending.
 pub(super) struct RemovalFilter<'a> {
     local: &'a LocalView,
-    /// Computed on demand, because it takes a scan of all checks and most syncs remove none.
-    pending_owners: OnceCell<CheckOwners>,
+    /// One pending check of each owner. Computed on demand, because it takes a scan of all checks
+    /// and most syncs remove none.
+    pending: OnceCell<BTreeMap<Option<&'a ServiceId>, &'a CheckId>>,
 }
 
 impl<'a> RemovalFilter<'a> {
     pub(super) fn new(local: &'a LocalView) -> Self {
-        Self { local, pending_owners: OnceCell::new() }
+        Self { local, pending: OnceCell::new() }
     }
 
     pub(super) fn is_withheld(&self, check: &Check) -> bool {
@@ -49,17 +51,45 @@ impl<'a> RemovalFilter<'a> {
         }
         // The agent task must see the end of cluster maintenance first, to start the reruns.
         let seen = self.local.cluster_maintenance.get(&check.id);
-        if check.is_ending_maintenance() && seen.is_none_or(|seen| **seen != *check) {
+        if is_handed_over(check) && seen.is_none_or(|seen| **seen != *check) {
             return true;
         }
-        let owners = self.pending_owners.get_or_init(|| {
-            let pending = self.local.checks.values().filter(|check| check.pending.is_some());
-            pending.map(|check| check.definition.service_id.clone()).collect()
-        });
-        owners.contains(&None)
+        let pending = self.pending();
+        pending.contains_key(&None)
             || match &check.service {
-                Some(service) => owners.contains(&Some(service.id.clone())),
-                None => check.is_maintenance() && !owners.is_empty(),
+                Some(service) => pending.contains_key(&Some(&service.id)),
+                None => {
+                    check.is_maintenance()
+                        && !pending.is_empty()
+                        && pending.len() == self.local.services.len()
+                }
             }
     }
+
+    /// Returns the checks that exclude the pending instances once the node's maintenance check is
+    /// removed, so that a slow check delays no other instance.
+    pub(super) fn plan_instance_maintenance(&self, entry: &NodeEntry) -> Vec<CheckRegistration> {
+        let checks = self.pending().iter().filter_map(|(owner, id)| {
+            let service = entry.services.get((*owner)?)?;
+            let notes = format!("{AWAITED_CHECK_PREFIX}`{id}`");
+            CheckRegistration::for_maintenance(Some(&service.id), ENDING_MAINTENANCE_NAME, notes)
+        });
+        let exists =
+            |id: &CheckId| entry.checks.contains_key(id) || self.local.checks.contains_key(id);
+        checks.filter(|check| !exists(&check.id)).collect()
+    }
+
+    fn pending(&self) -> &BTreeMap<Option<&'a ServiceId>, &'a CheckId> {
+        self.pending.get_or_init(|| {
+            let pending = self.local.checks.iter().filter(|(_, check)| check.pending.is_some());
+            pending.map(|(id, check)| (check.definition.service_id.as_ref(), id)).collect()
+        })
+    }
 }
+
+/// Returns whether the servers have registered `check` to make this agent rerun an instance's checks.
+pub(crate) fn is_handed_over(check: &Check) -> bool {
+    check.is_ending_maintenance() && !check.notes.starts_with(AWAITED_CHECK_PREFIX)
+}
+
+const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";

@@ -12,6 +12,7 @@ use lictor_base::model::name::CheckId;
 
 use crate::LocalView;
 use crate::pending::{CheckOwners, PendingResult, find_failover_triggers, set_pending};
+use crate::sync::withhold::is_handed_over;
 use crate::task::results::PublishTo;
 use crate::task::{AgentTask, STATES_WRITE_DELAY};
 
@@ -62,8 +63,7 @@ impl AgentTask {
         let Some(entry) = view.node(self.options.node.folded()) else { return OrdMap::new() };
         // Maintenance checks begin with an underscore, so the scan can end before the letters.
         let checks = entry.checks.iter().take_while(|(id, _)| id.folded() < "a");
-        let checks =
-            checks.filter(|(_, it)| it.is_cluster_maintenance() || it.is_ending_maintenance());
+        let checks = checks.filter(|(_, it)| it.is_cluster_maintenance() || is_handed_over(it));
         checks.map(|(id, check)| (id.clone(), Arc::clone(check))).collect()
     }
 

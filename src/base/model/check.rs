@@ -103,7 +103,7 @@ impl Check {
         self.name == CLUSTER_MAINTENANCE_NAME && self.is_maintenance()
     }
 
-    /// Returns whether this check excludes an instance whose cluster maintenance has ended. The
+    /// Returns whether this check excludes an instance whose maintenance has ended. The
     /// instance's agent removes it after rerunning the instance's checks.
     #[must_use]
     pub fn is_ending_maintenance(&self) -> bool {
@@ -256,7 +256,7 @@ pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 /// The name of a maintenance check that the cluster has created.
 pub const CLUSTER_MAINTENANCE_NAME: &str = "Cluster Maintenance Mode";
 
-/// The name of a maintenance check that the cluster has handed over to an agent for removal.
+/// The name of a maintenance check that an agent removes once it has new results.
 pub const ENDING_MAINTENANCE_NAME: &str = "Ending Maintenance Mode";
 
 /// Returns whether a check of `service` uses an ID that belongs to the node: `serfHealth`, or the

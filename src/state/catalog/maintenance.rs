@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 
+use crate::catalog::command::CheckRegistration;
 use crate::catalog::state::{Catalog, Instance};
 
 impl Catalog {
@@ -91,6 +93,27 @@ impl Catalog {
             let service = check.service.as_ref().map(|it| &it.id);
             check.is_cluster_maintenance()
                 && self.maintenance_shown_by_check(node, service).is_some()
+        })
+    }
+}
+
+impl CheckRegistration {
+    /// Builds the maintenance check of an instance, or of the node. The result is never `None`,
+    /// because the limit of a check ID leaves room for the prefix.
+    #[must_use]
+    pub fn for_maintenance(service: Option<&ServiceId>, name: &str, notes: String) -> Option<Self> {
+        let id = service.map(|id| format!("{SERVICE_MAINTENANCE_PREFIX}{id}"));
+        Some(Self {
+            id: CheckId::new(id.as_deref().unwrap_or(NODE_MAINTENANCE)).ok()?,
+            name: name.to_owned(),
+            status: HealthStatus::Critical,
+            notes,
+            output: String::new(),
+            service_id: service.cloned(),
+            kind: "maintenance".to_owned(),
+            definition: None,
+            has_passed: None,
+            settings: None,
         })
     }
 }

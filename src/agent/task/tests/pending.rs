@@ -266,6 +266,20 @@ async fn maintenance_ends_only_with_a_new_result() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_check_delays_only_its_own_instance_after_node_maintenance() {
+    let machine = Machine::start(web(600)).await;
+    machine.harness.agent.register_service(service("quick", vec![]), false).await.unwrap();
+    machine.harness.wait_until("its regular runs begin", |it| it.prober.run_count("c") == 2).await;
+    machine.set_probe(Passing, 3);
+    machine.cycle_maintenance(&json!("node")).await;
+    assert_eq!(machine.observe(1).await, "m");
+    let quick = machine.harness.reader.load().service("quick").unwrap().instances.clone();
+    assert!(quick.values().all(|it| it.status() == Passing));
+    assert_eq!(machine.harness.prober.run_count("c"), 3);
+    assert_eq!(machine.observe(3).await, "mm+");
+}
+
+#[tokio::test(start_paused = true)]
 async fn end_of_maintenance_discards_a_run_in_progress() {
     let machine = Machine::start(web(600)).await;
     machine.set_probe(Passing, 4);

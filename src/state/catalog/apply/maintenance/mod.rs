@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lictor_base::model::check::{
-    CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
+    CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, SERVICE_MAINTENANCE_PREFIX,
 };
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::MAINTENANCE_RECORDS_MAX;
 use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
-use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 
 use crate::catalog::apply::registration::{register_check, remove_check};
@@ -97,15 +97,14 @@ fn hand_over_to_agents(
     let instances: Vec<_> = catalog.instances_to_recheck(target).into_iter().cloned().collect();
     for instance in instances {
         let (node, service) = (&instance.node.name, &instance.service.id);
-        let Ok(id) = CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{service}")) else {
-            continue;
-        };
+        let notes = "waiting for the agent to rerun the checks".to_owned();
+        let check =
+            CheckRegistration::for_maintenance(Some(service), ENDING_MAINTENANCE_NAME, notes);
+        let Some(check) = check else { continue };
         let has_other_maintenance =
             catalog.maintenance_shown_by_check(node, Some(service)).is_some()
-                || instance.checks().any(|check| check.id == id && !check.is_cluster_maintenance());
+                || instance.checks().any(|it| it.id == check.id && !it.is_cluster_maintenance());
         if !has_other_maintenance {
-            let notes = "waiting for the agent to rerun the checks".to_owned();
-            let check = build_check(id, Some(service.clone()), ENDING_MAINTENANCE_NAME, notes);
             register_check(catalog, revision, node, &check, changes);
         }
     }
@@ -164,50 +163,26 @@ fn update_check(
     changes: &mut Changes,
 ) {
     let Some(entry) = catalog.nodes.get(node) else { return };
-    let check_id = match id.as_ref().map(|id| entry.services.get(id)) {
-        None => CheckId::new(NODE_MAINTENANCE),
-        Some(Some(service)) => CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{}", service.id)),
+    let id = match id.as_ref().map(|id| entry.services.get(id)) {
         Some(None) => return,
+        service => service.flatten().map(|service| &service.id),
     };
-    // The limit of a check ID leaves room for the prefix.
-    let Ok(check_id) = check_id else { return };
-    let stored = entry.checks.get(&check_id);
-    let Some(record) = catalog.maintenance_shown_by_check(node, id.as_ref()) else {
-        if stored.is_some_and(|check| check.is_cluster_maintenance()) {
-            remove_check(catalog, revision, node, &check_id, changes);
-        }
-        return;
-    };
-    let notes = describe(record);
-    let is_shown = stored.is_some_and(|check| {
-        check.is_maintenance()
-            && check.status == HealthStatus::Critical
-            && check.service.as_ref().map(|it| &it.id) == id.as_ref()
-            && (!check.is_cluster_maintenance() || check.notes == notes)
+    let notes = catalog.maintenance_shown_by_check(node, id).map(|record| describe(record));
+    let is_required = notes.is_some();
+    let check =
+        CheckRegistration::for_maintenance(id, CLUSTER_MAINTENANCE_NAME, notes.unwrap_or_default());
+    let Some(check) = check else { return };
+    let stored = entry.checks.get(&check.id);
+    let is_shown = stored.is_some_and(|stored| {
+        stored.is_maintenance()
+            && stored.status == HealthStatus::Critical
+            && stored.service.as_ref().map(|it| &it.id) == id
+            && (!stored.is_cluster_maintenance() || stored.notes == check.notes)
     });
-    if !is_shown {
-        let check = build_check(check_id, id.clone(), CLUSTER_MAINTENANCE_NAME, notes);
+    if is_required && !is_shown {
         register_check(catalog, revision, node, &check, changes);
-    }
-}
-
-fn build_check(
-    id: CheckId,
-    service_id: Option<ServiceId>,
-    name: &str,
-    notes: String,
-) -> CheckRegistration {
-    CheckRegistration {
-        id,
-        name: name.to_owned(),
-        status: HealthStatus::Critical,
-        notes,
-        output: String::new(),
-        service_id,
-        kind: "maintenance".to_owned(),
-        definition: None,
-        has_passed: None,
-        settings: None,
+    } else if !is_required && stored.is_some_and(|stored| stored.is_cluster_maintenance()) {
+        remove_check(catalog, revision, node, &check.id, changes);
     }
 }
 

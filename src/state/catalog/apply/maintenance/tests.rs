@@ -1,4 +1,5 @@
 use lictor_base::model::limits::SERVICE_ID_BYTES_MAX;
+use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use serde_json::{Value, json};
 
