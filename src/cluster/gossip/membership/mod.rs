@@ -93,6 +93,8 @@ pub(in crate::gossip) struct Membership {
     is_list_dirty: bool,
     /// Whether this agent knows no other live member.
     is_alone: bool,
+    /// The number of members that have returned since `TimerEvent::Merged` was scheduled.
+    returned_members: usize,
     /// Whether a timer is pending that requests the tags of members whose tags are still unknown.
     is_tag_fetch_scheduled: bool,
 }
@@ -163,6 +165,7 @@ impl Membership {
             rng,
             is_list_dirty: true,
             is_alone: true,
+            returned_members: 0,
             is_tag_fetch_scheduled: false,
         }
     }
@@ -352,6 +355,7 @@ impl Membership {
             }
             TimerEvent::Sync => self.run_periodic_sync(),
             TimerEvent::CatchUp => self.sync_with_random_member(),
+            TimerEvent::Merged => self.catch_up_after_partition(),
             TimerEvent::Reconnect => self.reconnect_to_failed_member(),
             TimerEvent::Check(name, number) => self.run_liveness_check_round(&name, number),
             TimerEvent::TestUnreachable => self.probe_unreachable_members(),
@@ -408,12 +412,26 @@ impl Membership {
             self.check_for_duplicate_node_id(&name);
             if self.roster.get(&name).is_some_and(|entry| entry.tags.is_none()) {
                 self.schedule_tag_fetch(TAGS_WAIT);
+                continue;
+            }
+            self.returned_members += 1;
+            if self.returned_members == 1 {
+                self.outbox.schedule(TimerEvent::Merged, CATCH_UP_WAIT);
             }
         }
         self.save_throttle.schedule_member_file_write(self.swim.num_members(), &mut self.outbox);
         // Update the settings that depend on the pool size. This cannot fail: foca only rejects
         // changes to the timing.
         let _ = self.swim.set_config(swim_config(&self.timing, self.swim.num_members() + 1));
+    }
+
+    /// The end of a partition causes so many updates that gossip can lose one. If several members
+    /// have returned and others have not, this fetches the member list.
+    fn catch_up_after_partition(&mut self) {
+        let returned = std::mem::take(&mut self.returned_members);
+        if 1 < returned && !self.addresses_with_status(MemberStatus::Failed).is_empty() {
+            self.sync_with_random_member();
+        }
     }
 
     /// Returns an error if adding `names` would exceed `MEMBERS_MAX`, so that remote hosts cannot

@@ -37,6 +37,8 @@ pub(super) enum TimerEvent {
     /// Exchange member lists with a random member once, shortly after joining, to recover any
     /// missed broadcasts.
     CatchUp,
+    /// Look for missed updates, shortly after failed members have returned.
+    Merged,
     /// Try to reach a failed member.
     Reconnect,
     /// Run the next round of the liveness check with this number.
