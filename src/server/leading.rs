@@ -14,7 +14,7 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper, Verdict};
+use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper};
 use lictor_state::catalog::command::MaintenanceEnd;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
@@ -73,8 +73,7 @@ impl LeaderLoop {
             }
             self.sync_catalog_with_gossip_members().await;
             self.destroy_expired_sessions(&mut timers).await;
-            let is_gossip_blocked =
-                self.liveness.verdicts().values().any(|it| *it == Verdict::AliveOverRpc);
+            let is_gossip_blocked = self.liveness.is_gossip_blocked();
             tokio::select! {
                 // Priority order: shutdown, catalog reconciliation, then removing old tombstones
                 // and unfinished snapshot uploads.
@@ -175,9 +174,8 @@ impl LeaderLoop {
         for command in autopilot.into_iter().chain(commands) {
             let member = serf_health_change_in_command(&command);
             // The earlier proposals may have waited through a partition or an election.
-            if let Some((member, HealthStatus::Critical)) = &member
-                && verdicts.get(member) == Some(&Verdict::Failed)
-                && !self.liveness.is_confirmed_failed(member)
+            if let Some((member, _)) = &member
+                && verdicts.get(member).is_some_and(|it| self.liveness.verdict(member) != Some(*it))
             {
                 continue;
             }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::response::Response;
+use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::dns_config::{DnsSettings, SelectionPolicy};
 use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
@@ -60,8 +61,21 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
         (mut explanation, _) => {
             if let Some(explanation) = &mut explanation {
                 annotate_check_failure_counts(&api, explanation).await;
+                annotate_mass_failure(&api, explanation);
             }
             json(call.pretty, &explanation)
+        }
+    }
+}
+
+/// Points out that the health of the instances is unknown during `mass_failure_grace`.
+fn annotate_mass_failure(api: &Api, explanation: &mut DnsExplanation) {
+    let reports = api.services.backend.agent_reports();
+    let mut problems = reports.iter().flat_map(|it| &it.report.problems);
+    if problems.any(|problem| problem.subject == AgentProblem::MASS_FAILURE) {
+        for name in explanation.names.iter_mut().filter(|name| !name.instances.is_empty()) {
+            name.outcome +=
+                "; no client agent responds, so health may be outdated (`mass_failure_grace`)";
         }
     }
 }

@@ -106,6 +106,9 @@ impl ProblemReport {
 }
 
 impl AgentProblem {
+    /// The subject of the problem that the leader reports during `mass_failure_grace`.
+    pub const MASS_FAILURE: &str = "client agents";
+
     #[must_use]
     pub fn warning(subject: &str, cause: &str, next_step: &str) -> Self {
         let [subject, cause, next_step] = [subject, cause, next_step].map(to_safe_line);

@@ -79,8 +79,14 @@ impl LivenessMonitor {
         self.read_valid_verdicts(Verdicts::clone).unwrap_or_default()
     }
 
-    pub(crate) fn is_confirmed_failed(&self, node: &NodeName) -> bool {
-        self.read_valid_verdicts(|it| it.get(node) == Some(&Verdict::Failed)).unwrap_or(false)
+    pub(crate) fn verdict(&self, node: &NodeName) -> Option<Verdict> {
+        self.read_valid_verdicts(|it| it.get(node).copied())?
+    }
+
+    /// Returns whether some agent is alive only over RPC.
+    pub(crate) fn is_gossip_blocked(&self) -> bool {
+        self.read_valid_verdicts(|it| it.values().any(|it| *it == Verdict::AliveOverRpc))
+            == Some(true)
     }
 
     fn read_valid_verdicts<T>(&self, read: impl FnOnce(&Verdicts) -> T) -> Option<T> {
@@ -218,7 +224,7 @@ impl LivenessMonitor {
             GoDuration(self.timeouts.mass_failure_grace)
         );
         let next_step = "check the servers' network, or run `lictor force-leave NAME` for machines that are down";
-        AgentProblem::critical("client agents", &cause, next_step)
+        AgentProblem::critical(AgentProblem::MASS_FAILURE, &cause, next_step)
     }
 
     /// Returns the monotonic time, so that a step of the wall clock fails no node.

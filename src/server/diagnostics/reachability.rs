@@ -16,7 +16,10 @@ use lictor_state::cluster::Proposer;
 pub(crate) fn describe_unreachable_members(
     members: &[(NodeName, SocketAddr)],
 ) -> Option<AgentProblem> {
-    let port = members.first()?.1.port();
+    let (first, port) = members.first().map(|(name, address)| (name, address.port()))?;
+    // A single blocked link is more likely the fault of its other end.
+    let subject =
+        if members.len() == 1 { format!("gossip to {first}") } else { "gossip".to_owned() };
     let listed =
         members.iter().take(LISTED_MAX).map(|(name, address)| format!("{name} ({address})"));
     let listed = listed.collect::<Vec<_>>().join(", ");
@@ -26,7 +29,7 @@ pub(crate) fn describe_unreachable_members(
     let names = members.iter().take(UNREACHABLE_MEMBERS_MAX).map(|(name, _)| name.clone());
     Some(AgentProblem {
         unreachable: names.collect(),
-        ..AgentProblem::warning("gossip", &cause, &next_step)
+        ..AgentProblem::warning(&subject, &cause, &next_step)
     })
 }
 
