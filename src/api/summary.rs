@@ -8,7 +8,7 @@ use std::time::Duration;
 use lictor_base::model::agent_problem::{AgentProblem, ProblemReport};
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::history::{HistoryEntry, HistoryKind, summarize_history};
-use lictor_base::model::maintenance::Maintenance;
+use lictor_base::model::maintenance::{Maintenance, format_flag};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::severity::{AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind};
 use lictor_state::acl::{Authorizer, NamedResource};
@@ -63,8 +63,13 @@ impl ClusterSummary {
         }
         summary.add_reports(&reports, acl);
         summary.facts.others.extend(find_flapping_checks(backend, acl));
-        let failovers = view.maintenance_records().filter(|it| it.is_failover);
-        summary.facts.others.extend(failovers.filter_map(|it| describe_failover(it, acl)));
+        let holds = view.maintenance_and_holds().filter(|it| it.is_failover);
+        summary.facts.others.extend(holds.filter_map(|it| describe_failover(&it, acl)));
+        for (name, record) in &view.failover_records() {
+            if record.is_unconfirmed && acl.can_read_service(name) {
+                summary.facts.others.push(describe_unconfirmed_primary(node, name));
+            }
+        }
         for entry in view.nodes() {
             if entry.node_checks.iter().any(|it| it.is_restored_node_awaiting_agent())
                 && acl.can_read_node(&entry.node.name)
@@ -159,6 +164,16 @@ fn describe_failover(record: &Maintenance, acl: &Authorizer) -> Option<Problem> 
     };
     acl.can_read_instance(node, service)
         .then(|| Problem::from_agent(node.as_str(), &problem.about_service(service.as_str())))
+}
+
+fn describe_unconfirmed_primary(server: &NodeName, service: &ServiceName) -> Problem {
+    let cause = format!("a restore or recovery may have undone a failover of `{service}`");
+    let flag = format_flag("name", service.as_str());
+    let next_step =
+        format!("check `lictor failover list`, then run `lictor failover confirm{flag}`");
+    let problem =
+        AgentProblem::warning(&format!("unconfirmed primary of {service}"), &cause, &next_step);
+    Problem::from_agent(server.as_str(), &problem)
 }
 
 fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {

@@ -81,11 +81,12 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
         })
     });
     let accessor = api.services.tokens.token_accessor(&call.principal);
-    let start = MaintenanceStart { target, reason, accessor, duration: duration.transpose()? };
+    let (duration, keeps_later_end) = (duration.transpose()?, accessor.is_some());
+    let start = MaintenanceStart { target, reason, accessor, duration, keeps_later_end };
     json(call.pretty, &api.propose(&call, Command::MaintenanceStart(Box::new(start))).await?)
 }
 
-/// Responds with whether the target had a record.
+/// Responds with whether the target had a record or a hold.
 async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
     // The flag prevents the rollback of a server, so set it only if it has an effect.
@@ -120,7 +121,7 @@ async fn list_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError>
     let query = BlockingQuery { topics, revision_of, scope: TopicScope::Summary };
     respond_json_without_consistency(&api, &call, query, |view| {
         let related = target.as_ref().map(|target| find_related_targets(view, &call, target));
-        let stored = view.maintenance_records().map(|it| (it.kind(), Maintenance::clone(it)));
+        let stored = view.maintenance_and_holds().map(|it| (it.kind(), it));
         let checks = view.nodes().flat_map(|entry| entry.checks.values());
         let checks = checks.filter(|it| {
             it.is_maintenance() && !it.is_cluster_maintenance() && !it.is_ending_maintenance()
@@ -165,6 +166,7 @@ fn from_agent_check(check: &Check) -> Maintenance {
         since: check.status_since,
         until: None,
         is_failover: false,
+        is_shared: false,
     }
 }
 

@@ -28,8 +28,11 @@ pub struct Maintenance {
     pub accessor: Option<UuidText>,
     pub since: Now,
     pub until: Option<Now>,
-    /// Whether the cluster holds back a failed primary. Only an operator ends such a maintenance.
+    /// Whether this describes the hold of a replaced primary. Only version 0.10.0 stores holds so.
     pub is_failover: bool,
+    /// Whether several tokens have started the maintenance, so that none may shorten it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
 }
 
 /// Whether a failed primary returns to DNS by itself after a standby has taken over.
@@ -100,7 +103,9 @@ impl MaintenanceTarget {
     }
 }
 
-fn format_flag(name: &str, value: &str) -> String {
+/// Formats a flag of a shell command, with a leading space.
+#[must_use]
+pub fn format_flag(name: &str, value: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.:/".contains(it);
     if value.chars().all(is_plain) && !value.starts_with('-') {
         format!(" -{name} {value}")
@@ -120,6 +125,23 @@ impl fmt::Display for MaintenanceTarget {
 }
 
 impl Maintenance {
+    pub const HOLD_REASON: &str = "it failed and a standby took over (failback = false)";
+
+    /// Describes the hold of an instance of `service`.
+    #[must_use]
+    pub fn for_hold((node, id): (NodeName, ServiceId), service: &ServiceName, since: Now) -> Self {
+        Self {
+            target: MaintenanceTarget::Instance(node, id),
+            instance_of: Some(service.clone()),
+            reason: Self::HOLD_REASON.to_owned(),
+            accessor: None,
+            since,
+            until: None,
+            is_failover: true,
+            is_shared: false,
+        }
+    }
+
     /// Returns `None` for the maintenance of a node.
     #[must_use]
     pub fn service(&self) -> Option<&ServiceName> {

@@ -114,4 +114,6 @@ pub mod rate_limit;
 
 pub mod maintenance;
 
+pub mod failover;
+
 pub mod consumers;

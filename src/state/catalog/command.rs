@@ -17,7 +17,7 @@ use lictor_base::model::enrolment::Digest;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
 use lictor_base::model::maintenance::MaintenanceTarget;
-use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
+use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
@@ -232,6 +232,9 @@ pub struct CommitRestore {
     /// Whether the restored checks keep their [`CheckSettings`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_check_settings: bool,
+    /// Whether the backup uses `failback = false`, and an operator must confirm its primaries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_failovers: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -306,6 +309,9 @@ pub struct MaintenanceStart {
     pub accessor: Option<UuidText>,
     /// Counts from the leader's timestamp.
     pub duration: Option<Duration>,
+    /// Whether a later end that another token has set stays in effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_later_end: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -316,4 +322,29 @@ pub struct MaintenanceEnd {
     /// Whether the instances stay excluded until their agents have rerun their checks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_checks: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverUpdate {
+    pub action: FailoverAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FailoverAction {
+    /// Converts the data of version 0.10.0. The other actions do so too.
+    Migrate,
+    /// Applies the deadlines of a service's record.
+    Review(ServiceName),
+    /// Gives a primary time to start. Its agent proposes this before it reports the failure.
+    AwaitStartup(NodeName, ServiceId),
+    /// Records that a recovery may have lost failovers of any service.
+    MarkUnconfirmed,
+    Confirm(ServiceName),
+}
+
+impl From<FailoverAction> for Command {
+    fn from(action: FailoverAction) -> Self {
+        Self::Failover(FailoverUpdate { action })
+    }
 }

@@ -35,10 +35,10 @@ impl CommandLevel {
     pub const EXTENDED_FIELDS: Self = Self(6);
     /// Adds maintenance that the cluster stores, and `failback`.
     pub const MAINTENANCE: Self = Self(7);
-    /// Lets agents rerun their checks before the end of cluster maintenance takes effect.
-    pub const CHECK_RERUN: Self = Self(8);
+    /// Adds failover records, shared maintenance, and the rerun of checks when maintenance ends.
+    pub const FAILOVER: Self = Self(8);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::CHECK_RERUN;
+    pub const CURRENT: Self = Self::FAILOVER;
 }
 
 impl Command {
@@ -88,7 +88,12 @@ impl Command {
             | Self::JoinTokenRevoke(_)
             | Self::Enrol(_)
             | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
-            Self::MaintenanceEnd(end) if end.awaits_checks => CommandLevel::CHECK_RERUN,
+            Self::Failover(_) => CommandLevel::FAILOVER,
+            Self::Restore(restore) if restore.has_failovers => {
+                restore.level.into_iter().fold(CommandLevel::FAILOVER, Ord::max)
+            }
+            Self::MaintenanceStart(start) if start.keeps_later_end => CommandLevel::FAILOVER,
+            Self::MaintenanceEnd(end) if end.awaits_checks => CommandLevel::FAILOVER,
             Self::MaintenanceStart(_) | Self::MaintenanceEnd(_) => CommandLevel::MAINTENANCE,
             Self::Restore(CommitRestore { level: Some(level), .. }) => *level,
             Self::Restore(restore) if restore.has_selection_fields => CommandLevel::SELECTION,
@@ -142,8 +147,12 @@ impl Command {
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
         legacy::downgrade(&mut command, level);
-        if let Self::MaintenanceEnd(end) = &mut command {
-            end.awaits_checks &= CommandLevel::CHECK_RERUN <= level;
+        match &mut command {
+            _ if CommandLevel::FAILOVER <= level => {}
+            Self::MaintenanceStart(start) => start.keeps_later_end = false,
+            Self::MaintenanceEnd(end) => end.awaits_checks = false,
+            Self::Restore(restore) => restore.has_failovers = false,
+            _ => {}
         }
         for registration in command.registrations_mut() {
             registration
@@ -169,7 +178,7 @@ impl Command {
     }
 
     /// Returns the command's own registration, or those of its transaction.
-    fn registrations(&self) -> impl Iterator<Item = &Registration> {
+    pub fn registrations(&self) -> impl Iterator<Item = &Registration> {
         let (own, operations): (_, &[TxnOperation]) = match self {
             Self::Register(it) | Self::Welcome(it) => (Some(&**it), &[]),
             Self::Transact(transaction) => (None, &transaction.operations),

@@ -71,8 +71,32 @@ impl Catalog {
         instances
     }
 
-    /// Returns the record that the maintenance check of a node, or of its instance `id`, shows.
-    pub(in crate::catalog) fn maintenance_shown_by_check(
+    /// Returns the service of the target's maintenance record, or else that of its hold.
+    pub(in crate::catalog) fn stored_service_of(
+        &self,
+        target: &MaintenanceTarget,
+    ) -> Option<&ServiceName> {
+        self.maintenance(target).map_or_else(|| self.service_holding(target), |it| it.service())
+    }
+
+    /// Returns the notes of the maintenance check that a node, or its instance `id`, must have.
+    pub(in crate::catalog) fn required_maintenance_notes(
+        &self,
+        node: &NodeName,
+        id: Option<&ServiceId>,
+    ) -> Option<String> {
+        let maintenance = self.maintenance_applying_to(node, id).map(|record| {
+            let reason = if record.reason.is_empty() { "no reason given" } else { &record.reason };
+            record
+                .until
+                .map_or_else(|| reason.to_owned(), |until| format!("{reason} (until {until})"))
+        });
+        let failover = id.and_then(|id| self.describe_failover_exclusion(node, id));
+        failover.into_iter().chain(maintenance).reduce(|first, second| format!("{first}; {second}"))
+    }
+
+    /// Returns the record of a node, or that of its instance `id` or of that instance's service.
+    pub(in crate::catalog) fn maintenance_applying_to(
         &self,
         node: &NodeName,
         id: Option<&ServiceId>,
@@ -92,7 +116,7 @@ impl Catalog {
         self.nodes.get(node).and_then(|entry| entry.checks.get(id)).is_some_and(|check| {
             let service = check.service.as_ref().map(|it| &it.id);
             check.is_cluster_maintenance()
-                && self.maintenance_shown_by_check(node, service).is_some()
+                && self.required_maintenance_notes(node, service).is_some()
         })
     }
 }

@@ -54,6 +54,8 @@ pub mod pki;
 
 mod maintenance;
 
+pub mod failover;
+
 pub mod selection;
 
 pub mod severity;

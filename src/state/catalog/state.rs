@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::acl::AclTables;
 use crate::catalog::backup::BackupDecoder;
 use crate::catalog::coordinates::NodeCoordinates;
+use crate::catalog::failover::FailoverRecords;
 use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
 use crate::catalog::zones::DynamicZone;
@@ -76,8 +77,9 @@ pub struct Catalog {
     /// becomes `eu.db`). A range scan then finds the queries below a DNS name.
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
     pub(in crate::catalog) maintenance: OrdMap<MaintenanceTarget, Arc<Maintenance>>,
-    /// Has an entry for each service that uses `failback = false`, with those instances that were
-    /// its primaries when they were last healthy. They may have been deregistered since.
+    /// Has an entry for each service that uses `failback = false`.
+    pub(in crate::catalog) failovers: FailoverRecords,
+    /// The primaries of those services, as version 0.10.0 stores them. Empty unless `failovers` is.
     pub(in crate::catalog) primaries: OrdMap<ServiceName, Arc<[Primary]>>,
     pub(in crate::catalog) acl: AclTables,
     pub(in crate::catalog) pki: Pki,

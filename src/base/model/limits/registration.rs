@@ -78,3 +78,13 @@ pub const KUBERNETES_RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum size of a Service's `consul.hashicorp.com/service-*` annotations. Each instance has a copy.
 pub const KUBERNETES_ANNOTATION_BYTES_MAX: usize = 8 * 1024;
+
+/// The node of a primary with `failback = false` fails only after this long without a sign of life,
+/// because the failover is permanent.
+pub const PRIMARY_FAILURE_TIME: Duration = Duration::from_secs(15);
+
+/// How long such a primary may take to return after its whole service was down.
+pub const PRIMARY_RETURN_TIME: Duration = Duration::from_secs(30);
+
+/// How long the cluster remembers the failovers of a service that has no instances.
+pub const FAILOVER_RETENTION: Duration = Duration::from_secs(7 * 86_400);

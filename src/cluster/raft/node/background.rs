@@ -136,7 +136,7 @@ impl RaftNode {
             "adjusting heartbeat and election timeouts to the measured network and disk latency"
         );
         let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
-        match running.restart_with_timing(inner.id, network, publisher, timing).await {
+        match Box::pin(running.restart_with_timing(inner.id, network, publisher, timing)).await {
             Ok(next) => {
                 inner.consensus.store(Arc::new(next));
                 let published_index = *running.published_index.borrow();

@@ -47,6 +47,7 @@ async fn restore(node: &RaftNode, part_count: u32) -> Revision {
         level: None,
         keeps_check_history: false,
         keeps_check_settings: false,
+        has_failovers: false,
     };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,

@@ -321,6 +321,7 @@ async fn snapshot_restore_requests_one_full_sync() {
         level: None,
         keeps_check_history: true,
         keeps_check_settings: true,
+        has_failovers: false,
     }));
     assert!(is_sync_requested().await);
     agent.assert_services(expect![[r#"

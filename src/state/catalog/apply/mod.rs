@@ -16,7 +16,7 @@ mod registration;
 
 mod maintenance;
 
-mod failback;
+mod failover;
 
 mod autopilot;
 
@@ -58,9 +58,10 @@ use crate::acl::stored::{AclPolicy, AclRole, AclToken};
 use crate::catalog::apply::acl::auth_method;
 use crate::catalog::command::{
     AbortRestore, AclBootstrap, AclDelete, AclLogin, AuthMethodDelete, CommitRestore,
-    CoordinateUpdate, Deregistration, Enrolment, JoinTokenRevoke, KvDelete, KvDeleteTree, KvLock,
-    KvSet, MachineRemove, MaintenanceEnd, MaintenanceStart, PreparedQueryDelete, ReapTombstones,
-    Registration, SessionDestroy, StageRestorePart, Transaction,
+    CoordinateUpdate, Deregistration, Enrolment, FailoverUpdate, JoinTokenRevoke, KvDelete,
+    KvDeleteTree, KvLock, KvSet, MachineRemove, MaintenanceEnd, MaintenanceStart,
+    PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy, StageRestorePart,
+    Transaction,
 };
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
@@ -81,7 +82,7 @@ pub fn apply(
     let (reply, mut changes) = apply_own_effects(catalog, revision, now, command);
     // In the same step as the command, so that no `View` has an instance without its maintenance.
     maintenance::update_checks_of_changed_rows(catalog, revision, &mut changes);
-    failback::hold_failed_primaries(catalog, revision, &mut changes);
+    failover::review_changed_services(catalog, revision, &mut changes);
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_catalog_zone_serial(catalog);
     }
@@ -348,6 +349,11 @@ commands! {
         handler: maintenance::end(it),
         metrics: None,
         description: format!("end maintenance of {}", it.target),
+    }
+    Failover(FailoverUpdate) {
+        handler: failover::update(it),
+        metrics: None,
+        description: "update a failover record",
     }
 }
 

@@ -12,7 +12,6 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::time::Now;
 
-use crate::catalog::apply::failback::is_healthy;
 use crate::catalog::apply::{apply_own_effects, maintenance, registration};
 use crate::catalog::command::{Deregistration, DeregistrationTarget};
 use crate::catalog::reply::{Changes, Topic};
@@ -130,14 +129,14 @@ fn is_primary_replaced(before: Option<&ServiceEntry>, after: &ServiceEntry) -> b
 /// Returns whether an instance with `failback = false` would enter DNS or change its priority. The
 /// cluster may have replaced it in the meantime.
 fn is_primary_added(before: Option<&ServiceEntry>, after: &ServiceEntry) -> bool {
-    after.instances.iter().filter(|(_, it)| !it.service.failback.0 && is_healthy(it)).any(
+    after.instances.iter().filter(|(_, it)| !it.service.failback.0 && it.is_healthy()).any(
         |(key, new)| {
             let old = before.and_then(|before| before.instances.get(key));
-            old.is_none_or(|old| !is_healthy(old) || old.service.priority != new.service.priority)
+            old.is_none_or(|old| !old.is_healthy() || old.service.priority != new.service.priority)
         },
     )
 }
 
 fn best_priority(service: &ServiceEntry) -> Option<Priority> {
-    service.instances.values().filter(|it| is_healthy(it)).map(|it| it.service.priority).min()
+    service.instances.values().filter(|it| it.is_healthy()).map(|it| it.service.priority).min()
 }

@@ -54,6 +54,7 @@ impl Command {
             | Self::Deregister(_)
             | Self::MaintenanceStart(_)
             | Self::MaintenanceEnd(_)
+            | Self::Failover(_)
             | Self::SessionCreate(_)
             | Self::SessionDestroy(_)
             | Self::PreparedQueryCreate(_)

@@ -30,7 +30,7 @@ use lictor_base::model::uuid_text::UuidText;
 pub use self::footprint::{Footprint, predict};
 use crate::acl::stored::SecretHash;
 use crate::acl::{Authorizer, Denial, TokenResolver};
-use crate::catalog::command::{KvDeleteTree, MaintenanceEnd};
+use crate::catalog::command::{FailoverAction, KvDeleteTree, MaintenanceEnd};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::{Catalog, Command};
 
@@ -105,12 +105,13 @@ impl WriteAuthorizer {
             }
             Command::PreparedQueryDelete(delete) => self.require_stored_query(catalog, &delete.id),
             Command::MaintenanceStart(start) => {
-                acl.require_maintenance(&start.target, catalog.registered_service_of(&start.target))
+                self.require_maintenance_start(catalog, &start.target)
             }
             Command::MaintenanceEnd(MaintenanceEnd { target, .. }) => {
-                let stored = catalog.maintenance(target).and_then(|it| it.service());
+                let stored = catalog.stored_service_of(target);
                 acl.require_maintenance(target, stored.or(catalog.registered_service_of(target)))
             }
+            Command::Failover(update) => self.require_failover(catalog, &update.action),
             Command::AutopilotSet(_) | Command::AuthoritySet(_) => self.require_operator(),
             Command::AclTokenDelete(delete) if self.is_own_login(catalog, &delete.id) => Ok(()),
             Command::AclTokenSet(_)
@@ -174,6 +175,34 @@ impl WriteAuthorizer {
     /// Returns [`Denial::Undisclosed`] without `session:write` on the session's node.
     pub fn require_session(&self, catalog: &Catalog, id: SessionId) -> Result<(), Denial> {
         Denial::unless(catalog.session(id).is_none_or(|it| self.acl.can_write_session(&it.node)))
+    }
+
+    /// Another service may have reused the instance's ID, so the record can change its owner.
+    fn require_maintenance_start(
+        &self,
+        catalog: &Catalog,
+        target: &MaintenanceTarget,
+    ) -> Result<(), Denial> {
+        let new =
+            catalog.registered_service_of(target).or_else(|| catalog.stored_service_of(target));
+        let old = catalog.maintenance(target).and_then(|it| it.service());
+        self.acl.require_maintenance(target, new)?;
+        self.acl.require_maintenance(target, old.or(new))
+    }
+
+    fn require_failover(&self, catalog: &Catalog, action: &FailoverAction) -> Result<(), Denial> {
+        let target = match action {
+            FailoverAction::AwaitStartup(node, id) => {
+                MaintenanceTarget::Instance(node.clone(), id.clone())
+            }
+            FailoverAction::Confirm(name) => MaintenanceTarget::Service(name.clone()),
+            FailoverAction::Migrate
+            | FailoverAction::Review(_)
+            | FailoverAction::MarkUnconfirmed => {
+                return Err(Denial::Undisclosed);
+            }
+        };
+        self.acl.require_maintenance(&target, catalog.registered_service_of(&target))
     }
 
     fn authorize_step(&self, draft: &mut Catalog, operation: &TxnOperation) -> Result<(), Denial> {

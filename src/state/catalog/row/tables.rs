@@ -179,7 +179,7 @@ tables! {
         value: catalog.prepared_query(id)?,
         load: |query| catalog.put_prepared_query(&Arc::new(query)),
     }
-    /// The primaries of a service that uses `failback = false`.
+    /// The primaries of a service, until they are migrated to `Failover`.
     Primaries(service: ServiceName) {
         prefix: b'R',
         label: None,
@@ -273,6 +273,13 @@ tables! {
             StageRestorePart { restore: staged.id.clone(), number: *number, bytes }
         },
         load: |part| catalog.try_append_backup_chunk(&part)?,
+    }
+    Failover(service: ServiceName) {
+        prefix: b'a',
+        label: Some("failover records"),
+        keys: catalog.failovers.keys().cloned().map(RowKey::Failover),
+        value: (service.folded(), catalog.failovers.get(service)?),
+        load: |(service, record)| catalog.failovers.insert(service, record),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Starts and ends the maintenance that the cluster stores, and shows it as checks.
 //!
-//! After every command, each registered node and instance with a record has a critical check with
-//! Consul's ID for maintenance. Every reader, including an older client agent, therefore treats it
-//! like an agent's maintenance. While both kinds apply, the check is the agent's.
+//! After every command, each registered node and instance with a record or a failover hold has a
+//! critical check with Consul's ID for maintenance. Every reader, including an older client agent,
+//! treats it like an agent's maintenance. While both kinds apply, the check is the agent's.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 
+use crate::catalog::apply::failover;
 use crate::catalog::apply::registration::{register_check, remove_check};
 use crate::catalog::command::{CheckRegistration, MaintenanceEnd, MaintenanceStart};
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
@@ -28,21 +29,26 @@ type CheckSubject = (NodeName, Option<ServiceId>);
 pub(super) fn start(
     catalog: &mut Catalog,
     revision: Revision,
-    MaintenanceStart { target, reason, accessor, duration }: &MaintenanceStart,
+    MaintenanceStart { target, reason, accessor, duration, keeps_later_end }: &MaintenanceStart,
     changes: &mut Changes,
 ) -> Reply {
     let (now, stored) = (catalog.tables.clock, catalog.maintenance(target));
-    if stored.is_none() && !catalog.is_registered(target) {
+    if stored.is_none()
+        && !catalog.is_registered(target)
+        && catalog.service_holding(target).is_none()
+    {
         return Reply::Rejected(Rejection::MaintenanceTargetUnknown(target.clone()));
     }
     if stored.is_none() && MAINTENANCE_RECORDS_MAX <= catalog.maintenance.len() {
         return Reply::Rejected(Rejection::MaintenanceLimit);
     }
     let instance_of =
-        catalog.registered_service_of(target).or_else(|| stored?.instance_of.as_ref()).cloned();
+        catalog.registered_service_of(target).or_else(|| catalog.stored_service_of(target));
+    let instance_of = instance_of.filter(|_| target.node().is_some()).cloned();
     let before = stored.filter(|it| it.instance_of == instance_of);
     let is_failover = before.is_some_and(|it| it.is_failover);
-    let record = Maintenance {
+    let shared = before.filter(|it| *keeps_later_end && (it.is_shared || it.accessor != *accessor));
+    let mut record = Maintenance {
         target: target.clone(),
         instance_of,
         reason: reason.clone(),
@@ -50,7 +56,13 @@ pub(super) fn start(
         since: before.map_or(now, |it| it.since),
         until: duration.filter(|_| !is_failover).map(|duration| now.after(duration)),
         is_failover,
+        is_shared: shared.is_some(),
     };
+    if let Some((before, until)) = shared.zip(record.until)
+        && before.until.is_none_or(|later| until < later)
+    {
+        record = Maintenance { is_shared: true, ..Maintenance::clone(before) };
+    }
     store(catalog, revision, record, changes);
     Reply::Done(revision)
 }
@@ -63,25 +75,30 @@ pub(super) fn store(
 ) {
     let target = record.target.clone();
     catalog.put_maintenance(Arc::new(record));
-    record_change(catalog, revision, &target, changes);
+    changes.rows.insert(RowKey::Maintenance(target.clone()));
+    update_checks(catalog, revision, &target, changes);
 }
 
-/// Replies `CasMismatch` if there was nothing to end.
+/// Ends the target's maintenance, or else its hold. Replies `CasMismatch` if it has neither.
 pub(super) fn end(
     catalog: &mut Catalog,
     revision: Revision,
     MaintenanceEnd { target, only_if_expired, awaits_checks }: &MaintenanceEnd,
     changes: &mut Changes,
 ) -> Reply {
-    let Some(record) = catalog.maintenance(target) else { return Reply::CasMismatch };
-    if *only_if_expired && record.until.is_none_or(|until| catalog.tables.clock < until) {
+    let until = catalog.maintenance(target).and_then(|record| record.until);
+    if *only_if_expired && until.is_none_or(|until| catalog.tables.clock < until) {
         return Reply::CasMismatch;
     }
-    catalog.maintenance.remove(target);
+    if catalog.maintenance.remove(target).is_some() {
+        changes.rows.insert(RowKey::Maintenance(target.clone()));
+    } else if !failover::release(catalog, target, changes) {
+        return Reply::CasMismatch;
+    }
     if *awaits_checks {
         hand_over_to_agents(catalog, revision, target, changes);
     }
-    record_change(catalog, revision, target, changes);
+    update_checks(catalog, revision, target, changes);
     Reply::Done(revision)
 }
 
@@ -102,7 +119,7 @@ fn hand_over_to_agents(
             CheckRegistration::for_maintenance(Some(service), ENDING_MAINTENANCE_NAME, notes);
         let Some(check) = check else { continue };
         let has_other_maintenance =
-            catalog.maintenance_shown_by_check(node, Some(service)).is_some()
+            catalog.required_maintenance_notes(node, Some(service)).is_some()
                 || instance.checks().any(|it| it.id == check.id && !it.is_cluster_maintenance());
         if !has_other_maintenance {
             register_check(catalog, revision, node, &check, changes);
@@ -110,7 +127,8 @@ fn hand_over_to_agents(
     }
 }
 
-fn record_change(
+/// Updates the checks of a target whose maintenance or failover record has changed.
+pub(super) fn update_checks(
     catalog: &mut Catalog,
     revision: Revision,
     target: &MaintenanceTarget,
@@ -118,7 +136,6 @@ fn record_change(
 ) {
     // The list of both kinds of maintenance uses the index of the checks.
     catalog.tables.checks = revision;
-    changes.rows.insert(RowKey::Maintenance(target.clone()));
     changes.topics.extend([Topic::Maintenance, Topic::Checks]);
     let subjects = match target {
         MaintenanceTarget::Node(node) => vec![(node.clone(), None)],
@@ -138,7 +155,7 @@ pub(super) fn update_checks_of_changed_rows(
     revision: Revision,
     changes: &mut Changes,
 ) {
-    if catalog.maintenance.is_empty() {
+    if catalog.maintenance.is_empty() && catalog.failovers.is_empty() {
         return;
     }
     let subjects = changes.rows.iter().filter_map(|row| match row {
@@ -167,7 +184,7 @@ fn update_check(
         Some(None) => return,
         service => service.flatten().map(|service| &service.id),
     };
-    let notes = catalog.maintenance_shown_by_check(node, id).map(|record| describe(record));
+    let notes = catalog.required_maintenance_notes(node, id);
     let is_required = notes.is_some();
     let check =
         CheckRegistration::for_maintenance(id, CLUSTER_MAINTENANCE_NAME, notes.unwrap_or_default());
@@ -186,10 +203,5 @@ fn update_check(
     }
 }
 
-fn describe(record: &Maintenance) -> String {
-    let reason = if record.reason.is_empty() { "no reason given" } else { &record.reason };
-    record.until.map_or_else(|| reason.to_owned(), |until| format!("{reason} (until {until})"))
-}
-
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -5,19 +5,36 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::catalog::apply::apply;
-use crate::catalog::command::{Deregistration, DeregistrationTarget};
+use crate::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
 use crate::catalog::{Command, CommandLevel, backup};
 
 /// Runs steps of the form `COMMAND => NODES`, where `NODES` have an instance in maintenance
 /// afterwards. Each node has one instance of `db`, with `failback = false`, whose priority is the
-/// digit in the node's name. A step takes a second, and the catalog is reloaded after each.
+/// digit in the node's name or after `:`. A step takes a second, and the catalog is reloaded after
+/// each. `wait SECONDS` lets the leader apply deadlines, and `save` is the source of `restore`.
 #[track_caller]
-fn check(script: &str) {
-    let mut catalog = Catalog::default();
+pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
+    let (mut catalog, mut saved, mut now) = (Catalog::default(), Catalog::default(), Now(0));
     for (number, step) in (1..).zip(script.split(';')) {
-        let (command, expected) = step.split_once("=>").unwrap_or((step, ""));
-        let command = serde_json::from_value(parse_command(command)).unwrap();
-        apply(&mut catalog, Revision(number), Now(number * 1_000), &command);
+        let (text, expected) = step.split_once("=>").unwrap_or((step, ""));
+        let wait = text.trim().strip_prefix("wait ").map(|it| it.parse::<u64>().unwrap());
+        now.0 += wait.unwrap_or(1) * 1_000;
+        let commands = match text.trim() {
+            "save" => {
+                saved = catalog.clone();
+                Vec::new()
+            }
+            "restore" => saved.plan_restore("r", None).unwrap(),
+            _ if wait.is_some() => {
+                let due = catalog.failovers.iter().filter(|(_, it)| it.is_review_due(now));
+                due.map(|(name, _)| FailoverAction::Review(name.clone()).into()).collect()
+            }
+            text => vec![serde_json::from_value(parse_command(text)).unwrap()],
+        };
+        for command in &commands {
+            let revision = Revision(catalog.tables.applied.0 + 1);
+            apply(&mut catalog, revision, now, command);
+        }
         assert_eq!(catalog.audit(), [""; 0]);
         catalog = backup::decode(&backup::encode(&catalog)).unwrap();
         let instances = catalog.services().flat_map(|it| it.instances.values());
@@ -27,9 +44,13 @@ fn check(script: &str) {
         let held: Vec<_> = held.map(|it| it.node.name.as_str()).collect();
         assert_eq!(held.join(" "), expected.trim(), "after step {number}: {step}");
         if !catalog.maintenance.is_empty() {
-            assert_eq!(catalog.backup_level(), Some(CommandLevel::MAINTENANCE));
+            assert!(Some(CommandLevel::MAINTENANCE) <= catalog.backup_level());
+        }
+        if !catalog.failovers.is_empty() {
+            assert_eq!(catalog.backup_level(), Some(CommandLevel::FAILOVER));
         }
     }
+    catalog
 }
 
 fn parse_command(text: &str) -> Value {
@@ -43,7 +64,8 @@ fn parse_command(text: &str) -> Value {
         json!(Command::Deregister(deregistration))
     };
     let register = |node: &str, name, check_id, status| {
-        let priority: u16 = node[1..].parse().unwrap();
+        let (node, priority) = node.split_once(':').unwrap_or((node, &node[1..]));
+        let priority: u16 = priority.parse().unwrap();
         json!({
             "op": "register", "node": node, "machine": {"address": "10.0.0.1"},
             "service": {"id": "db", "name": name, "priority": priority, "failback": false},
@@ -59,6 +81,13 @@ fn parse_command(text: &str) -> Value {
         [verb @ ("end" | "expire"), it] => {
             json!({"op": "maintenance_end", "target": target(it), "only_if_expired": verb == "expire"})
         }
+        ["start-as", token, seconds, it] => json!({
+            "op": "maintenance_start", "target": target(it), "reason": "", "keeps_later_end": true,
+            "accessor": format!("{token}0000000-0000-4000-8000-000000000000"),
+            "duration": [seconds.parse::<u64>().unwrap(), 0],
+        }),
+        ["migrate"] => json!({"op": "failover", "action": "migrate"}),
+        ["boot", node] => json!({"op": "failover", "action": {"await_startup": [node, "db"]}}),
         ["up", node] => register(node, "db", "c", "passing"),
         ["down", node] => register(node, "db", "c", "critical"),
         ["rename", node] => register(node, "other", "c", "passing"),
@@ -109,25 +138,13 @@ fn every_instance_can_have_a_maintenance_check() {
 }
 
 #[test]
-fn replaced_primary_is_held_until_an_operator_ends_that() {
-    check("up a1; up b2; down a1 => a1; up a1 => a1; end a1/db; down b2; up b2; down a1 => a1");
-    check("up a1; up b2; remove a1; up a1 => a1");
-    check("up a1; up b2; down a1 => a1; end a1/db; down a1; up a1");
-    check("up a1; up b2; up c3; down a1 => a1; down b2 => a1 b2");
-    check("up a1; up b2; down a1 => a1; start-2s a1/db => a1; up a1 => a1; expire a1/db => a1");
-}
-
-#[test]
-fn standby_may_take_over_later() {
-    check("up a1; down b2; down a1; up b2 => a1");
-    check("up a1; remove a1; up b2; up a1 => a1");
-    check("up a1; up b2; start-2s a1/db => a1; down a1 => a1; expire a1/db => a1");
-}
-
-#[test]
-fn primary_is_not_held_without_a_takeover() {
-    check("up a1; down b2; down a1; up a1; up b2");
-    check("up b2; down a1; down a1; up a1");
-    check("up a1; up b1; up c2; down a1; up a1; remove a1; up a1");
-    check("up a1; up b2; start a1 => a1; end a1");
+fn token_shortens_only_its_own_maintenance() {
+    check("up a1; start-as a 9 a1 => a1; start-as a 1 a1 => a1; expire a1");
+    check("up a1; start a1 => a1; start-as b 1 a1 => a1; wait 99 => a1; expire a1 => a1");
+    check(
+        "up a1; start-as a 9 a1 => a1; start-as b 1 a1 => a1; expire a1 => a1; wait 6 => a1; expire a1",
+    );
+    check(
+        "up a1; start-as a 9 a1 => a1; start-as b 20 a1 => a1; start-as b 1 a1 => a1; expire a1 => a1",
+    );
 }

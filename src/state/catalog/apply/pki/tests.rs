@@ -274,6 +274,7 @@ fn restore_with_pki_is_not_sent_to_older_servers() {
         level: Cluster::new().catalog.backup_level(),
         keeps_check_history: true,
         keeps_check_settings: false,
+        has_failovers: false,
         ..restore
     };
     let command = Command::Restore(restore);

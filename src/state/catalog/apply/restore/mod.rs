@@ -14,7 +14,7 @@ use lictor_base::model::check::Check;
 use lictor_base::model::limits::RESTORE_CHUNK_BYTES;
 use lictor_base::model::number::Revision;
 
-use crate::catalog::apply::{pki, zones};
+use crate::catalog::apply::{failover, pki, zones};
 use crate::catalog::backup::{BackupDecoder, BackupEncoder};
 use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
@@ -41,7 +41,7 @@ pub(super) fn store_uploaded_backup_chunk(
 }
 
 /// Replaces the entire catalog with the backup whose chunks have been uploaded. An existing
-/// cluster CA and its machines are retained.
+/// cluster CA, its machines and newer failovers are retained.
 ///
 /// The new revision is higher than that of both the old catalog and the backup. A blocking query
 /// therefore sees its index increase, whether it got that index from this cluster or from the one
@@ -107,6 +107,9 @@ pub(super) fn restore(
         dns_settings: None,
     };
     zones::advance_zone_serials_after_restore(catalog, &live.zones);
+    if restore.has_failovers || !live.failovers.is_empty() {
+        failover::merge_after_restore(catalog, revision, &live);
+    }
     // Drop the backup's tombstones. With `tombstones_reaped` set above, every missing key already
     // counts as deleted at the revision of the restore.
     catalog.tombstones = OrdMap::new();
@@ -174,6 +177,7 @@ impl Catalog {
             level: self.backup_level(),
             keeps_check_history: true,
             keeps_check_settings: true,
+            has_failovers: !self.failover_records().is_empty(),
         }));
         Ok(commands)
     }
@@ -193,10 +197,14 @@ impl Catalog {
         let pki = (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT);
         let maintenance = (!self.maintenance.is_empty() || !self.primaries.is_empty())
             .then_some(CommandLevel::MAINTENANCE);
+        let failover = (!self.failovers.is_empty()
+            || self.maintenance.values().any(|it| it.is_shared))
+        .then_some(CommandLevel::FAILOVER);
         fields
             .chain(extended)
             .chain(pki)
             .chain(maintenance)
+            .chain(failover)
             .max()
             .filter(|level| CommandLevel::SELECTION < *level)
     }

@@ -1,0 +1,169 @@
+//! Implements `failback = false`: once a standby has replaced a failed instance, the better
+//! instances stay out of DNS until an operator releases them.
+//!
+//! The hold is part of the command after which DNS first returns the standby, so it depends on no
+//! leader. A grace therefore delays the switch, and never the hold. A deregistration counts as a
+//! failure, because a crashed container and an agent that leaves both deregister their instances.
+
+mod legacy;
+
+mod review;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lictor_base::model::limits::PRIMARY_RETURN_TIME;
+use lictor_base::model::maintenance::MaintenanceTarget;
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::number::Revision;
+
+use crate::catalog::apply::maintenance;
+use crate::catalog::command::{FailoverAction, FailoverUpdate};
+use crate::catalog::failover::{FailoverRecord, Grace};
+use crate::catalog::reply::{Changes, Reply};
+use crate::catalog::row::RowKey;
+use crate::catalog::state::Catalog;
+
+/// Reviews the services with `failback = false` that a command has changed.
+pub(super) fn review_changed_services(
+    catalog: &mut Catalog,
+    revision: Revision,
+    changes: &mut Changes,
+) {
+    let services = changes.rows.iter().filter_map(|row| match row {
+        RowKey::Service(node, id) => {
+            let service = catalog.nodes.get(node)?.services.get(id)?;
+            (!service.failback.0).then(|| service.name.clone())
+        }
+        RowKey::ServiceRevision(name) | RowKey::Failover(name) => {
+            (catalog.failovers.contains_key(name) || catalog.primaries.contains_key(name))
+                .then(|| name.clone())
+        }
+        _ => None,
+    });
+    // Only a `FailoverUpdate` and a restore create the first record, so a record proves that
+    // every server has these rules.
+    let is_migrated = !catalog.failovers.is_empty();
+    for name in &services.collect::<BTreeSet<_>>() {
+        if is_migrated {
+            let record = review::review_service(catalog, name);
+            store(catalog, revision, name, record, changes);
+        } else {
+            legacy::hold_failed_primaries(catalog, revision, name, changes);
+        }
+    }
+}
+
+/// Replies `CasMismatch` if the action concerns a service without a record.
+pub(super) fn update(
+    catalog: &mut Catalog,
+    revision: Revision,
+    FailoverUpdate { action }: &FailoverUpdate,
+    changes: &mut Changes,
+) -> Reply {
+    legacy::migrate(catalog, revision, changes);
+    let now = catalog.tables.clock;
+    let names: Vec<ServiceName> = match action {
+        FailoverAction::Migrate => Vec::new(),
+        FailoverAction::MarkUnconfirmed => catalog.failovers.keys().cloned().collect(),
+        FailoverAction::Review(name) | FailoverAction::Confirm(name) => vec![name.clone()],
+        FailoverAction::AwaitStartup(node, id) => {
+            Vec::from_iter(catalog.instance(node, id).map(|it| it.service.name.clone()))
+        }
+    };
+    for name in &names {
+        let Some(mut record) = load(catalog, name) else { return Reply::CasMismatch };
+        match action {
+            FailoverAction::Migrate | FailoverAction::Review(_) => {}
+            FailoverAction::MarkUnconfirmed => record.is_unconfirmed = true,
+            FailoverAction::Confirm(_) => record.is_unconfirmed = false,
+            // An agent that keeps restarting must not extend the grace.
+            FailoverAction::AwaitStartup(node, id) => {
+                if record.serving.contains_key(&(node.clone(), id.clone()))
+                    && matches!(record.grace, None | Some(Grace::Startup { .. }))
+                {
+                    record.grace = Some(Grace::Startup { until: now.after(PRIMARY_RETURN_TIME) });
+                }
+            }
+        }
+        store(catalog, revision, name, Some(record), changes);
+        // The row causes a review.
+        changes.rows.insert(RowKey::Failover(name.clone()));
+    }
+    Reply::Done(revision)
+}
+
+/// Ends the hold of one instance, and returns whether it had one. The caller updates its check.
+pub(super) fn release(
+    catalog: &mut Catalog,
+    target: &MaintenanceTarget,
+    changes: &mut Changes,
+) -> bool {
+    let MaintenanceTarget::Instance(node, id) = target else { return false };
+    let Some(name) = catalog.service_holding(target).cloned() else { return false };
+    let Some(record) = catalog.failovers.get_mut(&name).map(Arc::make_mut) else { return false };
+    let key = (node.clone(), id.clone());
+    record.replaced.remove(&key);
+    record.released.insert(key);
+    record.decided_at = Some(catalog.tables.clock);
+    changes.rows.insert(RowKey::Failover(name));
+    true
+}
+
+/// Gives a restored catalog the newer decisions of the `live` one, and marks all as unconfirmed.
+pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, live: &Catalog) {
+    // A restore replaces every row anyway.
+    let changes = &mut Changes::default();
+    legacy::migrate(catalog, revision, changes);
+    let mut records = catalog.failovers.clone();
+    for (name, record) in live.failover_records() {
+        if record.decided_at.is_some()
+            && records.get(&name).is_none_or(|it| it.decided_at <= record.decided_at)
+        {
+            records.insert(name, record);
+        }
+    }
+    for (name, record) in &records {
+        // The restored health is outdated, so the agent of a primary gets time to correct it.
+        let grace = Some(Grace::Outage);
+        let record = FailoverRecord {
+            is_unconfirmed: true,
+            grace,
+            unused_since: None,
+            ..FailoverRecord::clone(record)
+        };
+        store(catalog, revision, name, Some(record), changes);
+    }
+    review_changed_services(catalog, revision, changes);
+}
+
+fn load(catalog: &Catalog, name: &ServiceName) -> Option<FailoverRecord> {
+    catalog.failovers.get(name).map(|record| FailoverRecord::clone(record))
+}
+
+/// Replaces or deletes a service's record, and updates the checks that show it.
+fn store(
+    catalog: &mut Catalog,
+    revision: Revision,
+    name: &ServiceName,
+    record: Option<FailoverRecord>,
+    changes: &mut Changes,
+) {
+    if catalog.failovers.get(name).map(Arc::as_ref) == record.as_ref() {
+        return;
+    }
+    match record {
+        Some(record) => catalog.failovers.insert(name.clone(), Arc::new(record)),
+        None => catalog.failovers.remove(name),
+    };
+    changes.rows.insert(RowKey::Failover(name.clone()));
+    maintenance::update_checks(
+        catalog,
+        revision,
+        &MaintenanceTarget::Service(name.clone()),
+        changes,
+    );
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,128 @@
+//! Computes a service's next failover record from the health of its instances.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::limits::PRIMARY_RETURN_TIME;
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::number::Priority;
+use lictor_base::model::time::Now;
+
+use crate::catalog::failover::{FailoverRecord, Grace, InstanceKey, ServingInstance, Takeover};
+use crate::catalog::state::{Catalog, Instance};
+
+/// Returns `None` if the service no longer needs a record.
+pub(super) fn review_service(catalog: &Catalog, name: &ServiceName) -> Option<FailoverRecord> {
+    let (now, record) = (catalog.tables.clock, super::load(catalog, name).unwrap_or_default());
+    let mut review = ServiceReview { catalog, name, now, record };
+    review.decide();
+    let mut record = review.record;
+    let is_unused = !catalog.services.contains_key(name);
+    record.unused_since = is_unused.then(|| record.unused_since.unwrap_or(now));
+    let is_needed = record.takeover.is_some()
+        || !record.replaced.is_empty()
+        || record.serving.values().any(|it| !it.failback.0)
+        || catalog.instances_by_key(name).any(|(_, it)| !it.service.failback.0);
+    (is_needed && !record.is_expired(now)).then_some(record)
+}
+
+struct ServiceReview<'a> {
+    catalog: &'a Catalog,
+    name: &'a ServiceName,
+    now: Now,
+    record: FailoverRecord,
+}
+
+type ServingSet = BTreeMap<InstanceKey, ServingInstance>;
+
+impl<'a> ServiceReview<'a> {
+    fn decide(&mut self) {
+        let available = || self.unheld_instances().filter(|(_, it)| self.catalog.is_available(it));
+        let Some(best) = available().map(|(_, it)| it.service.priority).min() else {
+            return self.record_outage();
+        };
+        let successors: ServingSet = (available().filter(|(_, it)| it.service.priority == best))
+            .map(|(key, it)| {
+                (key.clone(), ServingInstance { priority: best, failback: it.service.failback })
+            })
+            .collect();
+        let absent = self.find_absent_predecessors(best);
+        let failed =
+            || absent.iter().filter(|(key, _)| self.find(key).is_none_or(Instance::has_failed));
+        if failed().next().is_none() {
+            return self.continue_with(best, successors, absent);
+        }
+        let primary = failed().filter(|(_, it)| !it.failback.0).map(|(_, it)| it.priority).min();
+        match primary.zip(self.grace_end()) {
+            Some((priority, until)) => self.record.grace = Some(Grace::Waiting { until, priority }),
+            None => self.fail_over(best, successors, absent),
+        }
+    }
+
+    /// Handles a service that has no instance to name.
+    fn record_outage(&mut self) {
+        let is_running = self.record.grace.is_some_and(|it| it.running_until(self.now).is_some());
+        if !is_running {
+            let is_down = self.unheld_instances().all(|(_, it)| it.has_failed());
+            self.record.grace =
+                (is_down || self.record.grace == Some(Grace::Outage)).then_some(Grace::Outage);
+        }
+    }
+
+    /// Returns the instances that served with a better priority than `best`, and cannot serve now.
+    fn find_absent_predecessors(&self, best: Priority) -> ServingSet {
+        let absent = self.record.serving.iter().filter_map(|(key, serving)| {
+            let instance = self.find(key);
+            let failback = instance.map_or(serving.failback, |it| it.service.failback);
+            (serving.priority < best && instance.is_none_or(|it| !self.catalog.is_available(it)))
+                .then(|| (key.clone(), ServingInstance { failback, ..*serving }))
+        });
+        absent.collect()
+    }
+
+    fn grace_end(&self) -> Option<Now> {
+        match self.record.grace? {
+            Grace::Outage => Some(self.now.after(PRIMARY_RETURN_TIME)),
+            grace @ (Grace::Startup { .. } | Grace::Waiting { .. }) => {
+                grace.running_until(self.now)
+            }
+        }
+    }
+
+    /// Records who serves if nothing has failed. The predecessors are merely in maintenance.
+    fn continue_with(&mut self, best: Priority, successors: ServingSet, predecessors: ServingSet) {
+        // A promoted standby that takes the old primary's priority must not end the takeover.
+        let is_new = successors.keys().all(|key| !self.record.serving.contains_key(key));
+        if is_new && self.record.takeover.is_some_and(|it| best < it.priority) {
+            self.set_takeover(best);
+        }
+        self.record.serving = successors.into_iter().chain(predecessors).collect();
+        self.record.grace.take_if(|grace| !matches!(grace, Grace::Startup { .. }));
+    }
+
+    fn fail_over(&mut self, best: Priority, successors: ServingSet, predecessors: ServingSet) {
+        self.set_takeover(best);
+        let primaries = predecessors.into_iter().filter(|(_, it)| !it.failback.0);
+        self.record.replaced.extend(primaries.map(|(key, _)| (key, self.now)));
+        self.record.released.clear();
+        self.record.serving = successors;
+        self.record.grace = None;
+        self.record.decided_at = Some(self.now);
+    }
+
+    fn set_takeover(&mut self, priority: Priority) {
+        // A better priority covers fewer instances, but only an operator may release one.
+        if self.record.takeover.is_some_and(|before| priority < before.priority) {
+            self.record.replaced = self.catalog.list_holds(self.name, &self.record);
+        }
+        self.record.takeover = Some(Takeover { priority, since: self.now });
+    }
+
+    fn unheld_instances(&self) -> impl Iterator<Item = (&'a InstanceKey, &'a Instance)> {
+        let instances = self.catalog.instances_by_key(self.name).map(|(key, it)| (key, &**it));
+        instances.filter(|(key, it)| self.record.held_since(key, &it.service).is_none())
+    }
+
+    fn find(&self, key: &InstanceKey) -> Option<&'a Instance> {
+        Some(self.catalog.services.get(self.name)?.instances.get(key)?)
+    }
+}

@@ -1,0 +1,131 @@
+use crate::catalog::Catalog;
+use crate::catalog::apply::maintenance::tests::check as check_from_scratch;
+
+/// Runs steps in a migrated cluster, in which `a1` serves and `b2` is its standby.
+#[track_caller]
+fn check(script: &str) -> Catalog {
+    check_from_scratch(&format!("up a1; migrate; up b2; {script}"))
+}
+
+#[test]
+fn replaced_primary_is_held_until_an_operator_releases_it() {
+    check("down a1 => a1; up a1 => a1; end a1/db; down b2; up b2; down a1 => a1");
+    check("remove a1; up a1 => a1");
+    check("remove a1; end a1/db; up a1");
+    check("down a1 => a1; end a1/db; down a1; up a1");
+    check("down a1 => a1; up a1:3 => a1; end a1/db; down b2 => b2");
+}
+
+#[test]
+fn hold_covers_every_better_instance() {
+    check("remove a1; up x1 => x1; up y0 => x1 y0; up z2 => x1 y0");
+    check("up c3; remove b2; down a1 => a1; up b2 => a1 b2");
+    check("up x1; down a1; down x1 => a1 x1");
+}
+
+#[test]
+fn promoted_standby_may_take_the_priority_of_the_primary() {
+    check("remove a1; up b2:1; up x1 => x1; start b2 => b2 x1; end b2 => x1");
+}
+
+#[test]
+fn release_concerns_one_instance_and_one_failover() {
+    check(
+        "up c3; down b2; down a1 => a1 b2; up b2 => a1 b2; end a1/db => b2; up a1 => b2; up x2 => b2",
+    );
+    check("up c3; down a1 => a1; end a1/db; down b2 => a1 b2");
+    check("down a1 => a1; end a1 => a1; end db => a1");
+}
+
+#[test]
+fn maintenance_and_hold_end_separately() {
+    check("down a1 => a1; up a1 => a1; start a1/db => a1; end a1/db => a1; end a1/db");
+    check(
+        "start-2s a1/db => a1; down a1 => a1; up a1 => a1; expire a1/db => a1; expire a1/db => a1",
+    );
+    check("remove a1; start a1/db; up a1 => a1; end a1/db => a1");
+    check(
+        "down a1 => a1; agent-start a1 => a1; agent-end a1 => a1; agent-end a1 => a1; forge a1 => a1",
+    );
+}
+
+#[test]
+fn nothing_is_held_without_a_takeover() {
+    check("down b2; down a1; up a1; up b2");
+    check("down x0; up x0");
+    check("up x1; down a1; start x1 => x1; end x1; up a1; remove a1; up a1");
+    check("start a1 => a1; down b2 => a1; up b2 => a1; end a1");
+    check("up a1:3; up a1");
+}
+
+#[test]
+fn standby_waits_for_the_primary_after_an_outage() {
+    check("remove b2; remove a1; wait 600; up b2 => b2; wait 28 => b2; up a1; down a1 => a1");
+    check("down b2; down a1; up b2 => b2; down b2 => b2; up b2 => b2; wait 27 => b2; wait 1 => a1");
+    check("start b2 => b2; down a1 => b2; end b2 => a1");
+}
+
+#[test]
+fn standby_waits_for_a_primary_that_is_starting() {
+    check("boot a1; down a1 => b2; up a1; down a1 => a1");
+    check("boot a1; remove a1 => b2; down a1 => b2; boot a1 => b2; wait 27 => a1");
+    check("boot a1; wait 30; down a1 => a1");
+    check("boot b2; down a1 => a1");
+}
+
+#[test]
+fn record_is_removed_a_week_after_the_last_instance() {
+    check("remove a1; remove b2; wait 604799; up a1 => a1");
+    check("remove a1; remove b2; wait 604800; up a1");
+}
+
+#[test]
+fn restore_keeps_newer_decisions() {
+    let catalog = check("save; down a1 => a1; restore => a1");
+    assert!(catalog.failovers.get("db").unwrap().is_unconfirmed);
+    check("down a1 => a1; up a1 => a1; save => a1; end a1/db; restore");
+    check("up c3; down b2; save; up b2; down a1 => a1; restore => a1 c3; up b2 => a1");
+    check_from_scratch("save; up a1; migrate; up b2; down a1 => a1; restore; up a1 => a1");
+    check_from_scratch("up a1; up b2; save; down a1 => a1; restore => a1");
+}
+
+#[test]
+fn legacy_holds_migrate() {
+    check_from_scratch(
+        "up a1; up b2; remove a1; migrate; up x1 => x1; up a1 => a1 x1; end a1/db => x1",
+    );
+    check_from_scratch(
+        "up a1; up b2; down a1 => a1; start a1/db => a1; migrate => a1; end a1/db => a1; end a1/db",
+    );
+    check_from_scratch(
+        "up a1; up b2; up c3; down a1 => a1; down b2 => a1 b2; end a1/db => b2; up a1 => b2; migrate => b2",
+    );
+}
+
+mod before_the_migration {
+    use super::check_from_scratch as check;
+
+    #[test]
+    fn replaced_primary_is_held_until_an_operator_ends_that() {
+        check("up a1; up b2; down a1 => a1; up a1 => a1; end a1/db; down b2; up b2; down a1 => a1");
+        check("up a1; up b2; remove a1; up a1 => a1");
+        check("up a1; up b2; down a1 => a1; end a1/db; down a1; up a1");
+        check("up a1; up b2; up c3; down a1 => a1; down b2 => a1 b2");
+        check("up a1; up b2; down a1 => a1; start-2s a1/db => a1; up a1 => a1; expire a1/db => a1");
+    }
+
+    #[test]
+    fn standby_may_take_over_later() {
+        check("up a1; down b2; down a1; up b2 => a1");
+        check("up a1; remove a1; up b2; up a1 => a1");
+        check("up a1; up b2; start-2s a1/db => a1; down a1 => a1; expire a1/db => a1");
+    }
+
+    #[test]
+    fn primary_is_not_held_without_a_takeover() {
+        check("up a1; down b2; down a1; up a1; up b2");
+        check("up b2; down a1; down a1; up a1");
+        check("up a1; up b1; up c2; down a1; up a1; remove a1; up a1");
+        check("up a1; up b2; start a1 => a1; end a1");
+    }
+}

@@ -1,0 +1,266 @@
+//! Defines what the cluster stores about each service that uses `failback = false`: which instances
+//! serve, and which priority has taken over. `apply/failover` makes the decisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstance};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_RETURN_TIME};
+use lictor_base::model::maintenance::{Failback, Maintenance, MaintenanceTarget};
+use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
+use lictor_base::model::number::Priority;
+use lictor_base::model::service::Service;
+use lictor_base::model::time::Now;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::state::{Catalog, Instance};
+
+pub type FailoverRecords = OrdMap<ServiceName, Arc<FailoverRecord>>;
+
+pub(in crate::catalog) type InstanceKey = (NodeName, ServiceId);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverRecord {
+    /// The instances that DNS names. One that fails, or is in maintenance, stays until it is
+    /// replaced.
+    pub(in crate::catalog) serving: BTreeMap<InstanceKey, ServingInstance>,
+    /// Holds every other instance with `failback = false` and a better priority, whatever its name.
+    pub(in crate::catalog) takeover: Option<Takeover>,
+    /// The replaced primaries. They stay held even if they register with other settings.
+    pub(in crate::catalog) replaced: BTreeMap<InstanceKey, Now>,
+    /// The instances that an operator has released since the last failover.
+    pub(in crate::catalog) released: BTreeSet<InstanceKey>,
+    pub(in crate::catalog) grace: Option<Grace>,
+    /// The time of the last failover or release. A restore keeps the record with the later one.
+    pub(in crate::catalog) decided_at: Option<Now>,
+    /// Since when the service has had no instance.
+    pub(in crate::catalog) unused_since: Option<Now>,
+    /// Whether a restore or a recovery may have undone a failover.
+    pub is_unconfirmed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::catalog) struct ServingInstance {
+    pub priority: Priority,
+    pub failback: Failback,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::catalog) struct Takeover {
+    pub priority: Priority,
+    pub since: Now,
+}
+
+/// The reason why a standby does not take over at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::catalog) enum Grace {
+    /// All instances are down. The wait begins when a standby returns.
+    Outage,
+    /// A primary's agent has just started, and is about to report that the primary has not.
+    Startup { until: Now },
+    /// Instances with a worse priority than that of the failed primary stay out of DNS.
+    Waiting { until: Now, priority: Priority },
+}
+
+impl Grace {
+    /// Returns the end of a grace that is still running. Setting the clock back ends it too.
+    pub(in crate::catalog) fn running_until(self, now: Now) -> Option<Now> {
+        let (Self::Startup { until } | Self::Waiting { until, .. }) = self else { return None };
+        (now < until && until.since(now) <= 2 * PRIMARY_RETURN_TIME).then_some(until)
+    }
+}
+
+impl FailoverRecord {
+    /// Returns whether time alone can change the record.
+    #[must_use]
+    pub fn has_deadline(&self) -> bool {
+        self.unused_since.is_some() || matches!(self.grace, Some(Grace::Waiting { .. }))
+    }
+
+    /// Returns whether the leader must propose `FailoverAction::Review`.
+    #[must_use]
+    pub fn is_review_due(&self, now: Now) -> bool {
+        self.is_expired(now)
+            || matches!(self.grace, Some(it @ Grace::Waiting { .. }) if it.running_until(now).is_none())
+    }
+
+    pub(in crate::catalog) fn is_expired(&self, now: Now) -> bool {
+        self.unused_since.is_some_and(|since| FAILOVER_RETENTION <= now.since(since))
+    }
+
+    pub(in crate::catalog) fn held_since(
+        &self,
+        key: &InstanceKey,
+        service: &Service,
+    ) -> Option<Now> {
+        let takeover = self.takeover.filter(|takeover| {
+            !service.failback.0
+                && service.priority < takeover.priority
+                && !self.released.contains(key)
+                && !self.serving.contains_key(key)
+        });
+        self.replaced.get(key).copied().or(takeover.map(|it| it.since))
+    }
+
+    fn waits_until(&self, service: &Service) -> Option<Now> {
+        let Grace::Waiting { until, priority } = self.grace? else { return None };
+        (priority < service.priority).then_some(until)
+    }
+}
+
+impl Catalog {
+    /// Returns the records. Before the migration, they are derived from the data of version 0.10.0.
+    #[must_use]
+    pub fn failover_records(&self) -> FailoverRecords {
+        if self.failovers.is_empty() {
+            self.convert_legacy_failovers()
+        } else {
+            self.failovers.clone()
+        }
+    }
+
+    /// Returns the cluster's maintenance records, and then each hold in the form of one.
+    pub fn maintenance_and_holds(&self) -> impl Iterator<Item = Maintenance> {
+        let holds = self.failovers.iter().flat_map(|(name, record)| {
+            let holds = self.list_holds(name, record).into_iter();
+            holds.map(|(key, since)| Maintenance::for_hold(key, name, since))
+        });
+        self.maintenance.values().map(|it| Maintenance::clone(it)).chain(holds)
+    }
+
+    /// Returns the nodes whose failure could cause a permanent failover.
+    #[must_use]
+    pub fn nodes_with_primaries(&self) -> BTreeSet<&NodeName> {
+        let nodes = self.failovers.iter().flat_map(|(name, record)| {
+            let services = || self.instances_by_key(name).map(|(_, it)| &it.service);
+            let worst = services().map(|it| it.priority).max();
+            let is_permanent = services().any(|it| !it.failback.0 && Some(it.priority) < worst);
+            record.serving.iter().filter(move |(_, it)| is_permanent && Some(it.priority) < worst)
+        });
+        nodes.map(|((node, _), _)| node).collect()
+    }
+
+    #[must_use]
+    pub fn build_failover_report(
+        &self,
+        name: &ServiceName,
+        record: &FailoverRecord,
+    ) -> FailoverReport {
+        let healthy = self.instances_by_key(name).filter(|(_, it)| it.is_healthy());
+        let best = healthy.map(|(_, it)| it.service.priority).min();
+        let mut roles: BTreeMap<_, _> =
+            record.replaced.keys().map(|key| (key, (None, FailoverRole::Held))).collect();
+        for (key, instance) in self.instances_by_key(name) {
+            let priority = Some(instance.service.priority);
+            let role = match () {
+                () if instance.is_healthy() && priority == best => FailoverRole::Serving,
+                () if instance.is_healthy() => FailoverRole::Standby,
+                () if record.held_since(key, &instance.service).is_some() => FailoverRole::Held,
+                () if instance.has_failed() => FailoverRole::Failing,
+                () if self.is_available(instance) => FailoverRole::Waiting,
+                () => FailoverRole::Maintenance,
+            };
+            roles.insert(key, (priority, role));
+        }
+        let instances = roles.into_iter().map(|((node, id), (priority, role))| ReportedInstance {
+            node: node.clone(),
+            service_id: id.clone(),
+            priority,
+            role,
+        });
+        let mut instances: Vec<_> = instances.collect();
+        instances.sort_by_key(|it| it.priority);
+        let mut serving =
+            instances.iter().filter(|it| it.role == FailoverRole::Serving).map(|it| &it.node);
+        let successor = serving.next().cloned().filter(|node| {
+            record.takeover.is_some()
+                && serving.chain(record.serving.keys().map(|it| &it.0)).all(|it| it == node)
+        });
+        let name = self.services.get(name).map_or(name.folded(), |it| it.name.as_str());
+        FailoverReport {
+            service_name: name.to_owned(),
+            successor,
+            unconfirmed: record.is_unconfirmed,
+            instances,
+        }
+    }
+
+    /// Returns the service that holds `target`. The instance need not be registered.
+    pub(in crate::catalog) fn service_holding(
+        &self,
+        target: &MaintenanceTarget,
+    ) -> Option<&ServiceName> {
+        let MaintenanceTarget::Instance(node, id) = target else { return None };
+        let key = (node.clone(), id.clone());
+        let registered = self.instance(node, id).map(|it| &it.service).filter(|service| {
+            self.failovers
+                .get(&service.name)
+                .is_some_and(|it| it.held_since(&key, service).is_some())
+        });
+        registered.map(|it| &it.name).or_else(|| {
+            self.failovers
+                .iter()
+                .find(|(_, it)| it.replaced.contains_key(&key))
+                .map(|(name, _)| name)
+        })
+    }
+
+    /// Returns the reason why the service's record keeps an instance out of DNS, if it does.
+    pub(in crate::catalog) fn describe_failover_exclusion(
+        &self,
+        node: &NodeName,
+        id: &ServiceId,
+    ) -> Option<String> {
+        let service = self.nodes.get(node)?.services.get(id)?;
+        let (record, key) = (self.failovers.get(&service.name)?, (node.clone(), id.clone()));
+        Some(if record.replaced.contains_key(&key) {
+            Maintenance::HOLD_REASON.to_owned()
+        } else if record.held_since(&key, service).is_some() {
+            "a standby has taken over from its priority (failback = false)".to_owned()
+        } else {
+            format!(
+                "the primary may return until {} (failback = false)",
+                record.waits_until(service)?
+            )
+        })
+    }
+
+    pub(in crate::catalog) fn list_holds(
+        &self,
+        name: &ServiceName,
+        record: &FailoverRecord,
+    ) -> BTreeMap<InstanceKey, Now> {
+        let registered = (self.instances_by_key(name))
+            .filter_map(|(key, it)| Some((key.clone(), record.held_since(key, &it.service)?)));
+        registered.chain(record.replaced.clone()).collect()
+    }
+
+    /// Returns whether the instance would be healthy if its service had no failover record.
+    pub(in crate::catalog) fn is_available(&self, instance: &Instance) -> bool {
+        let mut critical = instance.checks().filter(|it| it.status == HealthStatus::Critical);
+        critical.all(|check| check.is_cluster_maintenance() && check.service.is_some())
+            && self
+                .maintenance_applying_to(&instance.node.name, Some(&instance.service.id))
+                .is_none()
+    }
+
+    pub(in crate::catalog) fn instances_by_key<'a>(
+        &'a self,
+        name: &ServiceName,
+    ) -> impl Iterator<Item = (&'a InstanceKey, &'a Arc<Instance>)> + use<'a> {
+        self.services.get(name).into_iter().flat_map(|entry| &entry.instances)
+    }
+}
+
+impl Instance {
+    pub(in crate::catalog) fn is_healthy(&self) -> bool {
+        self.status() != HealthStatus::Critical
+    }
+
+    /// Returns whether a check other than maintenance is critical.
+    pub(in crate::catalog) fn has_failed(&self) -> bool {
+        self.checks().any(|check| check.status == HealthStatus::Critical && !check.is_maintenance())
+    }
+}
