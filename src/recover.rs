@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use lictor_base::model::failover::describe_lost_failovers;
 use lictor_base::model::name::NodeName;
 use lictor_cli::{CliError, Output, RecoverFlags, read_snapshot, render_with_header, row};
 use lictor_cluster::raft::{LostEntry, StoppedServer};
@@ -36,6 +37,7 @@ fn recover_from_file(
     }
     let time = archive.meta.time().map(|time| format!(" of {time}")).unwrap_or_default();
     let settings = archive.meta.recovery.clone();
+    let warning = describe_lost_failovers(archive.catalog.failover_records().keys());
     let machine = recover_from_snapshot(archive, node, data_dir).map_err(to_cli_error)?;
     let dir = data_dir.display();
     let mut lines = vec![format!("Created `{dir}` from the snapshot{time}.")];
@@ -50,6 +52,7 @@ fn recover_from_file(
     let hint =
         "If client agents keep waiting for the old servers, run `lictor operator start-over`.";
     lines.push(hint.to_owned());
+    lines.extend(warning);
     output.print_lines(&lines)
 }
 
@@ -180,6 +183,7 @@ fn describe_lost_log_entries(
     lines.push(format!(
         "All entries of `{dir}` will be committed, including those that no majority had confirmed yet."
     ));
+    lines.extend(describe_lost_failovers(survivor.failover_services()));
     Ok(lines)
 }
 

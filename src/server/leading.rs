@@ -2,6 +2,7 @@
 //! sessions. The `leader` module computes the commands, and this loop proposes them periodically
 //! and after catalog changes.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,6 @@ use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper};
-use lictor_state::catalog::command::MaintenanceEnd;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Proposer, ReadConsistency, SessionRenewals};
@@ -42,6 +42,7 @@ pub(crate) struct LeaderLoop {
     pub(crate) initial_management: Option<TokenSecret>,
     /// Session renewals received by this server.
     pub(crate) renewals: SessionRenewals,
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 /// Session TTL timers for the current leadership term.
@@ -97,34 +98,6 @@ impl LeaderLoop {
                     }
                 }
             }
-        }
-    }
-
-    /// Ends maintenance at its end time whenever this server is the leader. Never returns.
-    pub(crate) async fn end_expired_maintenance(&self) {
-        let mut changed = self.reader.register_waiter(vec![Topic::Maintenance]);
-        loop {
-            let ends: Vec<_> = (self.reader.load().maintenance_records())
-                .filter_map(|it| Some((it.until?, it.target.clone())))
-                .collect();
-            if ends.is_empty() {
-                changed.changed().await;
-                continue;
-            }
-            for (until, target) in ends {
-                if until <= clock::now() && self.term_as_leader().is_some() {
-                    let awaits_checks =
-                        !self.reader.load().instances_to_recheck(&target).is_empty();
-                    self.propose(Command::MaintenanceEnd(MaintenanceEnd {
-                        target,
-                        only_if_expired: true,
-                        awaits_checks,
-                    }))
-                    .await;
-                }
-            }
-            // Poll, because neither an election nor a step of the wall clock wakes a waiter.
-            tokio::time::sleep(MAINTENANCE_POLL_INTERVAL).await;
         }
     }
 
@@ -234,7 +207,7 @@ impl LeaderLoop {
     }
 
     /// Proposes a command. Returns `true` if it was accepted.
-    async fn propose(&self, command: Command) -> bool {
+    pub(crate) async fn propose(&self, command: Command) -> bool {
         match self.proposer.propose(&Principal::Agent, command).await {
             Ok(_) => true,
             Err(error) => {
@@ -304,8 +277,6 @@ impl LeaderTimers {
         metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
     }
 }
-
-const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// While gossip is blocked, no change of the members announces a new node.
 const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -62,6 +62,8 @@ mod watches;
 
 mod leading;
 
+mod deadlines;
+
 mod kubernetes;
 
 mod tokens;

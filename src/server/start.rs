@@ -321,7 +321,7 @@ fn spawn_leader_tasks(
     let expiry = Arc::clone(&leader_loop);
     spawn_with_restart_on_panic("end of maintenance", stop, tasks, move |stop| {
         let expiry = Arc::clone(&expiry);
-        async move { _ = stop.run_until_cancelled(expiry.end_expired_maintenance()).await }
+        async move { _ = stop.run_until_cancelled(crate::deadlines::run(&expiry)).await }
     });
     spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
         Arc::clone(&leader_loop).run(stop)
@@ -367,6 +367,7 @@ fn build_leader_loop(
         datacenter: config.datacenter.clone(),
         initial_management: config.acl.tokens.initial_management.clone(),
         renewals: raft.renewals(),
+        data_dir: config.data_dir.clone(),
     }
 }
 

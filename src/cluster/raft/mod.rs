@@ -105,6 +105,8 @@ pub use self::data_dir::DataDir;
 pub use self::error::{CorruptionError, RaftNodeError};
 pub use self::log::entry::EntryDecodeError;
 pub use self::node::{RaftNode, RaftOptions, start};
-pub use self::recovery::{LogPosition, LostEntries, LostEntry, StoppedServer};
+pub use self::recovery::{
+    LogPosition, LostEntries, LostEntry, RECOVERY_MARKER_FILE, StoppedServer,
+};
 pub use self::state_machine::CatalogSnapshot;
 pub use self::watermark::WatermarkError;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
+use lictor_base::model::failover::describe_lost_failovers;
 use lictor_base::model::limits::{
     SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
@@ -75,6 +76,8 @@ pub(crate) async fn restore_snapshot(
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
     lines.extend(restored_global_tokens_warning(&api));
+    let failovers = api.services.reader.load().failover_records();
+    lines.extend(describe_lost_failovers(failovers.keys()).map(|line| line + "\n"));
     if has_check_settings && !api.services.reader.load().has_check_settings() {
         let fields = "`Interval`, `Timeout` and `ExposedPort` of checks";
         lines.push(format!("Left out: {fields}: not all servers are known to support them\n"));

@@ -22,7 +22,7 @@ use fs_err::{self as fs, File};
 use self::peers_file::KnownServer;
 pub use self::stopped::{LogPosition, LostEntries, LostEntry, StoppedServer};
 use crate::raft::cluster_id::ClusterIdStore;
-use crate::raft::data_dir::{DataDir, OpenedLog, sync_dir};
+use crate::raft::data_dir::{DataDir, OpenedLog, sync_dir, write_file_atomic};
 use crate::raft::error::RaftNodeError;
 use crate::raft::health::{DiskHealth, FREE_BYTES_MIN};
 use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
@@ -57,6 +57,7 @@ fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
     if remaining.nodes().count() == 1 {
         ClusterIdStore::write_random_cluster_id(data_dir.path())?;
     }
+    write_file_atomic(data_dir.path(), RECOVERY_MARKER_FILE, "")?;
     fs::remove_file(&path)?;
     sync_dir(&data_dir.path().join("raft"))?;
     let format_node = |(_, node): (_, &PeerNode)| format!("{} ({})", node.name, node.address);
@@ -111,6 +112,9 @@ fn known_servers(
     };
     servers.nodes().map(server).collect()
 }
+
+/// Exists in the data dir until the server has recorded in the catalog that writes may be lost.
+pub const RECOVERY_MARKER_FILE: &str = "recovery-unreported";
 
 /// The name of the recovery file in the `raft/` directory.
 const PEERS_FILE: &str = "peers.json";

@@ -1,5 +1,6 @@
 //! Reads the data dir of a stopped server and compares its log with those of other servers.
 
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io;
 use std::ops::Range;
@@ -7,6 +8,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
+use lictor_base::model::name::ServiceName;
 use lictor_base::model::time::Now;
 use lictor_state::cluster::RaftPeer;
 use nix::errno::Errno;
@@ -34,6 +36,7 @@ pub struct StoppedServer {
     purged: Option<LogId>,
     /// The IDs of the log entries, in order.
     entries: Vec<LogId>,
+    failover_services: BTreeSet<ServiceName>,
     log: DiskLogBackend,
     _copy: TempDataDir,
     _lock: Flock<std::fs::File>,
@@ -92,14 +95,24 @@ impl StoppedServer {
             servers: servers.collect(),
             purged: meta.purged,
             entries: Vec::new(),
+            failover_services: BTreeSet::new(),
             log,
             _copy: copy,
             _lock: lock,
         };
         let mut entries = Vec::new();
         let end = extent.last.map_or(0, |last| last.index + 1);
-        stopped.read_entries(stopped.first_index()..end, |entry| entries.push(entry.log_id))?;
-        stopped.entries = entries;
+        let mut names: BTreeSet<_> = state.view().failover_records().keys().cloned().collect();
+        stopped.read_entries(stopped.first_index()..end, |entry| {
+            entries.push(entry.log_id);
+            // The stored catalog lags behind the log.
+            if let EntryPayload::Normal(encoded) = &entry.payload {
+                let services =
+                    encoded.command().registrations().filter_map(|it| it.service.as_ref());
+                names.extend(services.filter(|it| !it.failback.0).map(|it| it.name.clone()));
+            }
+        })?;
+        (stopped.entries, stopped.failover_services) = (entries, names);
         Ok(stopped)
     }
 
@@ -125,6 +138,12 @@ impl StoppedServer {
     #[must_use]
     pub fn local_peer(&self) -> Option<&RaftPeer> {
         self.servers.iter().find(|server| server.id == self.id)
+    }
+
+    /// Returns the services that use, or have recently used, `failback = false`.
+    #[must_use]
+    pub fn failover_services(&self) -> &BTreeSet<ServiceName> {
+        &self.failover_services
     }
 
     /// Returns the position of the last log entry.
