@@ -151,6 +151,7 @@ impl Agent {
             tokens,
             clock,
             baseline: None,
+            starting: None,
             log: Mutex::default(),
             field_mask,
             refused: Mutex::default(),

@@ -252,6 +252,9 @@ pub struct LocalView {
     pub checks: OrdMap<CheckId, Arc<LocalCheck>>,
     /// The catalog's checks for current and ending cluster maintenance that this view accounts for.
     cluster_maintenance: OrdMap<CheckId, Arc<Check>>,
+    /// The checks that could cause a failover, and whose target has not responded since the agent
+    /// started.
+    starting_checks: imbl::OrdSet<CheckId>,
 }
 
 /// An error from an agent operation. Messages match Consul's if it has an equivalent.

@@ -29,6 +29,8 @@ mod log;
 
 mod preview;
 
+pub(crate) mod startup;
+
 mod principal;
 
 pub(crate) mod withhold;

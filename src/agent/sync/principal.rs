@@ -18,7 +18,9 @@ use lictor_base::model::principal::Principal;
 use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::catalog::authorize::WriteAuthorizer;
-use lictor_state::catalog::command::{Deregistration, DeregistrationTarget, Registration};
+use lictor_state::catalog::command::{
+    Deregistration, DeregistrationTarget, FailoverAction, FailoverUpdate, Registration,
+};
 use lictor_state::catalog::{Command, View};
 
 use crate::LocalView;
@@ -105,6 +107,9 @@ impl PrincipalSelector<'_> {
                 let check = self.view.node(node.folded())?.checks.get(id);
                 let service = check.filter(|check| check.is_maintenance())?.service.as_ref()?;
                 return maintenance_token(&service.id);
+            }
+            Command::Failover(FailoverUpdate { action: FailoverAction::AwaitStartup(_, id) }) => {
+                return maintenance_token(id);
             }
             _ => return None,
         };

@@ -12,10 +12,10 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Authorizer, TokenResolver};
-use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
+use lictor_state::catalog::{Command, CommandLevel};
 use lictor_state::cluster::{ProposeError, Proposer};
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -28,6 +28,7 @@ use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::repair::RepairSchedule;
+use crate::sync::startup::StartingPrimaries;
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
@@ -70,6 +71,8 @@ pub(crate) struct CatalogSyncer {
     pub(crate) clock: AgentClock,
     /// The state at the previous sync. `None` if the node was not in the catalog then.
     pub(crate) baseline: Option<Box<SyncBaseline>>,
+    /// `None` until the first sync with a leader.
+    pub(crate) starting: Option<StartingPrimaries>,
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) field_mask: FieldMask,
     pub(crate) refused: Mutex<RefusedRegistrations>,
@@ -232,9 +235,13 @@ impl CatalogSyncer {
                 return SyncReport { outcome, deferred_outputs, scope };
             }
         }
-        let mut result = self.propose_commands_concurrently(commands).await;
+        let mut result = self.request_time_for_starting_primaries(&commands).await;
+        if result != SyncOutcome::NoLeader {
+            result = self.propose_commands_concurrently(commands).await;
+        }
         // Continue even if a command was refused, since the rest may concern other services.
         if result != SyncOutcome::NoLeader {
+            self.starting.iter_mut().for_each(|it| it.has_synced = true);
             result =
                 worst_outcome(result, self.propose_commands_concurrently(final_commands).await);
         }
@@ -245,6 +252,14 @@ impl CatalogSyncer {
         }
         let outcome = worst_outcome(outcome, result);
         SyncReport { outcome, deferred_outputs, scope }
+    }
+
+    async fn request_time_for_starting_primaries(&mut self, commands: &[Command]) -> SyncOutcome {
+        let (entry, now) = (self.baseline.as_ref().map(|it| &*it.entry), self.clock.now());
+        let starting = self.starting.get_or_insert_with(|| StartingPrimaries::new(entry, now));
+        let mut requests = starting.plan_requests(commands, &self.local.load(), now);
+        requests.retain(|_| CommandLevel::FAILOVER <= self.proposer.command_level());
+        self.propose_commands_concurrently(requests).await
     }
 
     /// Returns whether the node's catalog entry needs a write, other than one that the servers have

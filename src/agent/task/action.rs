@@ -155,6 +155,7 @@ impl AgentTask {
         self.schedule_persisting_check_states(
             (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
         );
+        self.local.starting_checks.remove(id);
         let change = self.apply_and_log_result(id, status, output);
         let generation = self.publish_view_after_check_change(change);
         // The caller waits for the catalog only if the status changed.

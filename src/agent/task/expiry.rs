@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lictor_base::model::definition::CheckDefinition;
+use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
@@ -23,7 +23,14 @@ impl AgentTask {
         states: &BTreeMap<CheckId, PersistedCheckState>,
     ) {
         let (now, wall) = (self.clock.now(), wall_time());
+        let failover_triggers = find_failover_triggers(&self.local);
         for (id, check) in &self.local.checks.clone() {
+            let CheckDefinition { service_id, probe, .. } = &*check.definition;
+            if failover_triggers.contains(service_id)
+                && (probe.timing().is_some() || matches!(probe, Probe::Ttl { .. }))
+            {
+                self.local.starting_checks.insert(id.clone());
+            }
             let run = states.get(id).and_then(|state| state.last_run.as_ref());
             let Some((run, lifetime)) = run.zip(result_lifetime(&check.definition)) else {
                 // Any other status has an unknown age. Keep it, so that an upgrade removes nothing.
@@ -48,24 +55,23 @@ impl AgentTask {
     /// Expires the resumed results if the restart took so long that the node has failed. They would
     /// then return instances to DNS, instead of keeping them there.
     pub(super) fn expire_resumed_results_if_node_failed(&mut self) -> CheckChange {
-        let view = self.reader.load_full();
-        let has_failed =
-            view.node(self.options.node.folded()).is_some_and(|it| it.is_marked_failed());
-        if !has_failed || self.resumed_checks.is_empty() {
+        if !self.is_own_node_failed() || self.resumed_checks.is_empty() {
             return CheckChange::Unchanged;
         }
-        let exempt = find_failover_triggers(&self.local);
         for id in std::mem::take(&mut self.resumed_checks) {
             let is_affected = self.local.checks.get(&id).is_some_and(|check| {
                 check.status != HealthStatus::Critical
                     && result_lifetime(&check.definition).is_some()
-                    && !exempt.contains(&check.definition.service_id)
             });
             if is_affected {
                 self.expire_result(&id, self.clock.now());
             }
         }
         CheckChange::Status
+    }
+
+    fn is_own_node_failed(&self) -> bool {
+        self.reader.load().node(self.options.node.folded()).is_some_and(|it| it.is_marked_failed())
     }
 
     fn expire_result(&mut self, id: &CheckId, now: Now) {
@@ -84,7 +90,7 @@ impl AgentTask {
         let exempt = find_failover_triggers(&self.local);
         for (id, check) in &self.local.checks.clone() {
             if check.pending == Some(PendingResult::Expired)
-                && !exempt.contains(&check.definition.service_id)
+                && (!exempt.contains(&check.definition.service_id) || self.is_own_node_failed())
             {
                 set_pending(&mut self.local, id, None);
             }

@@ -33,6 +33,9 @@ impl AgentTask {
         for FinishedRun { due, result } in batch.drain(..) {
             let probe_status = result.as_ref().map(|result| result.status);
             let status = self.tracker.finish_run(&due, probe_status, wall_time());
+            if probe_status.is_some_and(|status| status != HealthStatus::Critical) {
+                self.local.starting_checks.remove(&due.id);
+            }
             let Some((result, check)) = result.zip(self.local.checks.get(&due.id)) else {
                 continue;
             };

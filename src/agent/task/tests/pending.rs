@@ -242,11 +242,23 @@ async fn failed_node_does_not_return_on_a_stored_result() {
 
 #[tokio::test(start_paused = true)]
 async fn expiry_causes_no_failover() {
-    for (result, expected) in [(Passing, "++++"), (Critical, "+++m")] {
+    for (result, expected) in [(Passing, "++++"), (Critical, "+++-")] {
         let mut machine = Machine::start(primary(web(10))).await;
         machine.restart(60, |_| ()).await;
         machine.set_probe(result, 3);
         assert_eq!(machine.observe(4).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_gets_time_to_start_only_until_it_has_passed() {
+    for (first_result, expected) in [(Critical, '-'), (Passing, 'm')] {
+        let mut machine = Machine::start(primary(web(1))).await;
+        machine.restart(0, |_| ()).await;
+        machine.set_probe(first_result, 0);
+        advance_time(seconds(2)).await;
+        machine.set_probe(Critical, 0);
+        assert!(machine.observe(5).await.ends_with(expected), "{first_result:?}");
     }
 }
 

@@ -17,7 +17,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::limits::CLOSED_PORT_EXTRA_TIME;
+use lictor_base::model::limits::{
+    CLOSED_PORT_EXTRA_TIME, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME,
+};
 use lictor_base::model::member::PingOutcome;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -267,8 +269,14 @@ impl Inquiry {
             PingOutcome::PortClosed => CLOSED_PORT_EXTRA_TIME,
             PingOutcome::Unanswered => Duration::ZERO,
         };
+        let time_min = match (self.node.has_primary, self.may_be_reconnecting) {
+            (false, _) => Duration::ZERO,
+            (true, false) => PRIMARY_FAILURE_TIME,
+            (true, true) => PRIMARY_RETURN_TIME,
+        };
         let silent_for = now.since(self.last_sign_of_life().unwrap_or_default().max(self.since));
-        (self.node.is_accused() && timeout + extra_time <= silent_for).then_some(Verdict::Failed)
+        (self.node.is_accused() && time_min.max(timeout + extra_time) <= silent_for)
+            .then_some(Verdict::Failed)
     }
 
     fn last_sign_of_life(&self) -> Option<Now> {

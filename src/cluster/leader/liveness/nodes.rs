@@ -21,6 +21,8 @@ pub struct ObservedNode {
     pub(super) is_marked_failed: bool,
     /// Whether the failed node has check results that would return its instances to DNS.
     pub(super) has_old_results: bool,
+    /// Whether the node's failure could cause a permanent failover.
+    pub(super) has_primary: bool,
     pub(super) role: NodeRole,
     /// `None` if the node has a host name instead of an IP address.
     pub(super) gossip_address: Option<SocketAddr>,
@@ -69,7 +71,9 @@ impl NodeSources<'_> {
             .collect();
         let alive = self.members.iter().filter(|member| member.status == MemberStatus::Alive);
         let in_use: BTreeSet<_> = alive.map(caller_address).collect();
+        let primaries = self.view.nodes_with_primaries();
         for node in nodes.iter_mut().filter(|node| node.is_accused()) {
+            node.has_primary = !node.is_marked_failed && primaries.contains(&node.name);
             node.caller_address.take_if(|address| in_use.contains(address));
         }
         nodes
@@ -94,6 +98,7 @@ impl NodeSources<'_> {
             opinion,
             is_marked_failed: entry.is_marked_failed(),
             has_old_results: has_old_results(entry),
+            has_primary: false,
             role,
             gossip_address: Some(member.gossip_address()),
             caller_address: Some(caller_address(member)),
@@ -114,6 +119,7 @@ impl NodeSources<'_> {
             opinion: GossipOpinion::Absent,
             is_marked_failed: entry.is_marked_failed(),
             has_old_results: has_old_results(entry),
+            has_primary: false,
             role: NodeRole::Other,
             gossip_address,
             caller_address: peer.map(|peer| peer.address).or(gossip_address),

@@ -23,6 +23,7 @@ impl Site {
                 opinion: GossipOpinion::Alive,
                 is_marked_failed: false,
                 has_old_results: false,
+                has_primary: false,
                 role: NodeRole::Client,
                 gossip_address: address,
                 caller_address: address,
@@ -92,6 +93,16 @@ fn closed_port_allows_for_a_restart() {
         let mut site = Site::new(5);
         site.cut_off(0..1, GossipOpinion::Failed);
         site.agents[0].ping = ping;
+        site.assert_failures_after(ms, 1);
+    }
+}
+
+#[test]
+fn node_of_a_primary_needs_more_evidence() {
+    for (opinion, ms) in [(GossipOpinion::Failed, 15_000), (GossipOpinion::Absent, 30_000)] {
+        let mut site = Site::new(5);
+        site.cut_off(0..1, opinion);
+        site.agents[0].node.has_primary = true;
         site.assert_failures_after(ms, 1);
     }
 }

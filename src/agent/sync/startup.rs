@@ -1,0 +1,61 @@
+//! Recognizes a primary with `failback = false` that fails only because its machine is booting.
+//!
+//! After a power cut, the catalog still has the health from before it. A standby that starts sooner
+//! than its primary would therefore take over, unless the agent first asks the cluster to wait.
+
+use std::collections::BTreeSet;
+
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::PRIMARY_RETURN_TIME;
+use lictor_base::model::name::ServiceId;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
+use lictor_state::catalog::state::NodeEntry;
+
+use crate::LocalView;
+
+/// The primaries that the catalog had when this agent first reached a leader.
+pub(crate) struct StartingPrimaries {
+    services: BTreeSet<ServiceId>,
+    until: Now,
+    /// Until a sync has reached the leader, any failure may date from before the start.
+    pub(super) has_synced: bool,
+}
+
+impl StartingPrimaries {
+    pub(super) fn new(entry: Option<&NodeEntry>, now: Now) -> Self {
+        let services = entry.into_iter().flat_map(|entry| entry.services.values());
+        let services = services.filter(|it| !it.failback.0).map(|it| it.id.clone()).collect();
+        Self { services, until: now.after(PRIMARY_RETURN_TIME), has_synced: false }
+    }
+
+    /// Returns the requests that must precede the `commands` of a sync.
+    pub(super) fn plan_requests(
+        &self,
+        commands: &[Command],
+        local: &LocalView,
+        now: Now,
+    ) -> Vec<Command> {
+        let services = self.services.iter().filter(|_| now < self.until || !self.has_synced);
+        let requests = services.filter_map(|id| {
+            let node = commands.iter().find_map(|command| match command {
+                Command::Deregister(Deregistration {
+                    node,
+                    target: DeregistrationTarget::Service(removed),
+                }) => (removed == id && !self.has_synced).then_some(node),
+                Command::Register(registration) => {
+                    let is_starting = registration.checks.iter().any(|check| {
+                        check.status == HealthStatus::Critical
+                            && check.service_id.as_ref().is_none_or(|owner| owner == id)
+                            && (!self.has_synced || local.starting_checks.contains(&check.id))
+                    });
+                    is_starting.then_some(&registration.node)
+                }
+                _ => None,
+            })?;
+            Some(FailoverAction::AwaitStartup(node.clone(), id.clone()).into())
+        });
+        requests.collect()
+    }
+}
