@@ -64,6 +64,8 @@ mod reload;
 
 mod maint;
 
+mod failover;
+
 mod keygen;
 
 mod keyring;
@@ -220,6 +222,9 @@ enum TopCommand {
         after_help = "lictor exec uptime\nlictor exec -service \"^web$\" systemctl reload nginx"
     )]
     Exec(exec::Flags),
+    /// Shows and tests the failovers of services that prevent failback
+    #[command(subcommand)]
+    Failover(failover::FailoverCommand),
     /// Marks a failed member as left
     #[command(after_help = "lictor force-leave n3\nlictor force-leave -prune n3")]
     ForceLeave(leave::ForceLeaveFlags),
@@ -367,6 +372,7 @@ fn dispatch(
         TopCommand::Dnssec(command) => dnssec::run(&command, output)?,
         TopCommand::Event(flags) => event::run(&flags, output)?,
         TopCommand::Exec(flags) => exec::run(&flags, output)?,
+        TopCommand::Failover(command) => failover::run(&command, output)?,
         TopCommand::ForceLeave(flags) => leave::force_leave(&flags, output)?,
         TopCommand::Guard(flags) => guard::run(flags)?,
         TopCommand::Help(flags) => help::run(&flags, &tree, output)?,

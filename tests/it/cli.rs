@@ -34,7 +34,7 @@ mod without_an_agent {
 
 mod with_an_agent {
     each_file! { "tests/cli/agent", "txt", |path| super::check_transcript_with_agent(path, "disable_remote_exec = false", &[]),
-        catalog cluster compare dig drain event exec explain files join kv lock maint monitor operator
+        catalog cluster compare dig drain event exec explain failover files join kv lock maint monitor operator
         register rtt snapshot status text watch
     }
 }
@@ -50,7 +50,7 @@ mod with_tokens {
     }
 
     each_file! { "tests/cli/acl", "txt", check_transcript,
-        acl login templates token_update
+        acl login shared_maintenance templates token_update
     }
 }
 

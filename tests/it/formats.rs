@@ -10,7 +10,7 @@ use flate2::read::GzDecoder;
 use fs_err as fs;
 use serde_json::Value;
 
-use crate::harness::{TestAgent, http_exchange};
+use crate::harness::{TestAgent, http_exchange, wait_until};
 
 /// Loads the request paths and JSON responses recorded in `answers.txt`.
 fn recorded_responses(dir: &Path) -> Vec<(String, Value)> {
@@ -26,6 +26,13 @@ fn recorded_responses(dir: &Path) -> Vec<(String, Value)> {
 fn format_dirs() -> Vec<PathBuf> {
     let formats = fs::read_dir("tests/formats").unwrap();
     formats.map(|entry| entry.unwrap().path()).collect()
+}
+
+fn unpack_data_dir(format: &Path) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let packed = fs::File::open(format.join("data.tar.gz")).unwrap();
+    tar::Archive::new(GzDecoder::new(packed)).unpack(dir.path()).unwrap();
+    dir
 }
 
 fn get_json(agent: &TestAgent, path: &str) -> Value {
@@ -53,9 +60,7 @@ fn remove_agent_version(value: &mut Value) {
 #[test]
 fn data_dirs_of_earlier_versions_open_intact() {
     for format in format_dirs() {
-        let dir = tempfile::tempdir().unwrap();
-        let packed = fs::File::open(format.join("data.tar.gz")).unwrap();
-        tar::Archive::new(GzDecoder::new(packed)).unpack(dir.path()).unwrap();
+        let dir = unpack_data_dir(&format);
         let agent = TestAgent::server(&dir.path().join("data")).start();
         for (path, expected) in recorded_responses(&format) {
             let mut responses = [get_json(&agent, &path), expected];
@@ -81,5 +86,32 @@ fn snapshots_of_earlier_versions_are_restored() {
         let (path, expected) = responses.iter().find(|(path, _)| path == "/v1/query").unwrap();
         assert_eq!(get_json(&agent, path), *expected);
         assert_eq!(get_json(&agent, "/v1/kv/plain")[0]["Flags"], 42);
+    }
+}
+
+/// Version 0.10.0 has written a hold of `db1`, and maintenance of `db3`.
+#[test]
+fn holds_of_earlier_versions_migrate() {
+    let format = Path::new("tests/formats/1-holds");
+    let dirs = [(); 2].map(|()| unpack_data_dir(format));
+    let [upgraded, recovered] = dirs.each_ref().map(|dir| dir.path().join("data"));
+    let mut recover = std::process::Command::new(env!("CARGO_BIN_EXE_lictor"));
+    let output = recover.args(["operator", "recover", "-yes"]).arg(&recovered).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains(r#"failovers of "pg" may be lost"#));
+    let restored = TestAgent::dev().start();
+    let snapshot = fs::read(format.join("state.snap")).unwrap();
+    assert_eq!(http_exchange(restored.http, "PUT", "/v1/snapshot", &snapshot).0, 200);
+    let [upgraded, recovered] = [upgraded, recovered].map(|dir| TestAgent::server(&dir).start());
+    for (agent, is_unconfirmed) in [(upgraded, false), (recovered, true), (restored, true)] {
+        wait_until("the need for a confirmation is known", || {
+            get_json(&agent, "/v1/catalog/failover")[0]["Unconfirmed"] == is_unconfirmed
+        });
+        // Once this command has been applied, the migration has been too.
+        agent.http_ok("PUT", "/v1/catalog/failover/confirm?name=pg", "");
+        let renamed = r#"{"Node": "renamed", "Address": "10.0.0.1", "Service": {"Service": "pg", "Failback": false}}"#;
+        agent.http_ok("PUT", "/v1/catalog/register", renamed);
+        let report = &get_json(&agent, "/v1/catalog/failover")[0];
+        let roles = report["Instances"].as_array().unwrap().iter().map(|it| &it["Role"]);
+        assert_eq!(roles.collect::<Vec<_>>(), ["held", "held", "serving", "maintenance"]);
     }
 }

@@ -41,4 +41,6 @@ pub(crate) mod metrics;
 
 pub(crate) mod maintenance;
 
+pub(crate) mod failover;
+
 pub(crate) mod consumers;

@@ -23,7 +23,7 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
         "Inspect and troubleshoot",
         &["status", "members", "catalog", "dig", "resolver", "monitor", "info", "rtt", "debug"],
     ),
-    ("Services and keys", &["services", "maint", "kv"]),
+    ("Services and keys", &["services", "maint", "failover", "kv"]),
     ("Coordination", &["watch", "lock", "event", "exec"]),
     ("Security", &["invite", "acl", "login", "logout", "tls", "keygen", "keyring", "dnssec"]),
     ("Cluster operations", &["join", "force-leave", "operator", "snapshot"]),

@@ -12,6 +12,7 @@ use crate::api::catalog::CatalogNode;
 use crate::arguments::suggest_similar_name;
 use crate::client::{AgentClient, ApiRequest, endpoint};
 use crate::error::CliError;
+use crate::failover::describe_release;
 use crate::maint::{Flags, drain};
 use crate::output::Output;
 use crate::table::{render_with_header, row};
@@ -28,16 +29,24 @@ pub(super) fn enable(
         drain::confirm_draining_last_instance(client, flags, output)?;
     }
     let mut request = flags.with_target(ApiRequest::put(ENABLE_CONTEXT, PATH, Vec::new()));
-    let mut done = format!("Maintenance is now enabled for {}", describe_target(flags));
-    if let Some(duration) = flags.duration.map(|it| GoDuration(it).to_string()) {
-        done = format!("{done}, for {duration}");
-        request = request.with_param("for", Some(duration));
-    }
+    let duration = flags.duration.map(|it| GoDuration(it).to_string());
+    request.query.extend(duration.clone().map(|duration| ("for", Some(duration))));
+    let find_record = || find_own(client, flags, MaintenanceKind::Cluster);
+    let before = duration.as_ref().and_then(|_| find_record());
     client.fetch(&request.with_param("reason", Some(flags.reason.clone()))).map_err(explain)?;
-    output.print_line(&done)?;
-    if flags.duration.is_some() {
-        print_remaining(client, flags, |it| it.kind == MaintenanceKind::Failover, output);
-    }
+    let kept = before
+        .filter(|it| it.accessor.is_some())
+        .and_then(|before| find_record().filter(|it| it.until == before.until));
+    let end = match (kept.map(|it| it.until), duration) {
+        (Some(Some(until)), _) => format!(", and keeps its end at {until}"),
+        (Some(None), _) => {
+            ", and keeps running without an end, as another token requested".to_owned()
+        }
+        (None, duration) => duration.map(|it| format!(", for {it}")).unwrap_or_default(),
+    };
+    output
+        .print_line(&format!("Maintenance is now enabled for {}{end}", describe_target(flags)))?;
+    print_remaining(client, flags, |it| it.kind == MaintenanceKind::Failover, output);
     if flags.drain.drain { drain::wait_until_drained(client, flags, output) } else { Ok(()) }
 }
 
@@ -48,10 +57,18 @@ pub(super) fn disable(
 ) -> Result<(), CliError> {
     let request = flags.with_target(ApiRequest::delete("Error disabling maintenance", PATH));
     let target = describe_target(flags);
+    let is_held = || find_own(client, flags, MaintenanceKind::Failover).is_some();
+    let was_held = is_held();
     if client.fetch_json(&request).map_err(|error| explain_not_found(client, flags, error))? {
         output.print_line(&format!("Maintenance is now disabled for {target}"))?;
     } else {
         output.print_line(&format!("The cluster stores no maintenance for {target}"))?;
+    }
+    if was_held && !is_held() {
+        let node = flags.node.as_deref().unwrap_or_default();
+        let effect = describe_release(client, node, flags.service_id());
+        let effect = effect.map(|it| format!("; {it}")).unwrap_or_default();
+        output.print_diagnostic(&format!("note: this ended a failover hold{effect}"));
     }
     print_remaining(client, flags, |_| true, output);
     Ok(())
@@ -64,16 +81,36 @@ pub(super) fn print_remaining(
     is_selected: impl Fn(&MaintenanceReport) -> bool,
     output: &mut Output,
 ) {
-    let request = flags.with_target(ApiRequest::get(LIST_CONTEXT, PATH));
-    let reports: Vec<MaintenanceReport> = client.try_fetch_json(&request).unwrap_or_default();
-    for report in reports.iter().filter(|it| is_selected(it)).take(NOTES_MAX) {
+    for report in fetch_related(client, flags).iter().filter(|it| is_selected(it)).take(NOTES_MAX) {
         let (kind, command) = (kind_name(report.kind), &report.command);
         let node = report.node.as_ref().filter(|_| report.kind == MaintenanceKind::Agent);
         let place = node.map(|node| format!(" on node {node:?}")).unwrap_or_default();
-        output.print_diagnostic(&format!(
-            "note: {kind} maintenance remains in effect; to end it, run `{command}`{place}"
-        ));
+        output.print_diagnostic(&if report.kind == MaintenanceKind::Failover {
+            format!("note: a failover hold remains in effect; once the old primary may return, run `{command}`")
+        } else {
+            format!("note: {kind} maintenance remains in effect; to end it, run `{command}`{place}")
+        });
     }
+}
+
+/// Returns the record of the target itself, as opposed to that of its node or its instances.
+fn find_own(
+    client: &AgentClient,
+    flags: &Flags,
+    kind: MaintenanceKind,
+) -> Option<MaintenanceReport> {
+    fetch_related(client, flags).into_iter().find(|it| {
+        it.kind == kind
+            && it.node.is_some() == flags.node.is_some()
+            && it.service_id.is_some() == flags.service.is_some()
+    })
+}
+
+/// Returns nothing after an error, because the result only adds notes.
+fn fetch_related(client: &AgentClient, flags: &Flags) -> Vec<MaintenanceReport> {
+    client
+        .try_fetch_json(&flags.with_target(ApiRequest::get(LIST_CONTEXT, PATH)))
+        .unwrap_or_default()
 }
 
 pub(super) fn list(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {

@@ -129,6 +129,7 @@ impl Names {
                 "Service": {"Service": "db"}, "Checks": checks,
             }),
         );
+        create_stored_maintenance(server);
         wait_until("both agents are in the catalog with their checks", || {
             let checks = manage(server, "GET", "health/state/any", &Value::Null).to_string();
             let count = |id| checks.matches(&format!(r#""CheckID":"{id}""#)).count();
@@ -169,7 +170,7 @@ impl Names {
         let (key, session) = (pick(rng, KEYS), pick(rng, &self.sessions));
         let (query, status) = (pick(rng, &self.queries), pick(rng, &["pass", "warn", "fail"]));
         let (node, is_enabled) = (self.generate_node(rng), rng.bool());
-        let (method, path, body) = match rng.u8(..24) {
+        let (method, path, body) = match rng.u8(..28) {
             0..5 => ("PUT", "catalog/register".to_owned(), self.generate_registration(rng)),
             5 => ("PUT", "catalog/deregister".into(), json!({"Node": node["Node"]})),
             6 => (
@@ -219,6 +220,17 @@ impl Names {
                 format!("session/{}/{session}", pick(rng, &["destroy", "renew"])),
                 Value::Null,
             ),
+            23..26 => {
+                let (node, name) = (field(&node, "Node"), pick(rng, SERVICE_NAMES));
+                let targets = [
+                    format!("node={node}"),
+                    format!("node={node}&service={service}"),
+                    format!("name={name}"),
+                ];
+                let path = format!("catalog/maintenance?{}&for=1h", pick(rng, &targets));
+                (if is_enabled { "PUT" } else { "DELETE" }, path, Value::Null)
+            }
+            26 => ("PUT", "catalog/failover/confirm?name=pg".into(), Value::Null),
             _ => {
                 let body = json!({"Name": pick(rng, &["", "web"]), "Service": {"Service": "web"}});
                 (if is_enabled { "PUT" } else { "DELETE" }, format!("query/{query}"), body)
@@ -264,6 +276,19 @@ impl Names {
                 json!({"KV": {"Verb": pick(rng, &["set", "delete", "delete-tree"]), "Key": pick(rng, KEYS)}})
             }
         }
+    }
+}
+
+/// Leaves a hold and a maintenance record of the service `pg` under IDs that `web` can reuse.
+fn create_stored_maintenance(server: SocketAddr) {
+    let put = |path: &str, body| manage(server, "PUT", &format!("catalog/{path}"), &body);
+    for (id, priority) in [("drained", 1), ("standby", 2), ("web", 3)] {
+        let service = json!({"ID": id, "Service": "pg", "Priority": priority, "Failback": false});
+        put("register", json!({"Node": "ext", "SkipNodeUpdate": true, "Service": service}));
+    }
+    put("maintenance?node=ext&service=web", Value::Null);
+    for id in ["drained", "web"] {
+        put("deregister", json!({"Node": "ext", "ServiceID": id}));
     }
 }
 
@@ -351,6 +376,8 @@ const KEYS: &[&str] =
 
 const TABLES: &[&str] = &[
     "catalog/nodes",
+    "catalog/maintenance",
+    "catalog/failover",
     "health/state/any",
     "coordinate/node/secret-db1",
     "kv/?recurse",

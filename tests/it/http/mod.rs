@@ -448,7 +448,7 @@ mod files {
         agent_tag_override agent_tokens bad_http bad_json bad_txn blocking_equal blocking_kv
         blocking_nodes blocking_queries blocking_reports blocking_service cached catalog_odd_values
         catalog_reads catalog_register consistency coordinates cross_site cross_site_all dns_explain events
-        extended_fields field_sizes
+        extended_fields failover field_sizes
         filter_bad filter_endpoints filter_instances filter_nodes hand_written hand_written_ours health_reads
         held_back_body indexes internal_ui keyring kv_basic kv_bytes kv_cas kv_limits kv_lock kv_lock_delay
         kv_raw kv_recurse_keys long_texts mesh mesh_kept mesh_newer methods not_unicode null_values operator
