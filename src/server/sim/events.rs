@@ -10,7 +10,7 @@ use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, Sim
 use crate::sim::site::Protection;
 
 pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
-    script.has_applications = true;
+    (script.has_applications, script.has_databases) = (true, true);
     // The applications add their own load.
     script.clients = 1;
     script.protection = *rng

@@ -19,6 +19,7 @@ pub(super) fn generate_fleet_script(seed: u64) -> SimScript {
         agents,
         seed,
         is_fleet: true,
+        has_databases: true,
         protection,
         ..SimScript::default()
     };

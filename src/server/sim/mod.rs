@@ -74,6 +74,8 @@ mod events;
 
 mod fleet;
 
+mod databases;
+
 mod shrink;
 
 mod command;

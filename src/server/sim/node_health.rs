@@ -1,12 +1,14 @@
 //! Checks throughout a run that `serfHealth` changes only on evidence, and in time:
 //!
 //! - A running agent with a working link to the leader never fails, and never loses its session.
-//! - A dead machine fails within `DETECTION_TIME_MAX`, unless all client agents are lost.
+//! - A dead machine fails within `DETECTION_TIME_MAX`, unless all client agents are lost. That of a
+//!   primary may take `PRIMARY_RETURN_TIME` longer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lictor_base::model::limits::PRIMARY_RETURN_TIME;
 use lictor_base::model::lock::lock;
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
@@ -43,6 +45,7 @@ struct NodeHistory {
     is_failed: bool,
     has_failed: bool,
     has_session: bool,
+    had_primary: bool,
     /// The members that this agent has ever listed as failed.
     seen_failed: BTreeSet<NodeName>,
 }
@@ -155,11 +158,13 @@ impl HealthMonitor {
         node.has_failed |= node.is_failed;
         let had_session = node.has_session;
         node.has_session = had_session && view.sessions().any(|it| it.node == entry.node.name);
+        node.had_primary |= view.nodes_with_primaries().contains(&entry.node.name);
+        let time_max = DETECTION_TIME_MAX + PRIMARY_RETURN_TIME * u32::from(node.had_primary);
         if node.is_failed && !was_failed && VERDICT_DELAY_MAX < node.connected_for {
             Some("has a critical serfHealth, although it runs and reaches the leader")
         } else if had_session && !node.has_session && VERDICT_DELAY_MAX < node.connected_for {
             Some("has lost its session, although it runs and reaches the leader")
-        } else if !node.is_failed && DETECTION_TIME_MAX < node.dead_for {
+        } else if !node.is_failed && time_max < node.dead_for {
             node.dead_for = Duration::ZERO;
             Some("is still in DNS, long after it died")
         } else {
@@ -167,7 +172,7 @@ impl HealthMonitor {
         }
     }
 
-    fn is_connected(&self, host: HostId, leaders: &[SimServer]) -> bool {
+    pub(super) fn is_connected(&self, host: HostId, leaders: &[SimServer]) -> bool {
         let has_link = |leader: &SimServer| {
             self.hosts
                 .servers
@@ -180,7 +185,7 @@ impl HealthMonitor {
     }
 
     /// Returns the servers that consider themselves the leader.
-    fn leaders(&self) -> Vec<SimServer> {
+    pub(super) fn leaders(&self) -> Vec<SimServer> {
         let servers = &self.hosts.servers;
         let running = servers.running_numbers().into_iter().filter_map(|it| servers.server(it));
         running.filter(|server| server.node.cluster_status().is_leader).collect()

@@ -20,6 +20,7 @@
 //! - `forgetful`: Raft logs are purged early, so servers that were away receive snapshots.
 //! - `updates`: two clients compete for the names of a dynamic zone.
 //! - `api`: applications on every machine use services, checks, locks and blocking queries.
+//! - `databases`: three machines run [services with `failback = false`](super::databases).
 //! - `fleet`: the many client agents each hold a session, instead of running the usual workload.
 //! - `routine`: the steps are routine operations, so no agent may raise a problem.
 //! - `acl`: the cluster has ACLs. `enrolled`: it also has join tokens and certificates of 10 s.
@@ -59,6 +60,7 @@ pub(super) struct SimScript {
     pub(super) has_applications: bool,
     /// Whether the client agents hold sessions, and have no workload of external instances.
     pub(super) is_fleet: bool,
+    pub(super) has_databases: bool,
     /// Whether the run fails if an agent raises a problem.
     pub(super) is_routine: bool,
     pub(super) protection: Protection,
@@ -278,6 +280,7 @@ impl SimScript {
             ["forgetful"] => self.purges_logs_early = true,
             ["updates"] => self.has_updates = true,
             ["api"] => self.has_applications = true,
+            ["databases"] => self.has_databases = true,
             ["fleet"] => self.is_fleet = true,
             ["routine"] => self.is_routine = true,
             ["acl"] => self.protection = Protection::Acl,
@@ -408,6 +411,7 @@ impl fmt::Display for SimScript {
             has_updates,
             has_applications,
             is_fleet,
+            has_databases,
             is_routine,
             protection,
             steps,
@@ -423,6 +427,7 @@ impl fmt::Display for SimScript {
             (*has_updates, "updates"),
             (*has_applications, "api"),
             (*is_fleet, "fleet"),
+            (*has_databases, "databases"),
             (*is_routine, "routine"),
             (*protection == Protection::Acl, "acl"),
             (*protection == Protection::Enrolled, "enrolled"),

@@ -21,6 +21,7 @@ use crate::sim::agents::SimAgents;
 use crate::sim::api::ApiWorkload;
 use crate::sim::client::{CHECKER_CLIENT, HistoryRecorder, KvClient, KvRequestKind, REQUEST_KINDS};
 use crate::sim::convergence::{CACHE_LAG_MAX, RECOVERY_DEADLINE};
+use crate::sim::databases::DatabaseWorkload;
 use crate::sim::dns_monitor::DnsMonitor;
 use crate::sim::history::{ClientOperation, find_windows_without_successful_write};
 use crate::sim::hosts::{HostId, Hosts};
@@ -169,6 +170,8 @@ impl Simulation {
                 self.rng.fork(),
             )
         });
+        let databases = (script.has_databases && !script.has_restore())
+            .then(|| DatabaseWorkload::start(&self.hosts(), &self.health, script));
         let (hosts, rng) = (self.hosts(), Rng::with_seed(script.seed));
         let expected = tokio::select! {
             biased;
@@ -177,6 +180,7 @@ impl Simulation {
             () = change_problems(hosts.clone(), rng), if script.has_applications => unreachable!(),
         };
         applications.iter().for_each(ApiWorkload::stop_changes);
+        databases.iter().for_each(DatabaseWorkload::stop_changes);
         self.heal_all_faults(script).await?;
         let recovery_deadline = Instant::now() + RECOVERY_DEADLINE;
         // Delayed packets and their replies are still in flight after the repair.
@@ -196,6 +200,9 @@ impl Simulation {
         if recovered.is_ok() && stopped.is_ok() {
             report.claims = std::mem::take(&mut *lock(&claims));
             self.check_final_state(script, recovery_deadline, report).await;
+        }
+        if let Some(databases) = &databases {
+            report.violations.extend(databases.find_violations().await);
         }
         report.history = self.recorder.take_operations();
         if !script.has_restore() {

@@ -1,0 +1,263 @@
+//! Simulates two databases with `failback = false`, each with three instances that their agents
+//! check. Both get new checks and deploys, but only the instances of one fail and are renamed.
+//!
+//! - After a failover, no better instance resolves, because no operator releases one.
+//! - No instance is held unless a check has failed, an instance was deregistered, or its machine
+//!   was out of reach for long. The simulation's own facts decide that, and not the catalog.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use fastrand::Rng;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::lock::lock;
+use lictor_base::model::number::Revision;
+use lictor_state::catalog::{Instance, View};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::sim::convergence::resolve_addresses;
+use crate::sim::hosts::{HostId, Hosts};
+use crate::sim::node_health::HealthMonitor;
+use crate::sim::process::AgentHandle;
+use crate::sim::script::{NodeAction, ScriptAction, SimScript};
+
+/// The running databases. Dropping this stops them.
+pub(super) struct DatabaseWorkload {
+    databases: Vec<Arc<Database>>,
+    _tasks: JoinSet<()>,
+}
+
+struct Database {
+    name: &'static str,
+    is_reliable: bool,
+    hosts: Hosts,
+    /// The machines of the priorities 1 to 3.
+    machines: Vec<HostId>,
+    quiet: CancellationToken,
+    history: Mutex<DatabaseHistory>,
+}
+
+#[derive(Default)]
+struct DatabaseHistory {
+    /// Whether anything has happened that justifies a failover.
+    has_evidence: bool,
+    revision: Revision,
+    /// The instances that DNS named last.
+    serving: Vec<Arc<Instance>>,
+    /// The priority that has replaced a failed instance, or 0.
+    takeover: u16,
+    violations: BTreeSet<String>,
+}
+
+impl DatabaseWorkload {
+    /// Uses the first client agents, and servers if there are too few.
+    pub(super) fn start(hosts: &Hosts, health: &HealthMonitor, script: &SimScript) -> Self {
+        let servers = (1..=script.servers).cycle().map(HostId::Server);
+        let machines: Vec<_> =
+            hosts.agents.numbers().map(HostId::Agent).chain(servers).take(3).collect();
+        let has_evidence = script.steps.iter().any(|step| may_deregister(&step.action));
+        let (mut tasks, mut rng) = (JoinSet::new(), Rng::with_seed(script.seed));
+        let databases =
+            [("reliable-db", true), ("failing-db", false)].map(|(name, is_reliable)| {
+                let database = Arc::new(Database {
+                    name,
+                    is_reliable,
+                    hosts: hosts.clone(),
+                    machines: machines.clone(),
+                    quiet: CancellationToken::new(),
+                    history: Mutex::new(DatabaseHistory {
+                        has_evidence,
+                        ..DatabaseHistory::default()
+                    }),
+                });
+                for priority in 1..=3 {
+                    tasks.spawn(Arc::clone(&database).run_instance(priority, rng.fork()));
+                }
+                tasks.spawn(Arc::clone(&database).observe(health.clone()));
+                database
+            });
+        Self { databases: databases.into(), _tasks: tasks }
+    }
+
+    pub(super) fn stop_changes(&self) {
+        self.databases.iter().for_each(|database| database.quiet.cancel());
+    }
+
+    /// Returns the violations of the whole run, and those in the final answers of some agents.
+    pub(super) async fn find_violations(&self) -> Vec<String> {
+        let mut violations = Vec::new();
+        for database in &self.databases {
+            let takeover = lock(&database.history).takeover;
+            let mut found = std::mem::take(&mut lock(&database.history).violations);
+            for agent in database.machines.iter().filter_map(|it| database.hosts.handle(*it)) {
+                let answer = resolve_addresses(&agent, database.name).await.unwrap_or_default();
+                if (1..=3)
+                    .any(|it| u16::from(it) < takeover && answer.contains(&database.address(it)))
+                {
+                    found.insert(format!(
+                        "resolves to {answer:?} at {}, after its failover",
+                        agent.name()
+                    ));
+                }
+            }
+            violations.extend(found.iter().map(|it| format!("{} {it}", database.name)));
+        }
+        violations
+    }
+}
+
+impl Database {
+    async fn run_instance(self: Arc<Self>, priority: u8, mut rng: Rng) {
+        let host = self.machines[usize::from(priority - 1)];
+        let process = self.hosts.servers.net.attach_process(self.address(priority));
+        let (mut listener, mut id) =
+            (Some(process.listen(PORT)), format!("{}-{priority}", self.name));
+        while self.register(host, &id, priority).await.is_none() {
+            sleep(SAMPLE_INTERVAL).await;
+        }
+        for round in 0..ROUNDS {
+            sleep(Duration::from_millis(rng.u64(500..6_000))).await;
+            let agent = self.hosts.handle(host).filter(|_| !self.quiet.is_cancelled());
+            let Some(agent) = agent else { continue };
+            let choice = rng.u8(..if self.is_reliable { 3 } else { 6 });
+            lock(&self.history).has_evidence |= 3 <= choice;
+            match choice {
+                0 => {
+                    let mut check = self.check(priority);
+                    (check["Name"], check["ServiceID"]) =
+                        (json!(format!("{id}-check-{round}")), json!(id));
+                    agent.put("/v1/agent/check/register", &check).await;
+                }
+                1 | 2 => deploy(&agent, &id, choice == 2).await,
+                3 => {
+                    agent.put(&format!("/v1/agent/service/deregister/{id}"), &Value::Null).await;
+                    id = format!("{}-{priority}-{round}", self.name);
+                    self.register(host, &id, priority).await;
+                }
+                _ => {
+                    drop(listener.take());
+                    sleep(Duration::from_millis(rng.u64(..5_000))).await;
+                    listener = Some(process.listen(PORT));
+                }
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn register(&self, host: HostId, id: &str, priority: u8) -> Option<Value> {
+        let definition = json!({
+            "ID": id, "Name": self.name, "Address": self.address(priority), "Port": PORT,
+            "Priority": priority, "Failback": false, "Check": self.check(priority),
+        });
+        self.hosts.handle(host)?.put("/v1/agent/service/register", &definition).await
+    }
+
+    /// The long timeout lets the check survive a slow or lossy network.
+    fn check(&self, priority: u8) -> Value {
+        json!({"TCP": SocketAddr::new(self.address(priority), PORT), "Interval": "1s", "Timeout": "60s"})
+    }
+
+    fn address(&self, priority: u8) -> IpAddr {
+        [10, 4, 2 + u8::from(self.is_reliable), priority].into()
+    }
+
+    /// Collects the evidence, and checks the leader's catalog. Never returns.
+    async fn observe(self: Arc<Self>, health: HealthMonitor) {
+        let mut absences = [Duration::ZERO; 3];
+        loop {
+            sleep(SAMPLE_INTERVAL).await;
+            let (leaders, history) = (health.leaders(), &mut *lock(&self.history));
+            for (host, absence) in self.machines.iter().zip(&mut absences) {
+                let is_connected = health.is_connected(*host, &leaders);
+                *absence = if is_connected { Duration::ZERO } else { *absence + SAMPLE_INTERVAL };
+                history.has_evidence |= ABSENCE_MIN <= *absence;
+            }
+            for view in leaders.iter().map(|leader| leader.reader.load()) {
+                if history.revision < view.revision() {
+                    history.check_catalog(&view, self.name);
+                }
+            }
+        }
+    }
+}
+
+impl DatabaseHistory {
+    fn check_catalog(&mut self, view: &View, name: &str) {
+        self.revision = view.revision();
+        let mut holds = view.maintenance_and_holds().filter(|it| it.is_failover);
+        if !self.has_evidence && holds.any(|it| it.service().is_some_and(|it| it.as_str() == name))
+        {
+            self.violations.insert("has a hold without evidence of a failure".to_owned());
+        }
+        let Some(service) = view.service(name) else { return };
+        let healthy =
+            || service.instances.values().filter(|it| it.status() != HealthStatus::Critical);
+        let Some(best) = healthy().map(|it| it.service.priority.0).min() else { return };
+        if best < self.takeover {
+            self.violations
+                .insert(format!("resolves to priority {best} after {} took over", self.takeover));
+        }
+        let is_replaced = |before: &Arc<Instance>| {
+            let current =
+                service.instances.get(&(before.node.name.clone(), before.service.id.clone()));
+            before.service.priority.0 < best
+                && current.is_none_or(|it| {
+                    it.checks()
+                        .any(|it| it.status == HealthStatus::Critical && !it.is_maintenance())
+                })
+        };
+        if !self.serving.is_empty() && self.serving.iter().all(is_replaced) {
+            // The successor may have entered maintenance since, so assume the best possible one.
+            self.takeover = self.takeover.max(self.serving[0].service.priority.0 + 1);
+        }
+        self.takeover = self.takeover.max(stored_takeover(view, name));
+        self.serving = healthy().filter(|it| it.service.priority.0 == best).cloned().collect();
+    }
+}
+
+/// Returns the best priority that the current holds allow, or 0.
+fn stored_takeover(view: &View, name: &str) -> u16 {
+    let holds = view.maintenance_and_holds().filter(|it| it.is_failover);
+    let held = holds.flat_map(|it| view.instances_of(&it.target));
+    held.filter(|it| it.service.name.as_str() == name)
+        .map(|it| it.service.priority.0 + 1)
+        .max()
+        .unwrap_or(0)
+}
+
+/// Starts and ends maintenance, as a deploy job does that knows nothing of failovers.
+async fn deploy(agent: &AgentHandle, id: &str, is_stored_in_cluster: bool) {
+    let [start, end] = if is_stored_in_cluster {
+        ["PUT", "DELETE"].map(|it| format!("{it} /v1/catalog/maintenance?node=_agent&service={id}"))
+    } else {
+        [true, false].map(|it| format!("PUT /v1/agent/service/maintenance/{id}?enable={it}"))
+    };
+    if agent.send(&start, &Value::Null).await.is_some_and(|it| it.status == 200) {
+        sleep(DEPLOY_TIME).await;
+        agent.send(&end, &Value::Null).await;
+    }
+}
+
+fn may_deregister(action: &ScriptAction) -> bool {
+    use NodeAction::{Deregister, ForceLeave, StartEmpty, Stop, WipeDisk};
+    matches!(
+        action,
+        ScriptAction::NodeAction(Deregister | ForceLeave | StartEmpty | Stop | WipeDisk, _)
+    )
+}
+
+const PORT: u16 = 5432;
+
+const ROUNDS: u8 = 6;
+
+const DEPLOY_TIME: Duration = Duration::from_millis(700);
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// An agent needs some time to reconnect, so this is less than `PRIMARY_FAILURE_TIME`.
+const ABSENCE_MIN: Duration = Duration::from_secs(12);
