@@ -50,7 +50,7 @@ fn recover_from_file(
         ]),
     }
     let hint =
-        "If client agents keep waiting for the old servers, run `lictor operator start-over`.";
+        "If client agents keep waiting for the old servers, run `lictor operator start-over` here.";
     lines.push(hint.to_owned());
     lines.extend(warning);
     output.print_lines(&lines)

@@ -26,6 +26,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::RpcEndpoint;
+use crate::cluster::bootstrap::server_cluster_tag;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::pool::PoolHandle;
 use crate::diagnostics::ClusterDiagnostics;
@@ -245,7 +246,7 @@ impl CatalogBackend {
     /// this agent belongs to.
     pub(crate) fn cluster_tag(&self) -> ClusterTag {
         match self {
-            Self::Raft(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
+            Self::Raft(raft) => server_cluster_tag(raft),
             Self::Remote(remote) => {
                 ClusterBinding::new(remote.cache.cluster()).cluster_gossip_tag()
             }

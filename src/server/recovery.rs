@@ -142,6 +142,7 @@ fn install_files(
     if let Some(RecoverySettings { cluster_id, gossip_keys, .. }) = settings {
         let id = cluster_id.to_string();
         durable::write_atomically(&data_dir.join(RECOVERED_FILE), id.as_bytes())?;
+        raft::record_recovery(data_dir, *cluster_id, clock::now())?;
         if !gossip_keys.is_empty() {
             write_keyrings(data_dir, gossip_keys, true)?;
         }
@@ -173,8 +174,16 @@ fn change_owner_recursively(path: &Path, user: u32, group: u32) -> io::Result<()
 const RAFT_ENTRIES: [&str; 4] = ["raft", "state", "watermark", "cluster"];
 
 /// The other files and directories that a recovery may create.
-const OTHER_ENTRIES: [&str; 7] =
-    ["LOCK", "format", RECOVERED_FILE, "serf", "node-id", "management.token", CREDENTIALS_FILE];
+const OTHER_ENTRIES: [&str; 8] = [
+    "LOCK",
+    "format",
+    "lineage",
+    RECOVERED_FILE,
+    "serf",
+    "node-id",
+    "management.token",
+    CREDENTIALS_FILE,
+];
 
 /// The file that holds the ID of the cluster that made the backup.
 const RECOVERED_FILE: &str = "recovered-from";

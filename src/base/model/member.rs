@@ -114,6 +114,7 @@ impl From<BTreeMap<String, String>> for MemberTags {
             raft_id: entries.get(Self::RAFT_ID).and_then(|id| id.parse().ok()),
             cluster: match entries.get(ClusterTag::KEY) {
                 None => ClusterTag::Absent,
+                Some(value) if value == ClusterTag::SUPERSEDED => ClusterTag::Superseded,
                 Some(id) => id.parse().map_or(ClusterTag::Empty, ClusterTag::Id),
             },
             entries,
@@ -242,17 +243,23 @@ pub enum ClusterTag {
     Absent,
     /// The member is a server with an empty data dir, which belongs to no Raft cluster yet.
     Empty,
+    /// The member is a server whose cluster a recovery has superseded. Agents before version 0.11.0
+    /// read this as `Empty`, so they do not use the server either.
+    Superseded,
     Id(u64),
 }
 
 impl ClusterTag {
     pub const KEY: &str = "cluster";
 
+    const SUPERSEDED: &str = "superseded";
+
     #[must_use]
     pub fn to_tag_value(self) -> Option<String> {
         match self {
             Self::Absent => None,
             Self::Empty => Some("none".to_owned()),
+            Self::Superseded => Some(Self::SUPERSEDED.to_owned()),
             Self::Id(id) => Some(id.to_string()),
         }
     }

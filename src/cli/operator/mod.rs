@@ -47,7 +47,7 @@ pub(super) enum OperatorCommand {
         after_help = "lictor operator recover /mnt/s1 /mnt/s2\nlictor operator recover -snapshot backup.snap /var/lib/lictor"
     )]
     Recover(RecoverFlags),
-    /// Lets empty servers replace a cluster whose servers will not return
+    /// Lets empty servers replace a lost cluster, or reactivates superseded servers
     #[command(
         after_help = "lictor operator start-over\nlictor operator start-over -http-addr 10.0.0.4:8500"
     )]

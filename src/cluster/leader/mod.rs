@@ -47,7 +47,7 @@ pub use self::reconcile::{
 pub use self::replication::{plan_acl_replication, plan_global_token_cleanup};
 pub use self::servers::{
     AutopilotPlanner, BootstrapReadiness, ClusterBinding, MissingCluster, alive_servers,
-    check_bootstrap_readiness,
+    check_bootstrap_readiness, exclude_foreign_servers, is_foreign_server,
 };
 pub use self::sessions::SessionTimers;
 pub use self::staging::StagedRestoreReaper;

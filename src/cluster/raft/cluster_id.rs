@@ -12,6 +12,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
 
 use crate::raft::data_dir::{random_node_id, write_file_atomic};
+use crate::raft::lineage::LineageStore;
 
 /// Stores the ID of the cluster that this server belongs to, once it is known.
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub(in crate::raft) struct ClusterIdStore {
     write_lock: Arc<Mutex<()>>,
     /// `None` if the cluster ID is kept only in memory.
     data_dir: Option<PathBuf>,
+    pub(in crate::raft) lineage: LineageStore,
 }
 
 impl ClusterIdStore {
@@ -36,7 +38,8 @@ impl ClusterIdStore {
             Err(error) => return Err(error),
         };
         let id = Arc::new(id.map_or_else(OnceLock::new, OnceLock::from));
-        Ok(Self { id, write_lock: Arc::default(), data_dir: Some(data_dir) })
+        let lineage = LineageStore::open(&data_dir)?;
+        Ok(Self { id, write_lock: Arc::default(), data_dir: Some(data_dir), lineage })
     }
 
     /// Overwrites the cluster ID file with a random ID, so that this server rejects messages from

@@ -85,6 +85,8 @@ mod data_dir;
 
 mod cluster_id;
 
+mod lineage;
+
 mod dir_swap;
 
 mod recovery;
@@ -103,6 +105,7 @@ pub mod fixture;
 
 pub use self::data_dir::DataDir;
 pub use self::error::{CorruptionError, RaftNodeError};
+pub use self::lineage::record_recovery;
 pub use self::log::entry::EntryDecodeError;
 pub use self::node::{RaftNode, RaftOptions, start};
 pub use self::recovery::{

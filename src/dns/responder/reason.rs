@@ -83,7 +83,9 @@ impl fmt::Display for ExtendedErrorKind {
         match self {
             Self::NotReady => out.write_str("the agent has not loaded the catalog yet"),
             Self::TokenUnresolved => out.write_str("no server has resolved the agent's DNS token"),
-            Self::DuplicateCluster => out.write_str("this cluster may duplicate an earlier one"),
+            Self::DuplicateCluster => {
+                out.write_str("this cluster may duplicate an earlier one, or is superseded")
+            }
             Self::NotSigned => out.write_str("the zone has not been signed yet"),
             Self::NotAuthoritative => out.write_str("the name is outside the served domains"),
             Self::RecursionNotDesired => out.write_str("recursion was not requested"),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::member::ClusterTag;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_cluster::leader::{AutopilotPlanner, admitted_members, alive_servers};
@@ -129,8 +130,13 @@ pub(super) async fn sync_peer_addresses(
     stop: CancellationToken,
 ) {
     loop {
-        let announced: Vec<_> =
+        let mut announced: Vec<_> =
             members.members().iter().filter(|it| it.is_server()).cloned().collect();
+        // A server that was recovered from a copied data dir has the Raft ID of its original.
+        announced.retain(|server| match (server.tags.cluster(), raft.cluster_id()) {
+            (ClusterTag::Id(other), Some(own)) => other == own,
+            _ => true,
+        });
         let servers = alive_servers(&admitted_members(&reader.load(), &announced));
         raft.update_peer_addresses(&servers);
         tokio::select! {

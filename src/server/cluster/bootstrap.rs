@@ -6,6 +6,9 @@
 //! `bootstrap_wait`, or with `lictor operator start-over`. Both mark the failed servers as left, so
 //! that their client agents can switch to the new cluster. A server that was recovered from a
 //! cluster's backup does that without a wait.
+//!
+//! Once this server has a cluster, it reports the live servers of other clusters, and has Raft check
+//! whether they have superseded it.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -16,14 +19,17 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::member::{ClusterTag, Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
-use lictor_cluster::leader::{BootstrapReadiness, MissingCluster, check_bootstrap_readiness};
+use lictor_cluster::leader::{
+    BootstrapReadiness, MissingCluster, alive_servers, check_bootstrap_readiness, is_foreign_server,
+};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, SeedAddress};
-use lictor_state::cluster::RaftPeer;
+use lictor_state::cluster::{Proposer as _, RaftPeer};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::pool::PoolHandle;
+use crate::dns::responder::DnsResponder;
 use crate::recovery::read_recovered_cluster_id;
 
 /// Decides when this server bootstraps a new cluster.
@@ -39,6 +45,7 @@ pub(crate) struct BootstrapCoordinator {
     seeds: Vec<SeedAddress>,
     pool: PoolHandle,
     raft: RaftNode,
+    responder: Arc<DnsResponder>,
     state: Mutex<BootstrapState>,
 }
 
@@ -53,12 +60,21 @@ struct BootstrapState {
     /// The IDs of the clusters that the operator has given up. Gossip may report their failed
     /// servers only after that decision.
     abandoned: BTreeSet<u64>,
+    /// Whether DNS and the gossip tags currently treat this server as superseded.
+    is_superseded: bool,
 }
 
 impl BootstrapCoordinator {
-    pub(super) fn new(config: &Config, members: &PoolHandle, raft: &RaftNode) -> Self {
+    pub(super) fn new(
+        config: &Config,
+        members: &PoolHandle,
+        raft: &RaftNode,
+        responder: Arc<DnsResponder>,
+    ) -> Self {
         let recovered_from = config.data_dir.as_deref().and_then(read_recovered_cluster_id);
         let abandoned = recovered_from.into_iter().collect();
+        let is_superseded = raft.superseded_by().is_some();
+        let state = BootstrapState { abandoned, is_superseded, ..BootstrapState::default() };
         Self {
             datacenter: config.datacenter.clone(),
             expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
@@ -66,7 +82,8 @@ impl BootstrapCoordinator {
             seeds: config.join.retry_join.clone(),
             pool: members.clone(),
             raft: raft.clone(),
-            state: Mutex::new(BootstrapState { abandoned, ..BootstrapState::default() }),
+            responder,
+            state: Mutex::new(state),
         }
     }
 
@@ -74,9 +91,12 @@ impl BootstrapCoordinator {
         self.raft.cluster_id()
     }
 
-    /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
-    /// for the servers of an earlier cluster to come back.
+    /// Returns a message for the operator if there is a second cluster, if Raft has a storage error,
+    /// or if this server is waiting for the servers of an earlier cluster to come back.
     pub(crate) fn problem(&self) -> Option<AgentProblem> {
+        if let Some(problem) = self.second_cluster_problem() {
+            return Some(problem);
+        }
         if let Some(error) = self.raft.storage_error() {
             let next_step = "free disk space, or repair the disk and restart the agent";
             return Some(AgentProblem::warning("disk", &error.to_string(), next_step));
@@ -95,12 +115,63 @@ impl BootstrapCoordinator {
         Some(AgentProblem::warning("cluster", &cause, &next_step))
     }
 
+    fn second_cluster_problem(&self) -> Option<AgentProblem> {
+        if let Some(server) = self.raft.superseded_by() {
+            let cause = format!(
+                "This server is superseded by the recovered cluster of {server}, so it refuses \
+                 writes and gives no negative DNS answers"
+            );
+            let next_step = "restart it with an empty data directory. To use its data instead, \
+                             run `lictor operator start-over` on it";
+            return Some(AgentProblem::critical("cluster", &cause, next_step));
+        }
+        let foreign = self.foreign_servers();
+        if foreign.is_empty() || !self.raft.cluster_status().is_leader {
+            return None;
+        }
+        let names: Vec<&str> = foreign.iter().map(|server| server.name.as_str()).collect();
+        let cause = format!("Servers of another cluster are running: {}", names.join(", "));
+        let next_step = "stop the servers of the unwanted cluster; see `lictor help clusters`";
+        Some(AgentProblem::critical("cluster", &cause, next_step))
+    }
+
+    fn foreign_servers(&self) -> Vec<Member> {
+        let local = server_cluster_tag(&self.raft);
+        self.pool.members().iter().filter(|it| is_foreign_server(local, it)).cloned().collect()
+    }
+
+    /// Has Raft check for a successor. Gossip only supplies the addresses to ask.
+    async fn check_for_successor(&self) {
+        let mut candidates = self.foreign_servers();
+        candidates.retain(|server| server.tags.cluster() != ClusterTag::Superseded);
+        if let Err(error) = self.raft.check_for_successor(&alive_servers(&candidates)).await {
+            tracing::error!(%error, "cannot store the record of a recovery");
+        }
+        self.publish_superseded_state().await;
+    }
+
+    /// Updates DNS and the gossip tag if this server has become superseded, or no longer is.
+    async fn publish_superseded_state(&self) {
+        let tag = server_cluster_tag(&self.raft);
+        let is_superseded = tag == ClusterTag::Superseded;
+        if std::mem::replace(&mut lock(&self.state).is_superseded, is_superseded) != is_superseded {
+            self.responder.set_duplicate_cluster(is_superseded);
+            self.pool.set_tags([(ClusterTag::KEY, tag.to_tag_value())]).await;
+        }
+    }
+
     /// Stops waiting for the servers of an earlier cluster and marks them as left, which gives up
-    /// that cluster's data.
+    /// that cluster's data. A superseded server gives up its successor instead.
     ///
     /// # Errors
     /// Returns a message for the operator if this server is not waiting.
     pub(crate) async fn abandon_earlier_cluster(&self) -> Result<(), String> {
+        if let Some(server) = self.raft.superseded_by() {
+            tracing::warn!(%server, "keeping this cluster, and ignoring the recovered one");
+            let result = self.raft.ignore_successor().await;
+            self.publish_superseded_state().await;
+            return result.map_err(|error| error.to_string());
+        }
         let cluster_id = self.raft.cluster_id();
         let waiting = lock(&self.state).waiting.take();
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
@@ -123,12 +194,12 @@ impl BootstrapCoordinator {
     }
 
     /// Keeps this server's `cluster` and `start_over` gossip tags up to date. Returns once the
-    /// server has a cluster ID, after which neither tag changes.
+    /// server has a cluster ID.
     async fn advertise_cluster_gossip_tags(&self) {
         loop {
             let cluster_id = self.raft.cluster_id();
             let is_starting_over = cluster_id.is_none() && lock(&self.state).is_starting_over;
-            let cluster = cluster_id.map_or(ClusterTag::Empty, ClusterTag::Id).to_tag_value();
+            let cluster = server_cluster_tag(&self.raft).to_tag_value();
             let tags = [
                 (ClusterTag::KEY, cluster),
                 (MemberTags::START_OVER, is_starting_over.then(|| "1".to_owned())),
@@ -145,9 +216,12 @@ impl BootstrapCoordinator {
         let mut members = self.pool.clone();
         let mut logged = None;
         loop {
+            self.check_for_successor().await;
             let others = self.remove_abandoned_servers().await;
             let reason = match self.raft.cluster_id() {
                 None => self.bootstrap_or_get_wait_reason(&mut logged).await,
+                // The end of a wait would reverse this state without an operator.
+                Some(_) if self.raft.superseded_by().is_some() => None,
                 cluster_id => {
                     let missing = MissingCluster::find_among_members(cluster_id, &others);
                     missing.as_ref().map(describe_earlier_cluster_members)
@@ -177,7 +251,12 @@ impl BootstrapCoordinator {
         let tags: Vec<_> = abandoned.into_iter().map(ClusterTag::Id).collect();
         let is_old = |member: &Member| tags.contains(&member.tags.cluster());
         let (old, others): (Vec<_>, _) = self.pool.members().iter().cloned().partition(is_old);
-        for server in old.iter().filter(|it| it.is_server() && it.status == MemberStatus::Failed) {
+        let servers = |status| old.iter().filter(move |it| it.is_server() && it.status == status);
+        // A rehearsal must not remove the restarting servers of a cluster that is still running.
+        if servers(MemberStatus::Alive).next().is_some() {
+            return others;
+        }
+        for server in servers(MemberStatus::Failed) {
             if let Err(reason) = self.pool.force_leave(&server.name, false).await {
                 tracing::warn!(reason, "cannot mark the lost server `{}` as left", server.name);
             }
@@ -267,6 +346,14 @@ impl BootstrapCoordinator {
         let is_majority = servers.len() / 2 < unreachable.len();
         is_majority.then(|| format!("{} in `retry_join` do not answer", unreachable.join(", ")))
     }
+}
+
+/// Returns the value of a server's `cluster` gossip tag.
+pub(crate) fn server_cluster_tag(raft: &RaftNode) -> ClusterTag {
+    if raft.superseded_by().is_some() {
+        return ClusterTag::Superseded;
+    }
+    raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id)
 }
 
 fn describe_earlier_cluster_members(missing: &MissingCluster) -> String {

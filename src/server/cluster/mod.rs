@@ -172,7 +172,7 @@ pub(crate) enum ClusterRole {
 
 impl ClusterRole {
     /// Returns a problem while this agent waits for the servers of an earlier cluster or for a
-    /// restore, or if Raft has a storage error.
+    /// restore, if the pool has servers of two clusters, or if Raft has a storage error.
     pub(crate) fn problem(&self) -> Option<AgentProblem> {
         match self {
             Self::Server(bootstrap) => bootstrap.problem(),
@@ -316,7 +316,7 @@ impl ClusterService {
 /// Spawns the bootstrap and autopilot tasks on a server, or the catalog cache tasks on a client
 /// agent.
 fn spawn_server_or_client_tasks(
-    ClusterContext { config, identity, catalog, .. }: ClusterContext<'_>,
+    ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
     lan_pool: &PoolHandle,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -328,7 +328,8 @@ fn spawn_server_or_client_tasks(
             return ClusterRole::Client(remote.clone());
         }
     };
-    let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft));
+    let responder = Arc::clone(&dns.handler.responder);
+    let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft, responder));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
     spawn_with_restart_on_panic("bootstrap", stop, tasks, move |stop| {
         Arc::clone(&bootstrap).run(stop)

@@ -23,8 +23,8 @@ use crate::dns::handler::DnsHandler;
 
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,
-    /// True while this server's disk is stalled or has failed. It then refuses client agents'
-    /// calls, so that they use another server.
+    /// True while this server's disk is stalled or has failed, or the server is superseded. It then
+    /// refuses client agents' calls, so that they use another server.
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
     subscription_load: SubscriptionLoad,
@@ -190,5 +190,5 @@ impl ServerRpcHandler {
 /// Returns the error that refuses a call while this server's disk is stalled or has failed. Client
 /// agents of every version retry a refused call on their next server.
 fn disk_unavailable_error() -> RpcError {
-    RpcError::Refused("the disk of this server is stalled or has failed".to_owned())
+    RpcError::Refused("this server is superseded, or its disk is stalled or has failed".to_owned())
 }

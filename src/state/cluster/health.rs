@@ -193,6 +193,7 @@ mod tests {
             is_disk_full: false,
             level: None,
             peer_levels: BTreeMap::new(),
+            lineage: None,
         };
         let late = Duration::from_millis(201);
         for (report, is_healthy) in [

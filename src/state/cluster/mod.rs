@@ -26,7 +26,7 @@ pub use self::health::ClusterHealth;
 pub use self::propose::{ProposeError, ProposeFuture, Proposer};
 pub use self::renewals::SessionRenewals;
 pub use self::status::{
-    ClusterIdentity, ClusterStatus, LeaderContact, PeerChange, PeerReport, RaftPeer,
+    ClusterIdentity, ClusterStatus, LeaderContact, LineageReport, PeerChange, PeerReport, RaftPeer,
     ReadConsistency,
 };
 pub use self::transport::{

@@ -1,6 +1,6 @@
 //! Defines the status of the Raft cluster as seen by the local agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -76,6 +76,21 @@ pub struct PeerReport {
     /// learns from them the level of a server that is down.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub peer_levels: BTreeMap<u64, CommandLevel>,
+    /// `None` if the server has no cluster yet, or is older than version 0.11.0.
+    #[serde(default)]
+    pub lineage: Option<LineageReport>,
+}
+
+/// The facts from which servers determine whether a recovery has superseded their cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LineageReport {
+    pub cluster: u64,
+    /// For how long the cluster has had a quorum, apart from elections.
+    pub quorum_age: Duration,
+    /// The IDs of the clusters that this one was recovered from, with the age of each recovery.
+    pub predecessors: BTreeMap<u64, Duration>,
+    /// The IDs of the clusters that were recovered from this one, but do not supersede it.
+    pub ignored_successors: BTreeSet<u64>,
 }
 
 /// Identifies the cluster that a client agent has joined. The agent persists this in its data
@@ -148,6 +163,7 @@ impl ClusterStatus {
             is_disk_full: self.is_disk_full,
             level: Some(CommandLevel::CURRENT),
             peer_levels: BTreeMap::new(),
+            lineage: None,
         }
     }
 

@@ -22,6 +22,13 @@ impl Now {
         Self(self.0.saturating_add(ms))
     }
 
+    /// Returns this time minus `duration`, saturating at the epoch.
+    #[must_use]
+    pub fn before(self, duration: Duration) -> Self {
+        let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        Self(self.0.saturating_sub(ms))
+    }
+
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {

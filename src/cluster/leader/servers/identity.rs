@@ -6,7 +6,9 @@
 //! bootstrap. The cluster is gone for good once every server has left, or has rejoined under the
 //! same name with a different data dir.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
@@ -38,7 +40,7 @@ impl MissingCluster {
         let mut missing = Self::default();
         for member in members {
             let tag = member.tags.cluster();
-            if tag == ClusterTag::Empty
+            if matches!(tag, ClusterTag::Empty | ClusterTag::Superseded)
                 || running.contains(&tag)
                 || Some(tag) == local.map(ClusterTag::Id)
             {
@@ -62,6 +64,39 @@ impl MissingCluster {
         let blocks_bootstrap = local.is_none() && !missing.failed_servers.is_empty();
         (blocks_bootstrap || 0 < missing.client_count).then_some(missing)
     }
+}
+
+/// Returns whether `member` is a live server with another catalog than the server whose tag is
+/// `local`.
+#[must_use]
+pub fn is_foreign_server(local: ClusterTag, member: &Member) -> bool {
+    let has_other_catalog = match (local, member.tags.cluster()) {
+        (ClusterTag::Id(own), ClusterTag::Id(other)) => own != other,
+        (ClusterTag::Id(_), ClusterTag::Superseded) => true,
+        _ => false,
+    };
+    has_other_catalog && member.is_server() && is_alive(member)
+}
+
+/// Prepares `members`, of which this server is the first, for reconciliation with the catalog.
+///
+/// A server of another cluster counts as having left, because it does not update its checks in this
+/// catalog. If it has the name of one of `peers`, it may be a copy, so it loses only its role.
+#[must_use]
+pub fn exclude_foreign_servers<'a>(members: &'a [Member], peers: &[RaftPeer]) -> Cow<'a, [Member]> {
+    let local = members.first().map(|own| own.tags.cluster()).unwrap_or_default();
+    if !members.iter().any(|member| is_foreign_server(local, member)) {
+        return Cow::Borrowed(members);
+    }
+    let mut members = members.to_vec();
+    for member in members.iter_mut().filter(|member| is_foreign_server(local, member)) {
+        if peers.iter().any(|peer| peer.node == member.name) {
+            Arc::make_mut(&mut member.tags).set("role", Some("node".to_owned()));
+        } else {
+            member.status = MemberStatus::Left;
+        }
+    }
+    Cow::Owned(members)
 }
 
 /// Tracks which Raft cluster a client agent belongs to, so that the agent does not send RPCs to the
@@ -199,7 +234,7 @@ impl TaggedServer {
     pub(super) fn cluster_id(&self) -> Option<u64> {
         match self.cluster {
             ClusterTag::Id(id) => Some(id),
-            ClusterTag::Absent | ClusterTag::Empty => None,
+            ClusterTag::Absent | ClusterTag::Empty | ClusterTag::Superseded => None,
         }
     }
 }
@@ -223,7 +258,7 @@ fn is_cluster_member(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
     match server.cluster {
         ClusterTag::Id(id) => id == cluster.id,
         ClusterTag::Absent => contains_server_raft_id(cluster, server),
-        ClusterTag::Empty => false,
+        ClusterTag::Empty | ClusterTag::Superseded => false,
     }
 }
 

@@ -22,7 +22,9 @@ use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer};
 
 use crate::leader::is_in_datacenter;
 pub use crate::leader::servers::bootstrap::{BootstrapReadiness, check_bootstrap_readiness};
-pub use crate::leader::servers::identity::{ClusterBinding, MissingCluster};
+pub use crate::leader::servers::identity::{
+    ClusterBinding, MissingCluster, exclude_foreign_servers, is_foreign_server,
+};
 
 /// Plans changes to the set of servers, tracking how long each has been healthy or failed.
 #[derive(Debug, Default)]

@@ -42,6 +42,7 @@ fn cluster_status(voters: &[u64], others: &[u64]) -> ClusterStatus {
         is_disk_full: false,
         level: None,
         peer_levels: BTreeMap::new(),
+        lineage: None,
     };
     let reports = peers.iter().map(report).collect();
     ClusterStatus {

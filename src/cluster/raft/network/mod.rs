@@ -78,6 +78,19 @@ impl PeerNetwork {
         Self { timing, log: Some(log), ..self }
     }
 
+    /// Returns an RPC client whose calls carry no cluster ID, so that any cluster accepts them.
+    pub(in crate::raft) fn for_other_cluster(&self) -> Self {
+        Self::new(self.local_id, Arc::default(), Arc::clone(&self.transport))
+    }
+
+    /// Refuses every call from or to a superseded server, except for status reports.
+    pub(in crate::raft) fn ensure_permitted(&self, method: RpcMethod) -> Result<(), RpcError> {
+        if method != RpcMethod::Progress && self.cluster.lineage.is_superseded() {
+            return Err(RpcError::Refused(SUPERSEDED_REASON.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Returns the highest commit index that this server has sent to a follower. openraft's metrics
     /// can lag behind it while its core waits for the disk.
     pub(in crate::raft) fn announced_commit_index(&self) -> u64 {
@@ -95,6 +108,7 @@ impl PeerNetwork {
         (method, timeout): (RpcMethod, Duration),
         body: Q,
     ) -> Result<A, RpcError> {
+        self.ensure_permitted(method)?;
         let is_for_leader = method.traffic_class() == RpcLane::Requests;
         let current_address =
             |addresses: &BTreeMap<u64, SocketAddr>| addresses.get(&to).copied().unwrap_or(address);
@@ -294,6 +308,8 @@ fn to_rpc_error(error: &RpcError) -> RPCError<TypeConfig> {
         RpcError::Unanswered { .. } => RPCError::Network(NetworkError::new(error)),
     }
 }
+
+pub(in crate::raft) const SUPERSEDED_REASON: &str = "a recovered cluster has superseded it";
 
 /// How long a leader waits for the response to appended entries. It allows for a sync on a slow
 /// follower disk, but limits how long a lost response stalls replication.

@@ -196,6 +196,9 @@ impl RaftNode {
         if self.inner.is_stopping() {
             return AttemptOutcome::Final(Err(ProposeError::Stopping));
         }
+        if self.inner.lineage().is_superseded() {
+            return AttemptOutcome::Final(Err(ProposeError::NoLeader));
+        }
         let leader = self.inner.consensus.load().remote_leader(self.inner.id);
         let attempt = match leader {
             Some(leader) => match request.prepare_forwarding(self).await {

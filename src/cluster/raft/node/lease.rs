@@ -42,7 +42,10 @@ impl RaftNodeInner {
         consensus: &Consensus,
         metrics: &RaftMetrics<TypeConfig>,
     ) -> bool {
-        if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
+        if metrics.running_state.is_err()
+            || metrics.state != ServerState::Leader
+            || self.lineage().is_superseded()
+        {
             return false;
         }
         if !is_current_term_entry_visible(metrics, *consensus.published_index.borrow()) {
@@ -81,9 +84,13 @@ impl RaftNodeInner {
         LeaderContact { has_leader, last_contact, has_lease }
     }
 
-    /// Returns whether openraft is running, the disk has not failed and shutdown has not begun.
+    /// Returns whether openraft is running, the disk has not failed, shutdown has not begun, and
+    /// this server is not superseded.
     pub(super) fn is_running(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
-        metrics.running_state.is_ok() && !self.health.has_failed() && !self.is_stopping()
+        metrics.running_state.is_ok()
+            && !self.health.has_failed()
+            && !self.is_stopping()
+            && !self.lineage().is_superseded()
     }
 
     /// Returns the time since the catalog was last known to be current.
@@ -93,6 +100,9 @@ impl RaftNodeInner {
     /// not, since it uses the most recent contact in either role.
     fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         let last_contact = self.time_since_last_contact(metrics);
+        if self.lineage().is_superseded() {
+            return self.contact.uptime() + STALE_AGE_MIN;
+        }
         if self.health.has_failed() {
             // A catalog that has not caught up since it was loaded from disk has an unknown age,
             // so it is stale from the start.

@@ -37,6 +37,8 @@ mod timing;
 
 mod bootstrap;
 
+mod succession;
+
 mod peers;
 
 mod monitor;
@@ -87,6 +89,7 @@ use crate::raft::node::snapshot::SnapshotReceiver;
 pub(in crate::raft) use crate::raft::node::start::spawn_log_writer;
 pub use crate::raft::node::start::start;
 pub(in crate::raft) use crate::raft::node::start::{RaftStorage, open_storage, start_with_storage};
+use crate::raft::node::succession::QuorumAge;
 use crate::raft::node::test_hooks::RaftTestHooks;
 use crate::raft::stall::with_disk_timeout;
 use crate::raft::telemetry::record_consistent_read;
@@ -132,6 +135,7 @@ struct RaftNodeInner {
     /// Held while openraft restarts, and during shutdown.
     restart_lock: tokio::sync::Mutex<()>,
     contact: ContactTracker,
+    quorum_age: QuorumAge,
     /// Wakes the failover task when the connection to the leader is lost.
     lost_leader: Arc<Notify>,
     /// Wakes the blocking queries, repeatedly, while this server is cut off from a quorum.
@@ -236,7 +240,8 @@ impl RaftNode {
     }
 
     /// Subscribes to whether client agents should switch to another server. The value is `true`
-    /// while this server's disk is stalled or has failed and another voter is healthy.
+    /// while this server's disk is stalled or has failed and another voter is healthy, and while it
+    /// is superseded.
     #[must_use]
     pub fn subscribe_should_redirect_clients(&self) -> watch::Receiver<bool> {
         self.inner.shedding.subscribe()
@@ -325,7 +330,8 @@ impl RaftNode {
         let report = self.collect_cluster_status().build_own_status_report(self.inner.id);
         let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
         let peer_levels = self.inner.monitor.peer_levels();
-        PeerReport { is_sound, pace: multiplier, peer_levels, ..report }
+        let lineage = self.build_lineage_report();
+        PeerReport { is_sound, pace: multiplier, peer_levels, lineage, ..report }
     }
 
     fn consensus(&self) -> Arc<Consensus> {

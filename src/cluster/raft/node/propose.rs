@@ -96,6 +96,7 @@ impl RaftNode {
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
+        self.inner.ensure_not_superseded()?;
         // Reject the write if this server's disk has failed, because the server could not apply the
         // write and the client's later reads would miss it.
         self.inner.health.ensure_writable()?;

@@ -29,6 +29,7 @@ type OpenraftError = openraft::errors::RaftError<TypeConfig>;
 impl RpcHandler for RaftNode {
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         Box::pin(async move {
+            self.inner.network.ensure_permitted(method)?;
             let consensus = self.inner.consensus.load_full();
             let raft = &consensus.raft;
             match method {

@@ -30,7 +30,7 @@ impl LoadShedding {
         self.is_active.subscribe()
     }
 
-    fn set_redirecting_clients(&self, is_active: bool) {
+    pub(super) fn set_redirecting_clients(&self, is_active: bool) {
         self.is_active.send_if_modified(|old| std::mem::replace(old, is_active) != is_active);
     }
 
@@ -73,7 +73,8 @@ pub(super) async fn shed_load_while_disk_unhealthy(inner: Weak<RaftNodeInner>) {
             let is_impaired = health.is_failed_or_stalled();
             let is_shedding =
                 is_impaired && healthy_voters(&node.collect_cluster_status()).next().is_some();
-            node.inner.shedding.set_redirecting_clients(is_shedding);
+            let is_superseded = node.inner.lineage().is_superseded();
+            node.inner.shedding.set_redirecting_clients(is_shedding || is_superseded);
             if !is_impaired {
                 break;
             }

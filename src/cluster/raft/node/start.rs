@@ -30,6 +30,7 @@ use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::monitor::PeerMonitor;
 use crate::raft::node::shedding::LoadShedding;
 use crate::raft::node::snapshot::SnapshotReceiver;
+use crate::raft::node::succession::QuorumAge;
 use crate::raft::node::{RaftNode, RaftNodeInner, RaftOptions, new_command_permits};
 use crate::raft::recovery::apply_peers_file;
 use crate::raft::state_machine::mirror::CatalogMirror;
@@ -170,6 +171,7 @@ pub(in crate::raft) async fn start_with_storage(
             consensus: ArcSwap::from_pointee(running),
             restart_lock: tokio::sync::Mutex::default(),
             contact: ContactTracker::new(Instant::now()),
+            quorum_age: QuorumAge::default(),
             lost_leader: Arc::default(),
             cut_off: tokio::sync::Notify::new(),
             bootstrapper,
@@ -192,6 +194,7 @@ pub(in crate::raft) async fn start_with_storage(
             terminated: CancellationToken::new(),
         }),
     };
+    node.inner.shedding.set_redirecting_clients(node.inner.lineage().is_superseded());
     let result = initialize_and_enable_elections(&node).await;
     if result.is_err() && node.shutdown().await.is_err() {
         tracing::warn!("cannot close the Raft files after a failed start");

@@ -6,7 +6,8 @@
 //! no entry is treated as committed before they have a leader.
 //!
 //! A server that recovers alone gets a new cluster ID, so that it rejects messages from abandoned
-//! servers that come back.
+//! servers that come back. It also records the old ID, so that those servers can learn that they
+//! were superseded.
 //!
 //! [`StoppedServer`] reads data dirs for `lictor operator recover`.
 
@@ -18,6 +19,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use fs_err::{self as fs, File};
+use lictor_base::supervise::process::wall_time;
 
 use self::peers_file::KnownServer;
 pub use self::stopped::{LogPosition, LostEntries, LostEntry, StoppedServer};
@@ -25,6 +27,7 @@ use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::data_dir::{DataDir, OpenedLog, sync_dir, write_file_atomic};
 use crate::raft::error::RaftNodeError;
 use crate::raft::health::{DiskHealth, FREE_BYTES_MIN};
+use crate::raft::lineage::record_recovery;
 use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
 use crate::raft::state_machine::state::Replica;
 use crate::raft::types::{Membership, PeerNode, StoredMembership};
@@ -40,7 +43,7 @@ pub(in crate::raft) async fn apply_peers_file(data_dir: DataDir) -> Result<DataD
     tokio::task::spawn_blocking(apply).await.map_err(io::Error::other)?
 }
 
-fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
+pub(in crate::raft) fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
     let path = data_dir.path().join("raft").join(PEERS_FILE);
     let mut text = String::new();
     match File::open(&path)
@@ -55,6 +58,9 @@ fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
         peers_file::parse(&text, known, local_id).map_err(peers_file_error)
     })?;
     if remaining.nodes().count() == 1 {
+        if let Some(predecessor) = ClusterIdStore::open(data_dir.path().to_owned())?.id() {
+            record_recovery(data_dir.path(), predecessor, wall_time())?;
+        }
         ClusterIdStore::write_random_cluster_id(data_dir.path())?;
     }
     write_file_atomic(data_dir.path(), RECOVERY_MARKER_FILE, "")?;

@@ -25,6 +25,8 @@ mod enrolment;
 
 mod second_cluster;
 
+mod succession;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
