@@ -135,7 +135,8 @@ impl LeaderLoop {
         let members = self.members.members();
         let verdicts = self.liveness.verdicts();
         let absent = leader::find_absent_agents(&view, &members, clock::now());
-        let mut commands = leader::reconcile(&view, &members, &verdicts, &self.datacenter);
+        let own = leader::exclude_foreign_servers(&members, &self.proposer.cluster_status().peers);
+        let mut commands = leader::reconcile(&view, &own, &verdicts, &self.datacenter);
         commands.extend(leader::plan_absent_agent_health(&view, &absent, &verdicts));
         self.liveness.absent_agents.send_replace(absent);
         let known_for = self.members.uptime();
