@@ -25,8 +25,8 @@ use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
-use tokio::sync::{Notify, OnceCell};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Notify, OnceCell, SetOnce};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::remote::ServerRoute;
 use crate::remote::cluster_switch::ClusterSwitch;
@@ -97,6 +97,8 @@ pub(super) struct CatalogCacheInner {
     pub(super) resubscribe: Notify,
     /// Initial fetches in progress. Concurrent callers for the same key share one RPC call.
     in_flight: Mutex<HashMap<ExcerptKey, Arc<SharedFetch>>>,
+    /// Set once a server has brought the data from the cache file up to date, or if there was none.
+    pub(super) first_refresh: SetOnce<()>,
     started: (Now, Instant),
 }
 
@@ -123,6 +125,7 @@ impl CatalogCache {
             // Try the persisted server addresses until the agent has joined the gossip pool.
             route.set_servers(&servers);
         }
+        let is_empty = excerpts.revisions().next().is_none();
         let (publisher, reader) = view_channel();
         publisher.publish_and_wake_all(excerpts.view());
         let contact = ServerContact::disconnected(age);
@@ -152,6 +155,7 @@ impl CatalogCache {
             state: Mutex::new(state),
             resubscribe: Notify::new(),
             in_flight: Mutex::default(),
+            first_refresh: SetOnce::new_with(is_empty.then_some(())),
             started: (now, Instant::now()),
         };
         Self { shared: Arc::new(shared) }
@@ -172,6 +176,22 @@ impl CatalogCache {
             ExcerptKey::Service(name) => view.can_answer_for_service(name.folded()),
             ExcerptKey::Node(name) => view.can_answer_for_node(name.folded()),
             ExcerptKey::Token(secret) => view.can_resolve_token_locally(*secret),
+        }
+    }
+
+    /// Returns whether the agent has just started, and a server may still update the data from the
+    /// cache file in time. That data can name a primary that was replaced while the agent was down.
+    #[must_use]
+    pub fn is_awaiting_first_refresh(&self) -> bool {
+        !self.shared.first_refresh.initialized()
+            && self.shared.started.1.elapsed() < FIRST_REFRESH_WAIT_MAX
+    }
+
+    /// Waits until [`Self::is_awaiting_first_refresh`] is false.
+    pub async fn wait_for_first_refresh(&self) {
+        if self.is_awaiting_first_refresh() {
+            let deadline = self.shared.started.1 + FIRST_REFRESH_WAIT_MAX;
+            let _ = timeout_at(deadline, self.shared.first_refresh.wait()).await;
         }
     }
 
@@ -506,3 +526,7 @@ impl Drop for InFlightFetchGuard<'_> {
 
 /// Timeout for a server's response to a non-blocking request.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long after startup DNS waits for a server before it uses the cache file. It allows for the
+/// connect timeouts of two dead servers. Resolvers retry after 2.5 s (musl) or 5 s (glibc).
+const FIRST_REFRESH_WAIT_MAX: Duration = Duration::from_millis(1_500);

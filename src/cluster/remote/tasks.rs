@@ -76,6 +76,10 @@ impl CatalogCache {
                     let (allows_burst, has_changes) =
                         (response.allows_burst, !response.changed.is_empty());
                     self.apply_subscription_response(&request, response);
+                    // A response has a size limit, so only an empty one proves that nothing is left.
+                    if is_current && !has_changes {
+                        let _ = self.shared.first_refresh.set(());
+                    }
                     behind = 0;
                     delay = if is_current { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
                     // The server would immediately repeat changes that the cache has not accepted.
@@ -110,8 +114,8 @@ impl CatalogCache {
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
         // While disconnected, request an immediate response instead of long-polling. A server that
         // has recovered is then detected even if no data has changed.
-        let wait =
-            if state.contact.is_connected() { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
+        let may_block = state.contact.is_connected() && !self.is_awaiting_first_refresh();
+        let wait = if may_block { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
         let at_least = prefetch
             .as_ref()

@@ -69,9 +69,13 @@ impl DnsHandler {
             return self.defer(incoming, Prerequisite::TokenAndCatalog);
         }
         let upstream = responder.fetcher.results_as_upstream_source(FetchResults::NONE, None);
+        // Hiding the cache defers only the queries that need it, and not those for other domains.
+        let hidden = snapshot.is_awaiting_refresh.then(|| responder.snapshot_without_catalog());
+        let snapshot = hidden.as_ref().unwrap_or(snapshot);
         match responder.respond(snapshot, &upstream, incoming, worker, out) {
             QueryDisposition::Reply(AnswerStats { rcode: ResponseCode::ServFail, .. })
-                if responder.age.is_loading_catalog_after_restart(&snapshot.view) =>
+                if hidden.is_some()
+                    || responder.age.is_loading_catalog_after_restart(&snapshot.view) =>
             {
                 self.defer(incoming, Prerequisite::TokenAndCatalog)
             }

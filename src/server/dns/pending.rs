@@ -30,7 +30,7 @@ pub(super) struct PendingResolver {
 
 /// What a query waits for.
 pub(super) enum Prerequisite {
-    /// A server must resolve the DNS token, or this server must load its catalog after a restart.
+    /// A server must resolve the DNS token, or this agent's catalog must catch up after a restart.
     TokenAndCatalog,
     Lookups(Vec<PendingLookup>),
 }
@@ -83,7 +83,7 @@ impl PendingResolver {
             Prerequisite::Lookups(lookups) => lookups,
             Prerequisite::TokenAndCatalog => {
                 if permit.is_ok() {
-                    responder.age.wait_until_catalog_loaded().await;
+                    responder.wait_for_catalog().await;
                 }
                 Vec::new()
             }

@@ -70,6 +70,8 @@ pub(crate) struct ResponderSnapshot {
     /// The permissions of the agent's DNS token.
     acl: Authorizer,
     pub(in crate::dns) is_token_resolved: bool,
+    /// Whether `view` comes from a client agent's cache file, and queries should wait for a server.
+    pub(in crate::dns) is_awaiting_refresh: bool,
     config: Guard<Arc<ResponderConfig>>,
     zones: Guard<Arc<ZoneSet>>,
     pub(in crate::dns) now: Now,
@@ -121,6 +123,8 @@ impl DnsResponder {
     pub(crate) fn snapshot(&self) -> ResponderSnapshot {
         // The order matters. The local view is dropped only after a sync has changed the catalog,
         // the baseline is set before failures arrive, and a token is unknown until the view is ready.
+        let is_awaiting_refresh =
+            self.fetcher.servers().is_some_and(|it| it.cache.is_awaiting_first_refresh());
         let local = self.overlay.unsynced_local_view();
         let mut view = self.reader.load();
         let (age, baseline) = match self.fetcher.servers() {
@@ -135,6 +139,7 @@ impl DnsResponder {
         ResponderSnapshot {
             view,
             is_token_resolved: acl.is_some(),
+            is_awaiting_refresh,
             acl: acl.unwrap_or_else(Authorizer::deny_all),
             config: self.config.load(),
             zones: self.zones.published.load(),
@@ -146,6 +151,22 @@ impl DnsResponder {
     /// Like `snapshot`, for zone transfers: all servers must send the same records for one serial.
     pub(in crate::dns) fn snapshot_without_overlay(&self) -> ResponderSnapshot {
         ResponderSnapshot { view: self.reader.load(), ..self.snapshot() }
+    }
+
+    /// Like `snapshot`, but every query that needs the catalog gets SERVFAIL.
+    pub(in crate::dns) fn snapshot_without_catalog(&self) -> ResponderSnapshot {
+        ResponderSnapshot {
+            view: Guard::from_inner(Arc::new(View::not_ready())),
+            ..self.snapshot()
+        }
+    }
+
+    /// After a restart, waits a limited time for the stored catalog or the cache to become current.
+    pub(in crate::dns) async fn wait_for_catalog(&self) {
+        match self.fetcher.servers() {
+            Some(servers) => servers.cache.wait_for_first_refresh().await,
+            None => self.age.wait_until_catalog_loaded().await,
+        }
     }
 
     /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions instead of

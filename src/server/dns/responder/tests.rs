@@ -65,8 +65,7 @@ async fn only_a_resolved_token_causes_negative_answers() {
 async fn batch_that_began_before_the_catalog_loaded_gets_no_servfail() {
     let servers = SimServers::start_cluster(1).await;
     let handler = servers.server(1).unwrap().agent.dns().clone();
-    let view = Guard::from_inner(Arc::new(View::not_ready()));
-    let snapshot = ResponderSnapshot { view, ..handler.responder.snapshot() };
+    let snapshot = handler.responder.snapshot_without_catalog();
     let bytes = responder::build_query("x.node.consul", "A", &QueryOptions::default(), 7).unwrap();
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
     let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
