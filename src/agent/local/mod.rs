@@ -24,7 +24,7 @@ use crate::{
 pub(crate) enum ExistingChecks {
     Keep,
     /// Removes the service's existing checks that the new definition does not list (the
-    /// `?replace-existing-checks` query parameter).
+    /// `?replace-existing-checks` query parameter). Maintenance stays in effect.
     Drop,
 }
 
@@ -76,7 +76,9 @@ pub(crate) fn upsert_service(
     if existing_checks == ExistingChecks::Drop {
         let defined: BTreeSet<&CheckId> = checks.iter().map(|check| &check.id).collect();
         remove_matching_checks(local, |check_id, check| {
-            check.definition.service_id.as_ref() == Some(&id) && !defined.contains(check_id)
+            check.definition.service_id.as_ref() == Some(&id)
+                && !defined.contains(check_id)
+                && check.definition.probe != Probe::Maintenance
         });
     }
     for check in checks {
