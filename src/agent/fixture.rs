@@ -168,6 +168,8 @@ pub(crate) struct FakeCluster {
     pub(crate) subscribed_nodes: Mutex<BTreeSet<NodeName>>,
     /// The command level of the oldest server.
     pub(crate) level: Mutex<CommandLevel>,
+    /// If set, `level` is only assumed, as by servers up to 0.10.0 that have not reached a peer.
+    pub(crate) is_level_assumed: AtomicBool,
     /// The command level that the servers publish.
     pub(crate) published_level: Mutex<CommandLevel>,
 }
@@ -186,6 +188,7 @@ impl FakeCluster {
             proposal_count: AtomicUsize::new(0),
             subscribed_nodes: Mutex::default(),
             level: Mutex::new(CommandLevel::CURRENT),
+            is_level_assumed: AtomicBool::new(false),
             published_level: Mutex::new(CommandLevel::CURRENT),
         };
         (Arc::new(cluster), reader)
@@ -234,6 +237,9 @@ impl Proposer for FakeCluster {
             }
             let level = *self.level.lock().unwrap();
             let command = command.downgrade_to_command_set_version(level);
+            if command.is_none() && self.is_level_assumed.load(Ordering::SeqCst) {
+                return Err(ProposeError::unreached_server(&node("new")));
+            }
             Ok(self.apply(command.ok_or_else(|| ProposeError::outdated_server(&node("old")))?))
         })
     }

@@ -53,8 +53,10 @@ impl FieldMask {
         let level = proposer.command_level();
         // A stored priority must not be erased, so let the servers refuse such a write.
         let keeps_priority = legacy::has_stored_priority(&registration, &reader.load());
+        // At this level, only the refusal shows whether a server is old or was not reached.
+        let sends_priority = keeps_priority || level == legacy::UNREACHED_LEVEL;
         let is_omitted = |field: VersionedField| {
-            level < field.level && !(keeps_priority && field.name == "priority")
+            level < field.level && !(sends_priority && field.name == "priority")
         };
         let omitted: Vec<_> =
             registration.versioned_fields().filter(|it| is_omitted(*it)).collect();

@@ -73,8 +73,8 @@ impl DroppedFields {
 }
 
 /// Proposes a registration. If a server is too old for the service's priority or named ports,
-/// registers the service without them, so that it still resolves. With `keeps_priority`, updates
-/// only the checks instead, and returns the error.
+/// registers the service without them, so that it still resolves. With `keeps_priority`, or if that
+/// server's version is merely unknown, updates only the checks instead, and returns the error.
 pub(super) async fn propose(
     proposer: &dyn Proposer,
     principal: &Principal,
@@ -87,7 +87,7 @@ pub(super) async fn propose(
         return result;
     }
     let mut reduced = registration.clone();
-    if keeps_priority {
+    if keeps_priority || !result.as_ref().is_err_and(ProposeError::is_outdated_server) {
         if !reduced.checks.is_empty() {
             register(Registration { service: None, ..reduced }).await?;
         }
@@ -119,6 +119,9 @@ pub(super) fn describe_missing_field(field: VersionedField) -> Option<&'static s
         _ => None,
     }
 }
+
+/// The level that versions 0.8.0 to 0.10.0 publish while the version of a server is unknown.
+pub(super) const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 

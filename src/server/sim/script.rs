@@ -80,7 +80,7 @@ pub(super) enum ScriptAction {
     /// they share a group.
     Partition(Vec<Vec<NodeSelector>>),
     /// `reject a1 | a2 a3`: puts a firewall between two groups, until the next `heal` or `split`. The
-    /// other rules are `drop` and `drop-gossip`.
+    /// other rules are `drop`, `drop-gossip` and `drop-rpc`.
     Firewall(FirewallRule, [Vec<NodeSelector>; 2]),
     /// `heal`: restores full network connectivity.
     Heal,
@@ -210,6 +210,7 @@ const FIREWALL_RULES: &[(&str, FirewallRule)] = &[
     ("drop", FirewallRule::Drop),
     ("reject", FirewallRule::Reject),
     ("drop-gossip", FirewallRule::DropGossip),
+    ("drop-rpc", FirewallRule::DropRpc),
 ];
 
 const EXPECTATIONS: &[(&str, Expectation)] = &[

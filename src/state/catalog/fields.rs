@@ -9,7 +9,7 @@ use lictor_base::model::service::Service;
 
 use crate::catalog::command::{CheckRegistration, NodeAttributes, Registration};
 use crate::catalog::state::NodeEntry;
-use crate::catalog::{CommandLevel, legacy};
+use crate::catalog::{Catalog, CommandLevel, legacy};
 
 /// Builds the entry for a field that counts as set unless it has its default value. The optional
 /// arguments replace `is_set` and `is_stored`.
@@ -133,6 +133,14 @@ impl Registration {
         self.node_info.iter_mut().for_each(|node| node.clear_fields(&is_selected));
         self.service.iter_mut().for_each(|service| service.clear_fields(&is_selected));
         self.checks.iter_mut().for_each(|check| check.clear_fields(&is_selected));
+    }
+}
+
+impl Catalog {
+    /// Returns the level that a server needs to install this catalog as a Raft snapshot, if any.
+    #[must_use]
+    pub fn snapshot_level(&self) -> Option<CommandLevel> {
+        self.backup_level().or_else(|| self.nodes.values().flat_map(|it| it.field_levels()).max())
     }
 }
 

@@ -130,8 +130,8 @@ impl ProposeError {
         Self::Peers(format!("server `{server}` {OUTDATED_SERVER}"))
     }
 
-    /// Builds the error for a command that `server` may be too old to apply, because its version is
-    /// unknown.
+    /// Builds the error with which versions up to 0.10.0 refuse a command while the version of
+    /// `server` is unknown.
     #[must_use]
     pub fn unreached_server(server: &NodeName) -> Self {
         Self::Peers(format!("server `{server}` {UNREACHED_SERVER}"))
@@ -143,6 +143,12 @@ impl ProposeError {
     pub fn is_unsupported_command(&self) -> bool {
         let Self::Peers(reason) = self else { return false };
         reason.ends_with(OUTDATED_SERVER) || reason.ends_with(UNREACHED_SERVER)
+    }
+
+    /// Returns whether the command was refused because a server is known to be too old.
+    #[must_use]
+    pub fn is_outdated_server(&self) -> bool {
+        matches!(self, Self::Peers(reason) if reason.ends_with(OUTDATED_SERVER))
     }
 }
 

@@ -172,6 +172,24 @@ async fn transient_refusal_does_not_register_a_standby_as_a_primary() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unreached_server_does_not_register_a_standby_as_a_primary() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    harness.agent.wait_for_catalog_sync().await;
+    harness.cluster.is_level_assumed.store(true, Ordering::SeqCst);
+    publish_level(&harness, CommandLevel::ZONES);
+    let checks = vec![ttl_check("c", 999)];
+    let standby = ServiceDefinition { priority: Priority(2), ..service("db", checks) };
+    harness.agent.register_service(standby, false).await.unwrap();
+    let is_registered = |it: &AgentHarness| it.reader.load().service("db").is_some();
+    advance_time(seconds(10)).await;
+    assert!(!is_registered(&harness));
+    publish_level(&harness, CommandLevel::CURRENT);
+    harness.wait_until("the service is registered", is_registered).await;
+    assert_eq!(stored_service(&harness).priority, Priority(2));
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_server_does_not_erase_a_stored_priority() {
     for published in [CommandLevel::CURRENT, CommandLevel::RECORD_CASE] {
         check_stored_priority_is_retained(published).await;

@@ -14,6 +14,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{Backoff, RPCOption};
 
 use lictor_base::model::lock::lock;
+use lictor_state::catalog::{Catalog, CommandLevel};
 use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -30,6 +31,7 @@ use crate::raft::log::LogStore;
 use crate::raft::network::message::{
     AppendMessage, RaftEnvelope, SnapshotChunk, VoteReply, decode, encode,
 };
+use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::retention::SnapshotTransfers;
 use crate::raft::state_machine::CatalogSnapshot;
 use crate::raft::types::{PeerNode, TypeConfig, Vote};
@@ -257,6 +259,21 @@ impl PeerConnection {
         }
     }
 
+    /// Fails if the server is too old for `catalog`. It would install the snapshot without the
+    /// fields that it does not know, and diverge.
+    async fn check_can_store(&self, catalog: &Catalog) -> Result<(), RpcError> {
+        let report = request_status_report(&self.network, self.target, self.append_call.1).await?;
+        // The first condition avoids a scan of the catalog.
+        if Some(CommandLevel::CURRENT) <= report.level || catalog.snapshot_level() <= report.level {
+            return Ok(());
+        }
+        let reason =
+            "the server is too old for the catalog: upgrade it, or remove it from the cluster";
+        tracing::error!(server = %self.target.1, "cannot send a snapshot, because {reason}");
+        tokio::time::sleep(OUTDATED_SERVER_RETRY_DELAY).await;
+        Err(RpcError::Refused(reason.to_owned()))
+    }
+
     /// Sends a snapshot in chunks, encoding only one chunk at a time.
     async fn send_snapshot(
         &self,
@@ -264,6 +281,7 @@ impl PeerConnection {
         snapshot: openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let Snapshot { meta, snapshot: data } = snapshot;
+        self.check_can_store(&data.catalog).await.map_err(|error| to_rpc_error(&error))?;
         let last = meta.last_log_id.map_or(0, |last| last.index);
         lock(&self.network.transfers).insert(self.target.0, last);
         let mut reader = data.reader();
@@ -319,16 +337,65 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// leader. The connection attempt continues in the background, so that a retry can use it.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(25);
 
+/// Limits the scans of the catalog and the log messages that an outdated server causes.
+const OUTDATED_SERVER_RETRY_DELAY: Duration = Duration::from_secs(10);
+
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
-    use lictor_state::cluster::NullTransport;
+    use lictor_base::model::number::Revision;
+    use lictor_base::model::time::Now;
+    use lictor_state::catalog::apply::apply;
+    use lictor_state::cluster::{NullTransport, RpcFuture};
     use openraft::storage::RaftLogStorage as _;
+    use serde_json::json;
 
     use super::*;
+
+    /// A server that reports this level and accepts every snapshot.
+    struct FakeServer(Option<CommandLevel>);
+
+    impl RpcTransport for FakeServer {
+        fn call(&self, _: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
+            let response = if call.method == RpcMethod::Progress {
+                encode(&json!({
+                    "id": 2, "last_contact": Duration::ZERO, "last_log": 0, "last_log_term": 0,
+                    "is_sound": true, "level": self.0,
+                }))
+            } else {
+                encode(&SnapshotResponse::<TypeConfig>::new(Vote::new_committed(1, 1)))
+            };
+            Box::pin(std::future::ready(Ok(response)))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn snapshot_is_sent_only_to_a_server_that_can_store_it() {
+        for (field, value, level, is_sent) in [
+            ("port", json!(1), None, true),
+            ("priority", json!(2), None, false),
+            ("priority", json!(2), Some(CommandLevel::SELECTION), true),
+            ("socket_path", json!("/a"), Some(CommandLevel::SELECTION), false),
+            ("socket_path", json!("/a"), Some(CommandLevel::CURRENT), true),
+        ] {
+            let command = json!({
+                "op": "register", "node": "n", "machine": { "address": "192.0.2.1" },
+                "service": { "id": "db", "name": "db", field: value },
+            });
+            let mut catalog = Catalog::default();
+            let _ =
+                apply(&mut catalog, Revision(1), Now(0), &serde_json::from_value(command).unwrap());
+            let snapshot = CatalogSnapshot { catalog, index_base: 0 };
+            let snapshot = Snapshot { meta: openraft::SnapshotMeta::default(), snapshot };
+            let mut network = PeerNetwork::new(1, Arc::default(), Arc::new(FakeServer(level)));
+            let follower = network.new_client(2, &PeerNode::default()).await;
+            let result = follower.send_snapshot(Vote::new_committed(1, 1), snapshot).await;
+            assert_eq!(result.is_ok(), is_sent, "{field} at {level:?}: {result:?}");
+        }
+    }
 
     #[tokio::test]
     async fn entries_of_earlier_term_are_not_sent() {

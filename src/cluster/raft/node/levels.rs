@@ -1,7 +1,11 @@
-//! Keeps a command out of the Raft log unless every server's version of lictor can apply it.
+//! Keeps a command out of the Raft log if a server's version of lictor is known not to support it.
 //!
 //! The leader performs this check. The server that receives the write performs it too, because an
 //! older leader may not.
+//!
+//! A server of unknown version has no effect, because a firewall or a dead machine would otherwise
+//! disable features that are in use. If that server turns out to be older, it does not diverge: it
+//! stops at the first log entry above its level, and the leader sends it no snapshot above it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,8 +22,7 @@ use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
 /// The version of the command set (`CommandLevel`) that each peer last reported.
 ///
 /// The versions are also kept in the file `peer-levels` of the data dir. Without it, a server that
-/// restarts while a peer is down would assume an old version for that peer, and drop new fields
-/// such as a standby's priority.
+/// restarts while a peer is down would propose commands at which that peer stops when it returns.
 pub(super) struct PeerCommandLevels {
     /// The peers queried since the start, by Raft ID. `None` if the version is unknown.
     queried: Mutex<BTreeMap<u64, Option<CommandLevel>>>,
@@ -111,12 +114,16 @@ impl PeerCommandLevels {
         direct.or_else(|| lock(&self.relayed).values().filter_map(|it| it.get(&id).copied()).min())
     }
 
-    /// Returns the highest level that this server and all of `peers` support. A peer that has not
-    /// been queried yet is left out, because the next write that depends on its level queries it.
+    /// Returns the highest level that this server and all `peers` of known version support.
     pub(super) fn common_level(&self, peers: impl Iterator<Item = u64>) -> CommandLevel {
-        let queried = peers.filter(|id| self.was_command_version_requested(*id));
-        let levels = queried.map(|id| self.level_of(id).unwrap_or(UNREACHED_LEVEL));
-        levels.fold(CommandLevel::CURRENT, Ord::min)
+        peers.filter_map(|id| self.level_of(id)).fold(CommandLevel::CURRENT, Ord::min)
+    }
+
+    /// Returns whether the levels of a majority are known, given the voters other than this server.
+    pub(super) fn is_majority_known(&self, other_voters: impl Iterator<Item = u64>) -> bool {
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            other_voters.partition(|id| self.level_of(*id).is_some());
+        unknown.len() <= known.len()
     }
 
     /// Converts the command, if necessary, to an older form that all of `servers` can apply.
@@ -136,33 +143,17 @@ fn downgrade_for_oldest_server<'a>(
     encoded: EncodedCommand,
     servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
 ) -> Result<EncodedCommand, ProposeError> {
-    // No older server can run in a cluster that has a CA, so an unreached one is not old.
-    let has_authority = encoded.command().needs_existing_authority();
-    let assumed = if has_authority { CommandLevel::ENROLMENT } else { UNREACHED_LEVEL };
-    let levels = servers.map(|(name, level)| (level.unwrap_or(assumed), level.is_none(), name));
-    match levels.min() {
-        Some((level, is_unknown, name))
-            if level < encoded.command().required_command_set_version() =>
-        {
-            let error = if is_unknown {
-                ProposeError::unreached_server
-            } else {
-                ProposeError::outdated_server
-            };
+    match servers.filter_map(|(name, level)| Some((level?, name))).min() {
+        Some((level, name)) if level < encoded.command().required_command_set_version() => {
             let command = encoded
                 .command()
                 .downgrade_to_command_set_version(level)
-                .ok_or_else(|| error(name))?;
+                .ok_or_else(|| ProposeError::outdated_server(name))?;
             EncodedCommand::new(command, encoded.timestamp())
         }
         Some(_) | None => Ok(encoded),
     }
 }
-
-/// The version of the command set assumed for a server that has never responded to this server or
-/// its peers. Assuming an older one would block DNS zone updates and snapshot restores whenever a
-/// server is down.
-const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
 const LEVELS_FILE: &str = "peer-levels";
 
@@ -171,7 +162,6 @@ mod tests {
     use lictor_base::model::time::Now;
     use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord, ZoneUpdate};
     use lictor_state::catalog::Command;
-    use lictor_state::catalog::fixture::enrolment::{authority, join_token};
 
     use super::*;
 
@@ -199,10 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn field_is_proposed_only_if_all_servers_support_it() {
+    fn field_is_dropped_only_for_a_server_that_is_known_to_be_old() {
         assert_eq!(downgrade_update(Some(CommandLevel::CURRENT)), Ok(zone_update(b"\x01A\0")));
         assert_eq!(downgrade_update(Some(CommandLevel::ZONES)), Ok(zone_update(b"\x01a\0")));
-        assert_eq!(downgrade_update(None), Ok(zone_update(b"\x01a\0")));
+        assert_eq!(downgrade_update(None), Ok(zone_update(b"\x01A\0")));
     }
 
     #[test]
@@ -237,12 +227,12 @@ mod tests {
     }
 
     #[test]
-    fn common_level_is_that_of_the_oldest_queried_peer() {
+    fn common_level_is_that_of_the_oldest_known_peer() {
         let (levels, members) = (PeerCommandLevels::open(None), StoredMembership::default());
         let common_level = || levels.common_level([2, 3].into_iter());
         assert_eq!(common_level(), CommandLevel::CURRENT);
         for (reported, expected) in [
-            (None, UNREACHED_LEVEL),
+            (None, CommandLevel::CURRENT),
             (Some(CommandLevel::SELECTION), CommandLevel::SELECTION),
             (Some(CommandLevel(u32::MAX)), CommandLevel::CURRENT),
         ] {
@@ -252,27 +242,17 @@ mod tests {
     }
 
     #[test]
-    fn error_does_not_call_an_unreached_server_old() {
-        let service = serde_json::json!({ "id": "db", "name": "db", "priority": 2 });
-        let command = serde_json::json!({ "op": "register", "node": "n", "service": service });
-        let encoded =
-            EncodedCommand::new(serde_json::from_value(command).unwrap(), Now(0)).unwrap();
-        let n3 = NodeName::new("n3").unwrap();
-        let result = downgrade_for_oldest_server(encoded, std::iter::once((&n3, None)));
-        assert_eq!(result.err(), Some(ProposeError::unreached_server(&n3)));
-    }
-
-    #[test]
-    fn unreached_server_blocks_only_the_creation_of_the_ca() {
-        let n3 = NodeName::new("n3").unwrap();
-        for (command, is_proposed) in [
-            (Command::AuthoritySet(authority(1).into()), false),
-            (Command::AuthoritySet(authority(2).into()), true),
-            (Command::JoinTokenCreate(join_token("t", 1).into()), true),
-        ] {
-            let encoded = EncodedCommand::new(command, Now(0)).unwrap();
-            let result = downgrade_for_oldest_server(encoded, std::iter::once((&n3, None)));
-            assert_eq!(result.is_ok(), is_proposed);
+    fn majority_includes_this_server() {
+        let levels = PeerCommandLevels::open(None);
+        levels.record_command_set_version(
+            2,
+            Some(CommandLevel::BASE),
+            &StoredMembership::default(),
+        );
+        for (others, expected) in
+            [(&[][..], true), (&[3], false), (&[2, 3], true), (&[2, 3, 4], false)]
+        {
+            assert_eq!(levels.is_majority_known(others.iter().copied()), expected, "{others:?}");
         }
     }
 

@@ -41,7 +41,7 @@ mod succession;
 
 mod peers;
 
-mod monitor;
+pub(in crate::raft) mod monitor;
 
 mod snapshot;
 

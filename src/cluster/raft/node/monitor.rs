@@ -114,7 +114,7 @@ impl PeerMonitor {
         self.levels.direct_levels()
     }
 
-    /// Returns the highest level that all servers support.
+    /// Returns the highest level that all servers of known version support.
     pub(super) fn command_level(&self, consensus: &Consensus) -> CommandLevel {
         let members = Arc::clone(&consensus.metrics_rx.borrow_watched().membership_config);
         let ids = members.nodes().map(|(id, _)| *id);
@@ -138,7 +138,7 @@ impl PeerMonitor {
         others.map_or(local, |others| local.max(others))
     }
 
-    /// Converts the command to a form that every server supports.
+    /// Converts the command to a form that every server of known version supports.
     ///
     /// # Errors
     /// Returns [`ProposeError::Peers`], naming the oldest server, if there is no such form.
@@ -156,10 +156,15 @@ impl PeerMonitor {
         let members = consensus.load().metrics().membership_config;
         let others = || members.nodes().filter(|(id, _)| **id != self.network.local_id);
         // Ask each server that the periodic poll has not queried yet, such as a newly added one,
-        // which commands it supports.
-        let unqueried = others().filter(|(id, _)| !self.levels.was_command_version_requested(**id));
-        let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
-        join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;
+        // which commands it supports. Ask again while a majority is unknown, as after a cold start,
+        // because the cluster would lose its quorum if those servers stopped at the command.
+        let voters = members.voter_ids().filter(|id| *id != self.network.local_id);
+        let is_majority_known = self.levels.is_majority_known(voters);
+        let due = others().filter(|(id, _)| {
+            !is_majority_known || !self.levels.was_command_version_requested(**id)
+        });
+        let due: Vec<_> = due.map(|(id, peer)| (*id, peer.address)).collect();
+        join_all(due.into_iter().map(|server| self.poll_peer(consensus, server))).await;
         self.levels.downgrade_command_for_servers(encoded, others())
     }
 
@@ -199,7 +204,7 @@ impl PeerMonitor {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ReportRequest {}
 
-pub(super) async fn request_status_report(
+pub(in crate::raft) async fn request_status_report(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
     timeout: Duration,

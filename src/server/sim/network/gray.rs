@@ -22,6 +22,8 @@ pub(in crate::sim) enum FirewallRule {
     Reject,
     /// Drops only the packets of the gossip port.
     DropGossip,
+    /// Drops all packets except those of the gossip port.
+    DropRpc,
 }
 
 impl SimNetwork {
@@ -50,8 +52,11 @@ impl SimNetwork {
 impl NetworkState {
     /// Decides whether one packet arrives.
     pub(super) fn is_delivered(&mut self, from: SocketAddr, to: SocketAddr) -> bool {
-        let is_blocked = self.gray.firewall(from.ip(), to.ip()).is_some_and(|rule| {
-            rule != FirewallRule::DropGossip || [from.port(), to.port()].contains(&GOSSIP_PORT)
+        let is_gossip = [from.port(), to.port()].contains(&GOSSIP_PORT);
+        let is_blocked = self.gray.firewall(from.ip(), to.ip()).is_some_and(|rule| match rule {
+            FirewallRule::Drop | FirewallRule::Reject => true,
+            FirewallRule::DropGossip => is_gossip,
+            FirewallRule::DropRpc => !is_gossip,
         });
         let is_lossy = [from, to].iter().any(|it| self.gray.lossy.contains(&it.ip()));
         let is_lost = is_blocked || (is_lossy && self.rng.u8(..100) < LOSS_PERCENT);

@@ -1,15 +1,17 @@
-//! Tests an agent's DNS answers while it has no leader, and just after it has found one again.
+//! Tests an agent's DNS answers while servers are unreachable, and just after they return.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
+use lictor_state::catalog::CommandLevel;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::sim::SimServers;
 use crate::sim::agents::SimAgents;
 use crate::sim::convergence::resolve_addresses;
+use crate::sim::network::FirewallRule;
 use crate::sim::process::AgentHandle;
 use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN, Protection, put_until_accepted};
 
@@ -147,6 +149,81 @@ async fn node_failures_of_an_outage_apply_only_after_the_grace_period() {
     assert_eq!(resolve(&agent, "db").await, [2]);
     wait(3).await;
     assert_eq!(resolve(&agent, "web").await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn server_of_unknown_version_does_not_lower_the_command_level() {
+    let cluster = TestCluster::start(3, Protection::None).await;
+    let servers = &cluster.servers;
+    for number in 1..=3 {
+        servers.net.add_firewall(FirewallRule::DropRpc, [servers.ip(number), servers.ip(4)]);
+    }
+    servers.start(4).await;
+    let check = async |service: &str| {
+        wait(15).await;
+        let server = cluster.server();
+        assert_eq!(server.agent.proposer().cluster_status().peers.len(), 4);
+        for (priority, agent) in [(1, &server), (2, &cluster.agent(1))] {
+            assert_eq!(agent.agent.proposer().command_level(), CommandLevel::CURRENT);
+            register(agent, ranked_instance(service, priority)).await;
+        }
+        assert_steady(&[&server], service, &[1], 2).await;
+        put(&server, &format!("catalog/maintenance?name={service}")).await;
+    };
+    check("after-join").await;
+    // After a cold start, the new leader has no record of the voter that stays down.
+    servers.kill(4);
+    for number in 1..=3 {
+        servers.kill(number);
+        let _ = fs_err::remove_file(servers.disk(number).unwrap().data_dir().join("peer-levels"));
+    }
+    servers.start(1).await;
+    servers.start(2).await;
+    check("after-cold-start").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_client_agent_prefers_any_server_to_its_cache_file() {
+    for unreachable in [&[][..], &[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]] {
+        let cluster = TestCluster::start(3, Protection::None).await;
+        let (servers, agents) = (&cluster.servers, &cluster.agents);
+        for service in ["db", "unqueried"] {
+            register(&cluster.agent(2), ranked_instance(service, 1)).await;
+            register(&cluster.agent(3), ranked_instance(service, 2)).await;
+        }
+        wait(2).await;
+        assert_eq!(resolve(&cluster.agent(1), "db").await, [1]);
+        wait(2).await;
+        agents.kill(1);
+        put(&cluster.agent(2), "agent/check/fail/service:db1").await;
+        put(&cluster.agent(2), "agent/check/fail/service:unqueried1").await;
+        wait(2).await;
+        servers.net.set_lag(agents.ip(1), Duration::from_millis(10));
+        for number in unreachable {
+            servers.net.add_firewall(FirewallRule::Drop, [agents.ip(1), servers.ip(*number)]);
+        }
+        agents.start(1).unwrap().wait_for_startup().await;
+        let (agent, started) = (cluster.agent(1), Instant::now());
+        let answers = tokio::join!(resolve(&agent, "db"), resolve(&agent, "unqueried"));
+        let expected = if unreachable.len() == 3 { 1 } else { 2 };
+        assert_eq!(answers, (vec![expected], vec![expected]), "{unreachable:?}");
+        let time_max = Duration::from_millis(if unreachable.is_empty() { 500 } else { 2_000 });
+        assert!(started.elapsed() < time_max, "{unreachable:?}: {:?}", started.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_server_catches_up_before_it_answers() {
+    let cluster = TestCluster::start(3, Protection::None).await;
+    register(&cluster.agent(1), ranked_instance("db", 1)).await;
+    register(&cluster.agent(2), ranked_instance("db", 2)).await;
+    wait(5).await;
+    cluster.servers.kill(1);
+    wait(5).await;
+    put(&cluster.agent(1), "agent/check/fail/service:db1").await;
+    wait(2).await;
+    cluster.servers.start(1).await;
+    assert_steady(&[&cluster.server()], "db", &[2], 1).await;
 }
 
 /// Servers and four client agents.
