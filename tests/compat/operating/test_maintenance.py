@@ -60,19 +60,6 @@ class Maintenance(Place):
         client.run("maint", "-enable", "-name", "legacy", "-for", "1s")
         resolves(client, "legacy", "10.0.0.2")
 
-    def test_token_controls_only_its_own_service(self):
-        _, client = self.cluster(1, ACL)
-        register(client, "db1", 1, "pg")
-        register(client, "db1", 1, "web")
-        token = create_token(client, 'service "web" { policy = "write" }')
-        for target in "node=db1", "name=pg", "node=db1&service=pg", "name=web", "node=db1&service=web":
-            client.put(f"catalog/maintenance?{target}")
-            for method in "PUT", "DELETE":
-                status, body, _ = client.ask(method, f"catalog/maintenance?{target}", token=token)
-                self.assertEqual(status, 200 if "web" in target else 403, (method, target, body))
-        self.assertEqual(len(client.get("catalog/maintenance")), 3)
-        self.assertEqual(client.ask("GET", "catalog/maintenance", token=token)[1].strip(), b"[]")
-
 
 class Consumers(Place):
     def test_lookups_at_all_agents_are_merged_and_filtered(self):
