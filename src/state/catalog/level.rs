@@ -2,8 +2,8 @@
 //! identically.
 //!
 //! A release that adds a command or a field, or changes the effect of one, defines a new
-//! `CommandLevel`. The leader proposes a command only if every server supports the level that the
-//! command requires.
+//! `CommandLevel`. The leader proposes a command only if every server of known version supports
+//! the level that the command requires.
 
 use lictor_base::model::health::HealthStatus;
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,7 @@ impl Command {
     }
 
     /// Returns whether the command changes the cluster CA, join tokens or machines.
+    #[cfg(test)]
     pub(in crate::catalog) fn is_pki_command(&self) -> bool {
         matches!(
             self,
@@ -60,12 +61,6 @@ impl Command {
                 | Self::Enrol(_)
                 | Self::MachineRemove(_)
         )
-    }
-
-    /// Returns whether the command is proposed only if the catalog already has a CA.
-    #[must_use]
-    pub fn needs_existing_authority(&self) -> bool {
-        self.is_pki_command() && !matches!(self, Self::AuthoritySet(ca) if ca.generation == 1)
     }
 
     /// Returns the level below which a server must stop at this command in its Raft log.
