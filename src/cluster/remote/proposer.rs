@@ -9,6 +9,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::session::SessionId;
+use lictor_state::catalog::command::{FailoverAction, FailoverUpdate};
 use lictor_state::catalog::{Command, CommandLevel, ExcerptKey, Reply};
 use lictor_state::cluster::{
     AttemptOutcome, ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture,
@@ -287,6 +288,7 @@ fn is_proposed_by_client_agents(command: &Command) -> bool {
             | Command::SessionCreate(_)
             | Command::SessionDestroy(_)
             | Command::Transact(_)
+            | Command::Failover(FailoverUpdate { action: FailoverAction::AwaitStartup(..) })
     )
 }
 

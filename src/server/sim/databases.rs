@@ -17,7 +17,7 @@ use lictor_base::model::number::Revision;
 use lictor_state::catalog::{Instance, View};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::sim::convergence::resolve_addresses;
@@ -38,6 +38,8 @@ struct Database {
     hosts: Hosts,
     /// The machines of the priorities 1 to 3.
     machines: Vec<HostId>,
+    /// The priorities whose process is down.
+    failing: Mutex<BTreeSet<u8>>,
     quiet: CancellationToken,
     history: Mutex<DatabaseHistory>,
 }
@@ -69,6 +71,7 @@ impl DatabaseWorkload {
                     is_reliable,
                     hosts: hosts.clone(),
                     machines: machines.clone(),
+                    failing: Mutex::default(),
                     quiet: CancellationToken::new(),
                     history: Mutex::new(DatabaseHistory {
                         has_evidence,
@@ -76,6 +79,7 @@ impl DatabaseWorkload {
                     }),
                 });
                 for priority in 1..=3 {
+                    tasks.spawn(Arc::clone(&database).run_process(priority));
                     tasks.spawn(Arc::clone(&database).run_instance(priority, rng.fork()));
                 }
                 tasks.spawn(Arc::clone(&database).observe(health.clone()));
@@ -114,9 +118,7 @@ impl DatabaseWorkload {
 impl Database {
     async fn run_instance(self: Arc<Self>, priority: u8, mut rng: Rng) {
         let host = self.machines[usize::from(priority - 1)];
-        let process = self.hosts.servers.net.attach_process(self.address(priority));
-        let (mut listener, mut id) =
-            (Some(process.listen(PORT)), format!("{}-{priority}", self.name));
+        let mut id = format!("{}-{priority}", self.name);
         while self.register(host, &id, priority).await.is_none() {
             sleep(SAMPLE_INTERVAL).await;
         }
@@ -140,13 +142,33 @@ impl Database {
                     self.register(host, &id, priority).await;
                 }
                 _ => {
-                    drop(listener.take());
+                    lock(&self.failing).insert(priority);
                     sleep(Duration::from_millis(rng.u64(..5_000))).await;
-                    listener = Some(process.listen(PORT));
+                    lock(&self.failing).remove(&priority);
                 }
             }
         }
-        std::future::pending::<()>().await;
+    }
+
+    /// Listens unless the instance is failing. After a power cut, the primary starts slowly.
+    async fn run_process(self: Arc<Self>, priority: u8) {
+        let (host, address) = (self.machines[usize::from(priority - 1)], self.address(priority));
+        let net = &self.hosts.servers.net;
+        let (process, mut listener, mut ready_at) =
+            (net.attach_process(address), None, Instant::now());
+        loop {
+            let is_off = self.hosts.process(host).is_none()
+                && !net.has_working_link([self.hosts.ip(host), address]);
+            if is_off && priority == 1 {
+                ready_at = Instant::now() + STARTUP_TIME;
+            }
+            if Instant::now() < ready_at || lock(&self.failing).contains(&priority) {
+                listener = None;
+            } else if listener.is_none() {
+                listener = Some(process.listen(PORT));
+            }
+            sleep(SAMPLE_INTERVAL).await;
+        }
     }
 
     async fn register(&self, host: HostId, id: &str, priority: u8) -> Option<Value> {
@@ -254,6 +276,8 @@ fn may_deregister(action: &ScriptAction) -> bool {
 const PORT: u16 = 5432;
 
 const ROUNDS: u8 = 6;
+
+const STARTUP_TIME: Duration = Duration::from_secs(5);
 
 const DEPLOY_TIME: Duration = Duration::from_millis(700);
 
