@@ -1,7 +1,8 @@
 //! Simulates two databases with `failback = false`, each with three instances that their agents
 //! check. Both get new checks and deploys, but only the instances of one fail and are renamed.
 //!
-//! - After a failover, no better instance resolves, because no operator releases one.
+//! - After a failover, no better instance resolves unless it was merely drained. No operator
+//!   releases one.
 //! - No instance is held unless a check has failed, an instance was deregistered, or its machine
 //!   was out of reach for long. The simulation's own facts decide that, and not the catalog.
 
@@ -14,7 +15,7 @@ use fastrand::Rng;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
-use lictor_state::catalog::{Instance, View};
+use lictor_state::catalog::View;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -49,10 +50,10 @@ struct DatabaseHistory {
     /// Whether anything has happened that justifies a failover.
     has_evidence: bool,
     revision: Revision,
-    /// The instances that DNS named last.
-    serving: Vec<Arc<Instance>>,
-    /// The priority that has replaced a failed instance, or 0.
-    takeover: u16,
+    /// The priority that DNS named last.
+    serving: Option<u16>,
+    /// The priorities that a failover has passed over.
+    replaced: BTreeSet<u16>,
     violations: BTreeSet<String>,
 }
 
@@ -96,13 +97,13 @@ impl DatabaseWorkload {
     pub(super) async fn find_violations(&self) -> Vec<String> {
         let mut violations = Vec::new();
         for database in &self.databases {
-            let takeover = lock(&database.history).takeover;
+            let replaced = lock(&database.history).replaced.clone();
             let mut found = std::mem::take(&mut lock(&database.history).violations);
             for agent in database.machines.iter().filter_map(|it| database.hosts.handle(*it)) {
                 let answer = resolve_addresses(&agent, database.name).await.unwrap_or_default();
-                if (1..=3)
-                    .any(|it| u16::from(it) < takeover && answer.contains(&database.address(it)))
-                {
+                if (1..=3).any(|it| {
+                    replaced.contains(&u16::from(it)) && answer.contains(&database.address(it))
+                }) {
                     found.insert(format!(
                         "resolves to {answer:?} at {}, after its failover",
                         agent.name()
@@ -211,45 +212,31 @@ impl Database {
 impl DatabaseHistory {
     fn check_catalog(&mut self, view: &View, name: &str) {
         self.revision = view.revision();
-        let mut holds = view.maintenance_and_holds().filter(|it| it.is_failover);
-        if !self.has_evidence && holds.any(|it| it.service().is_some_and(|it| it.as_str() == name))
-        {
-            self.violations.insert("has a hold without evidence of a failure".to_owned());
+        let holds = view.maintenance_and_holds().filter(|it| it.is_failover);
+        for hold in holds.filter(|it| it.service().is_some_and(|it| it.as_str() == name)) {
+            self.replaced
+                .extend(view.instances_of(&hold.target).iter().map(|it| it.service.priority.0));
+            if !self.has_evidence {
+                self.violations.insert("has a hold without evidence of a failure".to_owned());
+            }
         }
         let Some(service) = view.service(name) else { return };
-        let healthy =
-            || service.instances.values().filter(|it| it.status() != HealthStatus::Critical);
-        let Some(best) = healthy().map(|it| it.service.priority.0).min() else { return };
-        if best < self.takeover {
-            self.violations
-                .insert(format!("resolves to priority {best} after {} took over", self.takeover));
+        let healthy = service.instances.values().filter(|it| it.status() != HealthStatus::Critical);
+        let Some(best) = healthy.map(|it| it.service.priority.0).min() else { return };
+        if self.replaced.contains(&best) {
+            self.violations.insert(format!("resolves to priority {best}, which was replaced"));
         }
-        let is_replaced = |before: &Arc<Instance>| {
-            let current =
-                service.instances.get(&(before.node.name.clone(), before.service.id.clone()));
-            before.service.priority.0 < best
-                && current.is_none_or(|it| {
-                    it.checks()
-                        .any(|it| it.status == HealthStatus::Critical && !it.is_maintenance())
-                })
+        let is_down = |priority: &u16| {
+            let mut instances =
+                service.instances.values().filter(|it| it.service.priority.0 == *priority);
+            instances.all(|it| {
+                it.checks().any(|it| it.status == HealthStatus::Critical && !it.is_maintenance())
+            })
         };
-        if !self.serving.is_empty() && self.serving.iter().all(is_replaced) {
-            // The successor may have entered maintenance since, so assume the best possible one.
-            self.takeover = self.takeover.max(self.serving[0].service.priority.0 + 1);
+        if self.serving.replace(best).is_some_and(|before| before < best && is_down(&before)) {
+            self.replaced.extend((1..best).filter(is_down));
         }
-        self.takeover = self.takeover.max(stored_takeover(view, name));
-        self.serving = healthy().filter(|it| it.service.priority.0 == best).cloned().collect();
     }
-}
-
-/// Returns the best priority that the current holds allow, or 0.
-fn stored_takeover(view: &View, name: &str) -> u16 {
-    let holds = view.maintenance_and_holds().filter(|it| it.is_failover);
-    let held = holds.flat_map(|it| view.instances_of(&it.target));
-    held.filter(|it| it.service.name.as_str() == name)
-        .map(|it| it.service.priority.0 + 1)
-        .max()
-        .unwrap_or(0)
 }
 
 /// Starts and ends maintenance, as a deploy job does that knows nothing of failovers.

@@ -16,6 +16,7 @@ use lictor_base::model::limits::PRIMARY_RETURN_TIME;
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
+use lictor_base::model::service::Service;
 
 use crate::catalog::apply::maintenance;
 use crate::catalog::command::{FailoverAction, FailoverUpdate};
@@ -116,10 +117,13 @@ pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, liv
     let changes = &mut Changes::default();
     legacy::migrate(catalog, revision, changes);
     let mut records = catalog.failovers.clone();
-    for (name, record) in live.failover_records() {
+    for (name, mut record) in live.failover_records() {
         if record.decided_at.is_some()
             && records.get(&name).is_none_or(|it| it.decided_at <= record.decided_at)
         {
+            // The snapshot may revive a released instance that has since been removed.
+            Arc::make_mut(&mut record).released.clear();
+            copy_priorities(catalog, revision, live, &name);
             records.insert(name, record);
         }
     }
@@ -135,6 +139,17 @@ pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, liv
         store(catalog, revision, name, Some(record), changes);
     }
     review_changed_services(catalog, revision, changes);
+}
+
+/// A record is valid only with its priorities, because an old primary is rebuilt as a standby.
+fn copy_priorities(catalog: &mut Catalog, revision: Revision, live: &Catalog, name: &ServiceName) {
+    for ((node, id), instance) in live.instances_by_key(name) {
+        if let Some(restored) = catalog.instance(node, id).filter(|it| it.service.name == *name) {
+            let Service { priority, failback, .. } = *instance.service;
+            let service = Service { priority, failback, ..Service::clone(&restored.service) };
+            catalog.put_service(node, &Arc::new(service), revision);
+        }
+    }
 }
 
 fn load(catalog: &Catalog, name: &ServiceName) -> Option<FailoverRecord> {

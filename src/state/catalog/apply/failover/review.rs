@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::limits::PRIMARY_RETURN_TIME;
+use lictor_base::model::limits::{PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Priority;
 use lictor_base::model::time::Now;
@@ -46,16 +46,26 @@ impl<'a> ServiceReview<'a> {
             })
             .collect();
         let absent = self.find_absent_predecessors(best);
-        let failed =
-            || absent.iter().filter(|(key, _)| self.find(key).is_none_or(Instance::has_failed));
-        if failed().next().is_none() {
-            return self.continue_with(best, successors, absent);
+        let (failed, drained): (ServingSet, ServingSet) = absent
+            .into_iter()
+            .partition(|(key, _)| self.find(key).is_none_or(Instance::has_failed));
+        if failed.is_empty() {
+            return self.continue_with(best, successors, drained);
         }
-        let primary = failed().filter(|(_, it)| !it.failback.0).map(|(_, it)| it.priority).min();
-        match primary.zip(self.grace_end()) {
-            Some((priority, until)) => self.record.grace = Some(Grace::Waiting { until, priority }),
-            None => self.fail_over(best, successors, absent),
+        let primary = failed.values().filter(|it| !it.failback.0).map(|it| it.priority).min();
+        if self.record.grace.is_none_or(|it| matches!(it, Grace::Startup { .. }))
+            && self.were_absent_together(&failed, &successors)
+        {
+            self.record.grace = Some(Grace::Outage);
         }
+        if let Some((priority, until)) = primary.zip(self.grace_end()) {
+            self.record.grace = Some(Grace::Waiting { until, priority });
+            return;
+        }
+        // The failure of a standby does not replace the primary for which it merely stood in.
+        let best_failed = failed.values().map(|it| it.priority).min();
+        let kept = drained.into_iter().filter(|(_, it)| Some(it.priority) < best_failed);
+        self.fail_over(best, successors.into_iter().chain(kept).collect(), failed);
     }
 
     /// Handles a service that has no instance to name.
@@ -79,6 +89,19 @@ impl<'a> ServiceReview<'a> {
         absent.collect()
     }
 
+    /// A primary's node fails late, so the standbys may have failed and returned during its absence.
+    fn were_absent_together(&self, failed: &ServingSet, successors: &ServingSet) -> bool {
+        let entry = |(node, _): &InstanceKey| self.catalog.nodes.get(node);
+        let has_just_returned = |key| {
+            entry(key).and_then(|it| it.serf_health()).is_some_and(|check| {
+                check.create_revision < check.modify_revision
+                    && self.now.since(check.status_since) < PRIMARY_FAILURE_TIME
+            })
+        };
+        failed.keys().filter_map(entry).any(|it| it.is_marked_failed())
+            && successors.keys().all(has_just_returned)
+    }
+
     fn grace_end(&self) -> Option<Now> {
         match self.record.grace? {
             Grace::Outage => Some(self.now.after(PRIMARY_RETURN_TIME)),
@@ -99,12 +122,12 @@ impl<'a> ServiceReview<'a> {
         self.record.grace.take_if(|grace| !matches!(grace, Grace::Startup { .. }));
     }
 
-    fn fail_over(&mut self, best: Priority, successors: ServingSet, predecessors: ServingSet) {
+    fn fail_over(&mut self, best: Priority, serving: ServingSet, failed: ServingSet) {
         self.set_takeover(best);
-        let primaries = predecessors.into_iter().filter(|(_, it)| !it.failback.0);
+        let primaries = failed.into_iter().filter(|(_, it)| !it.failback.0);
         self.record.replaced.extend(primaries.map(|(key, _)| (key, self.now)));
         self.record.released.clear();
-        self.record.serving = successors;
+        self.record.serving = serving;
         self.record.grace = None;
         self.record.decided_at = Some(self.now);
     }

@@ -50,6 +50,11 @@ fn maintenance_and_hold_end_separately() {
 }
 
 #[test]
+fn failure_of_a_standby_does_not_replace_a_drained_primary() {
+    check("up c3; start a1 => a1; down b2 => a1 b2; end a1 => b2; down a1 => a1 b2");
+}
+
+#[test]
 fn nothing_is_held_without_a_takeover() {
     check("down b2; down a1; up a1; up b2");
     check("down x0; up x0");
@@ -62,6 +67,8 @@ fn nothing_is_held_without_a_takeover() {
 fn standby_waits_for_the_primary_after_an_outage() {
     check("remove b2; remove a1; wait 600; up b2 => b2; wait 28 => b2; up a1; down a1 => a1");
     check("down b2; down a1; up b2 => b2; down b2 => b2; up b2 => b2; wait 27 => b2; wait 1 => a1");
+    check("node b2 critical; node b2 passing; node a1 critical => b2; wait 30 => a1");
+    check("node b2 critical; node b2 passing; wait 15; node a1 critical => a1");
     check("start b2 => b2; down a1 => b2; end b2 => a1");
 }
 
@@ -83,6 +90,8 @@ fn record_is_removed_a_week_after_the_last_instance() {
 fn restore_keeps_newer_decisions() {
     let catalog = check("save; down a1 => a1; restore => a1");
     assert!(catalog.failovers.get("db").unwrap().is_unconfirmed);
+    check("save; remove a1; end a1/db; restore => a1");
+    check("save; remove a1; end a1/db; up a1:3; restore; up x1 => x1; down b2 => b2 x1");
     check("down a1 => a1; up a1 => a1; save => a1; end a1/db; restore");
     check("up c3; down b2; save; up b2; down a1 => a1; restore => a1 c3; up b2 => a1");
     check_from_scratch("save; up a1; migrate; up b2; down a1 => a1; restore; up a1 => a1");

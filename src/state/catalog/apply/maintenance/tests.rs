@@ -86,6 +86,9 @@ fn parse_command(text: &str) -> Value {
             "accessor": format!("{token}0000000-0000-4000-8000-000000000000"),
             "duration": [seconds.parse::<u64>().unwrap(), 0],
         }),
+        ["node", node, status] => {
+            json!({"op": "register", "node": node, "checks": [{"id": "serfHealth", "status": status}]})
+        }
         ["migrate"] => json!({"op": "failover", "action": "migrate"}),
         ["boot", node] => json!({"op": "failover", "action": {"await_startup": [node, "db"]}}),
         ["up", node] => register(node, "db", "c", "passing"),
