@@ -15,7 +15,7 @@ use lictor_state::catalog::state::NodeEntry;
 
 use crate::LocalView;
 
-/// The primaries that the catalog had when this agent first reached a leader.
+/// The primaries that this agent had when it first reached a leader.
 pub(crate) struct StartingPrimaries {
     services: BTreeSet<ServiceId>,
     until: Now,
@@ -24,9 +24,17 @@ pub(crate) struct StartingPrimaries {
 }
 
 impl StartingPrimaries {
-    pub(super) fn new(entry: Option<&NodeEntry>, now: Now) -> Self {
-        let services = entry.into_iter().flat_map(|entry| entry.services.values());
-        let services = services.filter(|it| !it.failback.0).map(|it| it.id.clone()).collect();
+    /// Uses both sources, because a server's catalog may still be loading, and a container that has
+    /// not started has no local definition.
+    pub(super) fn new(entry: Option<&NodeEntry>, local: &LocalView, now: Now) -> Self {
+        let stored =
+            entry.into_iter().flat_map(|it| &it.services).map(|(id, it)| (id, it.failback));
+        let defined = local.services.iter().map(|(id, it)| (id, it.definition.failback));
+        let services = stored
+            .chain(defined)
+            .filter(|(_, failback)| !failback.0)
+            .map(|(id, _)| id.clone())
+            .collect();
         Self { services, until: now.after(PRIMARY_RETURN_TIME), has_synced: false }
     }
 

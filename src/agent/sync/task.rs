@@ -256,10 +256,23 @@ impl CatalogSyncer {
 
     async fn request_time_for_starting_primaries(&mut self, commands: &[Command]) -> SyncOutcome {
         let (entry, now) = (self.baseline.as_ref().map(|it| &*it.entry), self.clock.now());
-        let starting = self.starting.get_or_insert_with(|| StartingPrimaries::new(entry, now));
-        let mut requests = starting.plan_requests(commands, &self.local.load(), now);
-        requests.retain(|_| CommandLevel::FAILOVER <= self.proposer.command_level());
-        self.propose_commands_concurrently(requests).await
+        let local = self.local.load_full();
+        let starting =
+            self.starting.get_or_insert_with(|| StartingPrimaries::new(entry, &local, now));
+        for request in starting.plan_requests(commands, &local, now) {
+            if self.proposer.command_level() < CommandLevel::FAILOVER {
+                break;
+            }
+            let principal = self.principal_selector().select(&request).await;
+            // A refusal, as for an instance that is not registered yet, must not delay the sync.
+            if let Err(
+                ProposeError::NoLeader | ProposeError::Unknown | ProposeError::Unconfirmed(_),
+            ) = self.proposer.propose(&principal, request).await
+            {
+                return SyncOutcome::NoLeader;
+            }
+        }
+        SyncOutcome::InSync
     }
 
     /// Returns whether the node's catalog entry needs a write, other than one that the servers have
