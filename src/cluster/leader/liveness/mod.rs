@@ -265,7 +265,9 @@ impl Inquiry {
         }
         let extra_time = match self.last_ping? {
             PingOutcome::Answered => return None,
-            _ if self.may_be_reconnecting => RECONNECT_TIME,
+            _ if self.may_be_reconnecting || self.node.opinion == GossipOpinion::Absent => {
+                RECONNECT_TIME
+            }
             PingOutcome::PortClosed => CLOSED_PORT_EXTRA_TIME,
             PingOutcome::Unanswered => Duration::ZERO,
         };

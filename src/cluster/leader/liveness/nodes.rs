@@ -36,7 +36,8 @@ pub(super) enum GossipOpinion {
     Alive,
     Suspect,
     Failed,
-    /// The agent is not a member, as after a restart of all agents that knew it.
+    /// The agent is not a member, as after a restart of all agents that knew it, or gossip knows
+    /// only its previous address.
     Absent,
 }
 
@@ -80,10 +81,13 @@ impl NodeSources<'_> {
     }
 
     fn observe_member(&self, member: &Member) -> Option<ObservedNode> {
+        let entry = self.view.node(member.name.folded())?;
+        let has_moved = entry.node.address.ip().is_some_and(|ip| ip != member.address);
         let is_suspect = self.suspects.binary_search(&member.name).is_ok();
         let opinion = match member.status {
             MemberStatus::Alive if is_suspect => GossipOpinion::Suspect,
             MemberStatus::Alive => GossipOpinion::Alive,
+            MemberStatus::Failed if has_moved => GossipOpinion::Absent,
             MemberStatus::Failed => GossipOpinion::Failed,
             MemberStatus::Leaving | MemberStatus::Left => return None,
         };
@@ -92,7 +96,6 @@ impl NodeSources<'_> {
             _ if member.is_server() => NodeRole::Other,
             _ => NodeRole::Client,
         };
-        let entry = self.view.node(member.name.folded())?;
         Some(ObservedNode {
             name: member.name.clone(),
             opinion,
