@@ -186,7 +186,9 @@ impl Membership {
         let alive = records.iter().filter(|record| record.is_alive());
         let (rivals, others): (Vec<_>, Vec<_>) =
             alive.partition(|record| record.identity.name == conflict.rival.name);
-        conflict.is_reported_alive = !rivals.is_empty();
+        // A record with this agent's address describes its own previous run.
+        let own_address = self.swim.identity().address;
+        conflict.is_reported_alive = rivals.iter().any(|it| it.identity.address != own_address);
         if conflict.witnesses.is_empty() {
             let others = others.iter().map(|record| record.identity.address);
             conflict.witnesses = others.take(WITNESSES_MAX).collect();
