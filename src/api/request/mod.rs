@@ -10,7 +10,7 @@ pub(crate) mod cache_control;
 
 pub(crate) mod body;
 
-pub(crate) mod unread_body;
+pub mod unread_body;
 
 pub(crate) mod guard;
 

@@ -16,13 +16,20 @@ use tokio::sync::oneshot;
 
 /// Gets a request body back after the handler has dropped it, so that the unread remainder can be
 /// drained.
-pub(crate) struct UnreadBody {
+pub struct UnreadBody {
     /// Delivers the body when the handler drops it. If the body is being forwarded to a server,
     /// that can happen shortly after the response is ready.
     body: oneshot::Receiver<Body>,
     /// Whether the client is waiting for `100 Continue`. Reading the body would send that response
     /// and start the upload.
     expects_continue: bool,
+}
+
+impl UnreadBody {
+    /// Waits until the handler has dropped the body, and returns its remainder.
+    pub async fn reclaim(self) -> Body {
+        self.body.await.unwrap_or_default()
+    }
 }
 
 /// Wraps a request body. When the handler drops the wrapper, it sends the unread remainder to the
@@ -35,10 +42,7 @@ struct ReclaimableBody {
 
 /// Wraps a request body so that it can be drained after the handler drops it. Returns no
 /// `UnreadBody` if the body is empty.
-pub(crate) fn wrap_body_for_draining(
-    headers: &HeaderMap,
-    body: Body,
-) -> (Body, Option<UnreadBody>) {
+pub fn wrap_body_for_draining(headers: &HeaderMap, body: Body) -> (Body, Option<UnreadBody>) {
     if body.is_end_stream() {
         return (body, None);
     }

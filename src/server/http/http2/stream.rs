@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
 use axum::http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
@@ -15,10 +15,11 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use hyper::body::{Frame, SizeHint};
 use lictor_api::HttpCaller;
+use lictor_api::request::unread_body::wrap_body_for_draining;
 use lictor_api::response::guarded_body::hold_guard_until_sent;
 use lictor_api::router::HttpService;
 use lictor_base::accept::ConnectionPermit;
-use lictor_base::model::limits::HTTP_WRITE_TIMEOUT;
+use lictor_base::model::limits::{HTTP_LINGER_TIMEOUT, HTTP_WRITE_TIMEOUT};
 use tokio::time::timeout;
 
 use crate::clock;
@@ -38,6 +39,9 @@ impl Exchange {
         mut responder: SendResponse<Bytes>,
     ) {
         let (Self { api, client, permit }, method) = (self, request.method().clone());
+        let (head, body) = to_api_request(request).into_parts();
+        let (body, unread) = wrap_body_for_draining(&head.headers, body);
+        let request = Request::from_parts(head, body);
         let mut response = if permit.is_some() {
             if request.headers().contains_key(header::EXPECT) {
                 let _ =
@@ -46,11 +50,20 @@ impl Exchange {
             tokio::select! {
                 biased;
                 _ = poll_fn(|context| responder.poll_reset(context)), if method.is_safe() => return,
-                response = api.respond(to_api_request(request), HttpCaller { client, agent: None }) => response,
+                response = api.respond(request, HttpCaller { client, agent: None }) => response,
             }
         } else {
+            drop(request);
             (StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS).into_response()
         };
+        // Dropping an unfinished upload resets its stream, and curl then discards the response. It
+        // also aborts an upload after an early response, so the body is read first if it keeps arriving.
+        let mut upload = match unread {
+            Some(unread) => timeout(UPLOAD_PAUSE_MAX, unread.reclaim()).await.unwrap_or_default(),
+            None => Body::empty(),
+        }
+        .into_data_stream();
+        discard_upload(&mut upload, UPLOAD_PAUSE_MAX).await;
         if let Some(bytes) = response.body().size_hint().exact()
             && !matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
         {
@@ -62,6 +75,16 @@ impl Exchange {
         if let Err(error) = send_response(response, responder).await {
             tracing::debug!(%error, %client, "an HTTP/2 response was not sent completely");
         }
+        discard_upload(&mut upload, HTTP_LINGER_TIMEOUT).await;
+    }
+}
+
+/// Reads until the body ends, pauses for `pause_max`, or `HTTP_LINGER_TIMEOUT` has passed.
+async fn discard_upload(upload: &mut BodyDataStream, pause_max: Duration) {
+    if !upload.is_end_stream() {
+        let reading =
+            async { while let Ok(Some(Ok(_))) = timeout(pause_max, upload.next()).await {} };
+        let _ = timeout(HTTP_LINGER_TIMEOUT, reading).await;
     }
 }
 
@@ -167,6 +190,9 @@ impl HttpBody for RequestBody {
         self.remaining.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
+
+/// A client that sends nothing for this long may be waiting for the response.
+const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The headers that HTTP/2 forbids (RFC 9113 §8.2.2).
 const CONNECTION_HEADERS: [&str; 6] =

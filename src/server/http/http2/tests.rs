@@ -189,3 +189,14 @@ async fn connection_beyond_the_limit_gets_429() {
     assert_eq!(read(connection.get("/")).await.unwrap(), "429 full");
     assert_eq!(connection.seconds_until_served().await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn refused_upload_is_not_reset() {
+    for pause in [1, 4].map(Duration::from_secs) {
+        let connection = TestConnection::open(&test_server()).await;
+        let (response, mut upload) = connection.put("/refuse", "a");
+        sleep(pause).await;
+        upload.send_data("b".into(), true).unwrap();
+        assert_eq!(read(response).await.unwrap(), "413 yes");
+    }
+}
