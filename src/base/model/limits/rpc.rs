@@ -47,5 +47,6 @@ pub const RELAY_CONNECTIONS_MAX: usize = 10;
 pub const RELAY_STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 
 /// HTTP/2 flow control window for all request bodies that a server receives on one connection over
-/// which an agent forwards API requests.
-pub const RELAY_CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// which an agent forwards API requests. It covers every stream, so that bodies that wait for memory
+/// cannot block the others.
+pub const RELAY_CONNECTION_WINDOW_BYTES: u32 = RELAYED_REQUESTS_MAX * RELAY_STREAM_WINDOW_BYTES;

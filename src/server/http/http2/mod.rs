@@ -135,10 +135,11 @@ const STREAM_METRICS: ConnectionMetrics = ConnectionMetrics {
 };
 
 /// The flow control window for one request body.
-const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 
-/// The flow control window for all request bodies of a connection.
-const CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
+/// The flow control window for all request bodies of a connection. With less, the bodies that wait
+/// for memory could fill it, and block those that hold that memory.
+const CONNECTION_WINDOW_BYTES: u32 = HTTP2_STREAMS_MAX * STREAM_WINDOW_BYTES;
 
 /// How much of one response is queued for the socket.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;

@@ -200,3 +200,19 @@ async fn refused_upload_is_not_reset() {
         assert_eq!(read(response).await.unwrap(), "413 yes");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn unread_uploads_block_no_other() {
+    let (connection, started) = (TestConnection::open(&test_server()).await, Instant::now());
+    let upload = |_| {
+        let request = Request::get("https://x/wait").body(()).unwrap();
+        let (response, mut stream) =
+            connection.sender.clone().send_request(request, false).unwrap();
+        stream.send_data(vec![0; 200_000].into(), true).unwrap();
+        response
+    };
+    let _waiting: Vec<_> = (0..40).map(upload).collect();
+    settle().await;
+    assert_eq!(read(connection.put("/refuse", "ab").0).await.unwrap(), "413 yes");
+    assert_eq!(started.elapsed().as_secs(), 0);
+}
