@@ -118,6 +118,8 @@ use crate::config_watcher::ConfigWatcher;
 pub use crate::dns::serve_single_connection;
 use crate::host::{Host, SystemHost};
 #[doc(hidden)]
+pub use crate::http::http2::frames::filter_http2_frames;
+#[doc(hidden)]
 pub use crate::open_files::OpenFileBudget;
 pub use crate::recovery::{RecoveredMachine, recover_from_snapshot};
 use crate::running::AgentSignals;

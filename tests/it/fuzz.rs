@@ -65,6 +65,11 @@ fn gossip_corpus_passes() {
 }
 
 #[test]
+fn http2_corpus_passes() {
+    replay_corpus("http2", targets::http2::http2);
+}
+
+#[test]
 fn failing_target_is_reported() {
     let fails = |bytes: &[u8]| assert!(bytes.is_empty(), "{} bytes", bytes.len());
     let failed = std::panic::catch_unwind(|| replay_corpus("zone", fails)).unwrap_err();

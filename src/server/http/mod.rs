@@ -18,7 +18,7 @@ mod connection;
 
 mod https;
 
-mod http2;
+pub(crate) mod http2;
 
 use std::io;
 use std::net::SocketAddr;

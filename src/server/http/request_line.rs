@@ -32,7 +32,7 @@ impl RequestLineEncoder {
         let end = arrived.iter().position(|byte| *byte == b'\n');
         self.is_in_first_line = end.is_none();
         let (line, rest) = arrived.split_at(end.unwrap_or(arrived.len()));
-        let Some(mut encoded) = encode_illegal_bytes(line) else { return Vec::new() };
+        let Some(mut encoded) = encode_illegal_bytes(line, b" ") else { return Vec::new() };
         encoded.extend_from_slice(rest);
         buffer.set_filled(before);
         let overflow = encoded.split_off(encoded.len().min(buffer.remaining()));
@@ -41,14 +41,15 @@ impl RequestLineEncoder {
     }
 }
 
-/// Returns `None` if `url` needs no encoding.
-pub(super) fn encode_illegal_bytes(url: &[u8]) -> Option<Vec<u8>> {
-    if !url.iter().any(|byte| needs_percent_encoding(*byte)) {
+/// Returns `None` if `url` needs no encoding. The `separators` are left as they are.
+pub(super) fn encode_illegal_bytes(url: &[u8], separators: &[u8]) -> Option<Vec<u8>> {
+    let is_illegal = |byte| needs_percent_encoding(byte) && !separators.contains(&byte);
+    if !url.iter().any(|byte| is_illegal(*byte)) {
         return None;
     }
     let mut encoded = Vec::with_capacity(url.len() * 2);
     for &byte in url {
-        if needs_percent_encoding(byte) {
+        if is_illegal(byte) {
             encoded.extend_from_slice(format!("%{byte:02X}").as_bytes());
         } else {
             encoded.push(byte);
@@ -59,7 +60,7 @@ pub(super) fn encode_illegal_bytes(url: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns whether hyper would reject a URL containing this byte, or truncate the URL at it.
 fn needs_percent_encoding(byte: u8) -> bool {
-    matches!(byte, b'"' | b'<' | b'>' | b'#' | b'`' | 0x80..)
+    matches!(byte, b' ' | b'"' | b'<' | b'>' | b'#' | b'`' | 0x80..)
 }
 
 #[cfg(test)]

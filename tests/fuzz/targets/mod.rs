@@ -37,3 +37,5 @@ pub(crate) mod rules;
 pub(crate) mod certificate;
 
 pub(crate) mod gossip;
+
+pub(crate) mod http2;

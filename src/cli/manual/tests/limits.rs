@@ -225,6 +225,10 @@ fn http_limits() -> Vec<(&'static str, String)> {
             format_count(max::HTTP2_CLIENT_STREAMS_MAX as usize),
         ),
         ("concurrent HTTP/2 requests of all clients", format_count(max::HTTP2_TOTAL_STREAMS_MAX)),
+        (
+            "unread body of one HTTP/2 request",
+            format_bytes(max::HTTP2_STREAM_WINDOW_BYTES as usize),
+        ),
         ("HTTP/2 resets per connection and second", format_count(max::HTTP2_RESETS_MAX as usize)),
         ("rows that a small read visits", format_count(max::SMALL_READ_ROWS_MAX)),
         (

@@ -4,7 +4,9 @@
 //! disconnects, and a read is cancelled. hyper's server would cancel both, and has no timeout for a
 //! response that the client does not read, so this module uses `h2` directly.
 
-mod frames;
+pub(crate) mod frames;
+
+mod hpack;
 
 mod stream;
 
@@ -22,7 +24,7 @@ use lictor_base::accept::{
 };
 use lictor_base::model::limits::{
     HTTP_HEAD_READ_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_LINGER_TIMEOUT, HTTP2_CLIENT_STREAMS_MAX,
-    HTTP2_RESETS_MAX, HTTP2_STREAMS_MAX, HTTP2_TOTAL_STREAMS_MAX,
+    HTTP2_RESETS_MAX, HTTP2_STREAM_WINDOW_BYTES, HTTP2_STREAMS_MAX, HTTP2_TOTAL_STREAMS_MAX,
 };
 use lictor_base::supervise::in_current_sim_process;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -41,12 +43,13 @@ pub(super) async fn serve(
     let mut streams = JoinSet::new();
     let serving = async {
         let (reader, writer) = tokio::io::split(&mut socket);
-        let filtered = tokio::io::join(frames::filter(reader), TimeoutStream::for_writes(writer));
+        let reader = frames::filter_http2_frames(reader, server.head_bytes_max);
+        let filtered = tokio::io::join(reader, TimeoutStream::for_writes(writer));
         let handshake = Builder::new()
             .max_concurrent_streams(HTTP2_STREAMS_MAX)
             .max_header_list_size(u32::try_from(server.head_bytes_max).unwrap_or(u32::MAX))
             .max_pending_accept_reset_streams(HTTP2_RESETS_MAX as usize)
-            .initial_window_size(STREAM_WINDOW_BYTES)
+            .initial_window_size(HTTP2_STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .handshake(filtered);
@@ -97,10 +100,11 @@ pub(super) async fn reject(
     socket: &mut dyn ByteStream,
     message: &'static str,
 ) -> Result<(), h2::Error> {
+    let (reader, writer) = tokio::io::split(socket);
     let mut connection = Builder::new()
         .max_concurrent_streams(1)
         .max_header_list_size(u32::from(u16::MAX))
-        .handshake(socket)
+        .handshake(tokio::io::join(frames::filter_http2_frames(reader, u16::MAX.into()), writer))
         .await?;
     let Some((_request, responder)) = connection.accept().await.transpose()? else { return Ok(()) };
     connection.graceful_shutdown();
@@ -134,12 +138,9 @@ const STREAM_METRICS: ConnectionMetrics = ConnectionMetrics {
     ..CONNECTION_METRICS
 };
 
-/// The flow control window for one request body.
-const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
-
 /// The flow control window for all request bodies of a connection. With less, the bodies that wait
 /// for memory could fill it, and block those that hold that memory.
-const CONNECTION_WINDOW_BYTES: u32 = HTTP2_STREAMS_MAX * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = HTTP2_STREAMS_MAX * HTTP2_STREAM_WINDOW_BYTES;
 
 /// How much of one response is queued for the socket.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;

@@ -115,9 +115,12 @@ async fn request_beyond_the_clients_limit_gets_429() {
 #[tokio::test(start_paused = true)]
 async fn oversized_head_gets_431() {
     let mut connection = TestConnection::open(&test_server()).await;
-    let request = Request::get("https://x/").header("a", "a".repeat(HTTP_HEAD_BYTES_MAX - 100));
-    let (response, _) = connection.sender.send_request(request.body(()).unwrap(), true).unwrap();
-    assert_eq!(response.await.unwrap().status(), 431);
+    for length in [HTTP_HEAD_BYTES_MAX - 100, 3 * HTTP_HEAD_BYTES_MAX] {
+        let request = Request::get("https://x/").header("a", "a".repeat(length));
+        let (response, _) =
+            connection.sender.send_request(request.body(()).unwrap(), true).unwrap();
+        assert_eq!(response.await.unwrap().status(), 431);
+    }
     assert_eq!(read(connection.get("/")).await.unwrap(), "200 yes");
 }
 
