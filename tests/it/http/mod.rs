@@ -27,6 +27,8 @@
 //! - `raw` sends the bytes on the following lines and reads until the server falls silent. Line
 //!   breaks are ignored; use the escapes `\r \n \\ \xNN`.
 //!
+//! Each file also runs over HTTP/2, except for its `raw` steps.
+//!
 //! If lictor differs from Consul 1.8.7, the file notes it in a comment and only expects the
 //! behavior that they share.
 //!
@@ -44,17 +46,21 @@ use std::time::Duration;
 
 use crate::harness::TestAgent;
 
-/// Runs the `.http` file at `path` against the server at `address`.
+/// Runs the `.http` file at `path` against the server at `address`, or over HTTP/2 if `https` is set.
 ///
 /// # Errors
 /// Returns the file name, line number, and expected and actual response of each mismatch.
-pub(crate) fn run_http_file(path: &Path, address: SocketAddr) -> Result<(), String> {
+pub(crate) fn run_http_file(
+    path: &Path,
+    address: SocketAddr,
+    https: Option<SocketAddr>,
+) -> Result<(), String> {
     let text = fs_err::read_to_string(path).map_err(|error| error.to_string())?;
-    let (rewritten, errors) = run_steps(&text, address);
+    let (rewritten, errors) = run_steps(&text, address, https);
     if errors.is_empty() {
         return Ok(());
     }
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
+    if std::env::var_os("UPDATE_EXPECT").is_some() && https.is_none() {
         return fs_err::write(path, rewritten).map_err(|error| error.to_string());
     }
     Err(errors.iter().map(|error| format!("{}:{error}\n", path.display())).collect())
@@ -62,8 +68,9 @@ pub(crate) fn run_http_file(path: &Path, address: SocketAddr) -> Result<(), Stri
 
 /// Runs all steps in `text`. Returns the text with mismatched responses rewritten, and the list of
 /// errors.
-fn run_steps(text: &str, address: SocketAddr) -> (String, Vec<String>) {
-    let mut session = StepRunner { address, captures: BTreeMap::new(), background: Vec::new() };
+fn run_steps(text: &str, address: SocketAddr, https: Option<SocketAddr>) -> (String, Vec<String>) {
+    let mut session =
+        StepRunner { address, https, captures: BTreeMap::new(), background: Vec::new() };
     let (mut steps, mut errors) = (Vec::new(), Vec::new());
     let mut line = 1;
     for step in text.split("\n====\n") {
@@ -86,6 +93,7 @@ fn run_steps(text: &str, address: SocketAddr) -> (String, Vec<String>) {
 /// Runs the steps of one file, and holds the state that carries over between them.
 struct StepRunner {
     address: SocketAddr,
+    https: Option<SocketAddr>,
     captures: BTreeMap<String, String>,
     /// Background requests that no `wait` step has consumed yet, oldest first.
     background: Vec<JoinHandle<Result<ParsedResponse, String>>>,
@@ -109,9 +117,11 @@ impl StepRunner {
         }
         if let Some(request) = rest.strip_prefix("& ") {
             let bytes = self.encode_request(request, "");
-            let address = self.address;
-            let send =
-                move || send_and_read(address, &bytes, BLOCKING_TIMEOUT, is_complete_response);
+            let (address, https) = (self.address, self.https);
+            let send = move || match https {
+                Some(https) => http2::send_and_read(https, &bytes),
+                None => send_and_read(address, &bytes, BLOCKING_TIMEOUT, is_complete_response),
+            };
             self.background.push(std::thread::spawn(send));
             return Ok(None);
         }
@@ -129,6 +139,8 @@ impl StepRunner {
                 .map_err(|_| "the background request panicked".to_owned())??
         } else if let Some(bytes) = request.strip_prefix("raw\n") {
             send_and_read(self.address, &unescape(bytes)?, RAW_TIMEOUT, is_never_complete)?
+        } else if let Some(https) = self.https {
+            http2::send_and_read(https, &self.encode_request(request, ""))?
         } else {
             send_and_read(
                 self.address,
@@ -409,6 +421,9 @@ fn decode_chunked(mut rest: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
+const HTTPS_SETTINGS: &str = r#"ports { https = 0 }
+    tls { https { cert_file = "tests/tls/probe.example.pem" key_file = "tests/tls/probe.example.key" } }"#;
+
 const CLOSE_HEADER: &str = "Connection: close\r\n";
 
 /// The start of a file that does not apply to client agents. The rest of the line gives the reason.
@@ -427,12 +442,19 @@ const RAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// run gets fresh agents, because a file may modify the cluster.
 fn check_file(path: &Path) {
     static EXTERNAL_SERVER_LOCK: Mutex<()> = Mutex::new(());
-    let run = |address| run_http_file(path, address).unwrap_or_else(|errors| panic!("\n{errors}"));
+    let run =
+        |address| run_http_file(path, address, None).unwrap_or_else(|errors| panic!("\n{errors}"));
     if let Ok(external_address) = std::env::var("LICTOR_HTTP_ADDR") {
         let _guard = EXTERNAL_SERVER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         return run(external_address.parse().unwrap());
     }
     run(TestAgent::dev().args(settings_args(path)).start().http);
+    let agent = TestAgent::dev().args(["-hcl", HTTPS_SETTINGS]).args(settings_args(path)).start();
+    let line = agent.wait_for_line("==> ready:");
+    let https =
+        line.split_whitespace().find_map(|word| word.split_once("https://")).expect(&line).1;
+    run_http_file(path, agent.http, Some(https.parse().unwrap()))
+        .unwrap_or_else(|errors| panic!("over HTTP/2:\n{errors}"));
     if !fs_err::read_to_string(path).unwrap().starts_with(SERVER_ONLY_PREFIX) {
         let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
         run(server.client_agent("n1").args(settings_args(path)).start().http);
@@ -467,5 +489,7 @@ fn settings_args(path: &Path) -> Vec<String> {
     let fragments = text.lines().filter_map(|line| line.strip_prefix(SETTINGS_PREFIX));
     fragments.flat_map(|hcl| ["-hcl".to_owned(), hcl.to_owned()]).collect()
 }
+
+mod http2;
 
 mod tests;
