@@ -117,6 +117,25 @@ fn check_moves_between_services_that_have_their_own_tokens() {
 }
 
 #[test]
+fn new_id_of_a_primary_causes_no_failover() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    for id in ["old", "new"] {
+        let standby = json!({"id": "standby", "name": "db", "priority": 2});
+        let primary = json!({"id": id, "name": "db", "failback": false, "check": {"ttl": "1h"}});
+        fs::write(dir.path().join("a.json"), json!({"services": [primary, standby]}).to_string())
+            .unwrap();
+        agent.http_ok("PUT", "/v1/agent/reload", "");
+        agent.http_ok("PUT", &format!("/v1/agent/check/pass/service:{id}"), "");
+        wait_until("the primary passes", || {
+            agent
+                .http_ok("GET", "/v1/health/service/db?passing", "")
+                .contains(&format!("service:{id}"))
+        });
+    }
+}
+
+#[test]
 fn reload_reports_a_rejected_zone_until_it_is_fixed() {
     let (dir, zones) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let file = zones.path().join("example.test.zone");

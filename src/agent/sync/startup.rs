@@ -1,4 +1,5 @@
-//! Recognizes a primary with `failback = false` that fails only because its machine is booting.
+//! Recognizes a primary with `failback = false` that fails only because its machine is booting, or
+//! because it gets a new ID.
 //!
 //! After a power cut, the catalog still has the health from before it. A standby that starts sooner
 //! than its primary would therefore take over, unless the agent first asks the cluster to wait.
@@ -66,4 +67,31 @@ impl StartingPrimaries {
         });
         requests.collect()
     }
+}
+
+/// Returns the requests for the primaries that `commands` remove only because their ID has changed.
+pub(super) fn plan_requests_for_new_ids(
+    commands: &[Command],
+    entry: Option<&NodeEntry>,
+    local: &LocalView,
+) -> Vec<Command> {
+    let requests =
+        commands.iter().filter_map(|command| {
+            let Command::Deregister(Deregistration {
+                node,
+                target: DeregistrationTarget::Service(id),
+            }) = command
+            else {
+                return None;
+            };
+            let stored = &entry?.services;
+            let old = stored.get(id).filter(|it| !it.failback.0)?;
+            let has_new_id = local.services.values().map(|it| &it.definition).any(|new| {
+                new.name == old.name
+                    && new.priority == old.priority
+                    && !stored.contains_key(&new.id)
+            });
+            has_new_id.then(|| FailoverAction::AwaitStartup(node.clone(), id.clone()).into())
+        });
+    requests.collect()
 }

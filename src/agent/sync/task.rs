@@ -28,7 +28,7 @@ use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::repair::RepairSchedule;
-use crate::sync::startup::StartingPrimaries;
+use crate::sync::startup::{StartingPrimaries, plan_requests_for_new_ids};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
@@ -259,16 +259,15 @@ impl CatalogSyncer {
         let local = self.local.load_full();
         let starting =
             self.starting.get_or_insert_with(|| StartingPrimaries::new(entry, &local, now));
-        for request in starting.plan_requests(commands, &local, now) {
+        let mut requests = starting.plan_requests(commands, &local, now);
+        requests.extend(plan_requests_for_new_ids(commands, entry, &local));
+        for request in requests {
             if self.proposer.command_level() < CommandLevel::FAILOVER {
                 break;
             }
             let principal = self.principal_selector().select(&request).await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
-            if let Err(
-                ProposeError::NoLeader | ProposeError::Unknown | ProposeError::Unconfirmed(_),
-            ) = self.proposer.propose(&principal, request).await
-            {
+            if self.proposer.propose(&principal, request).await.is_err_and(|it| is_transient(&it)) {
                 return SyncOutcome::NoLeader;
             }
         }
@@ -425,19 +424,12 @@ impl CatalogSyncer {
             },
             // No need to log: the process is shutting down, and this task will be cancelled.
             Err(ProposeError::Stopping) => SyncOutcome::Refused,
-            // Retry these soon: sync commands are idempotent, and a full disk or a missing leader
-            // may be resolved at any moment.
-            Err(
-                ProposeError::NoLeader
-                | ProposeError::Unknown
-                | ProposeError::Unconfirmed(_)
-                | ProposeError::Storage(_),
-            ) => SyncOutcome::NoLeader,
+            Err(error) if is_transient(&error) => SyncOutcome::NoLeader,
             Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
                 lock(&self.refused).record(&subject, hint);
                 SyncOutcome::Refused
             }
-            Err(error @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
+            Err(error) => {
                 lock(&self.refused).record(&subject, &error.to_string());
                 SyncOutcome::Refused
             }
@@ -475,6 +467,18 @@ impl CatalogSyncer {
             Err(error) => Err(error.to_string()),
         }
     }
+}
+
+/// Returns whether to retry soon. Sync commands are idempotent, and a full disk or a missing leader
+/// may be resolved at any moment.
+fn is_transient(error: &ProposeError) -> bool {
+    matches!(
+        error,
+        ProposeError::NoLeader
+            | ProposeError::Unknown
+            | ProposeError::Unconfirmed(_)
+            | ProposeError::Storage(_)
+    )
 }
 
 fn worst_outcome(one: SyncOutcome, other: SyncOutcome) -> SyncOutcome {

@@ -58,7 +58,7 @@ pub(in crate::catalog) struct Takeover {
 pub(in crate::catalog) enum Grace {
     /// All instances are down. The wait begins when a standby returns.
     Outage,
-    /// A primary's agent has just started, and is about to report that the primary has not.
+    /// A primary is about to fail only because it is starting or being renamed.
     Startup { until: Now },
     /// Instances with a worse priority than that of the failed primary stay out of DNS.
     Waiting { until: Now, priority: Priority },
@@ -84,6 +84,15 @@ impl FailoverRecord {
     pub fn is_review_due(&self, now: Now) -> bool {
         self.is_expired(now)
             || matches!(self.grace, Some(it @ Grace::Waiting { .. }) if it.running_until(now).is_none())
+    }
+
+    /// Starts the grace of a serving instance. An agent that keeps restarting does not extend a wait.
+    pub(in crate::catalog) fn await_startup(&mut self, key: &InstanceKey, now: Now) {
+        if self.serving.contains_key(key)
+            && matches!(self.grace, None | Some(Grace::Startup { .. }))
+        {
+            self.grace = Some(Grace::Startup { until: now.after(PRIMARY_RETURN_TIME) });
+        }
     }
 
     pub(in crate::catalog) fn is_expired(&self, now: Now) -> bool {

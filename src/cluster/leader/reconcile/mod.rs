@@ -17,7 +17,9 @@ use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
+    Transaction,
 };
+use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
@@ -74,6 +76,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         return;
     };
     let id = member.tags.node_id().unwrap_or_default();
+    let mut old_failure = None;
     let mut node_info = entry.is_none().then(|| node_attributes_from_member(member, id));
     if let Some(entry) = entry
         && !id.is_empty()
@@ -83,7 +86,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         // The gossip member has the name of a catalog node but a different node ID, so it has
         // replaced that node. Mark the old node as failed first, because the catalog refuses to
         // give a live node's name to another node ID.
-        commands.extend(plan_serf_health(entry, Verdict::Failed));
+        old_failure = plan_serf_health(entry, Verdict::Failed);
         node_info = Some(node_attributes_from_member(member, id));
     }
     let service = build_consul_service(member);
@@ -113,9 +116,21 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         // The agent of a new node may register the node before this command is applied.
         // `Command::Welcome` is a registration that, unlike `Register`, then leaves the node's ID,
         // addresses and metadata unchanged.
-        let is_new = entry.is_none();
-        let command = if is_new { Command::Welcome } else { Command::Register };
-        commands.push(command(registration));
+        commands.push(match old_failure {
+            _ if entry.is_none() => Command::Welcome(registration),
+            // In one command, the failure ends the old node's sessions, but reaches neither DNS nor a
+            // failover decision.
+            Some(Command::Register(failure)) => {
+                let operations =
+                    [failure, registration].map(|registration| TxnOperation::Register {
+                        subject: TxnSubject::Node(member.name.clone()),
+                        registration,
+                        cas: None,
+                    });
+                Command::Transact(Transaction { operations: operations.into() })
+            }
+            _ => Command::Register(registration),
+        });
     }
     if let Some(before) = before.filter(|before| service.is_none() && before.is_leader_managed()) {
         // The node was a server and is now a client agent, so remove its `consul` service.

@@ -14,6 +14,7 @@ use lictor_state::catalog::command::{
     CheckRegistration, CommitRestore, Deregistration, DeregistrationTarget, NodeAttributes,
     Registration, StageRestorePart,
 };
+use lictor_state::catalog::operation::TxnOperation;
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply, backup};
 
 use super::orphans::POOL_CONVERGED_AFTER;
@@ -106,7 +107,7 @@ fn apply_all(catalog: &mut Catalog, commands: &[Command]) {
     for command in commands {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, _) = apply::apply(catalog, revision, Now(0), command);
-        assert!(matches!(reply, Reply::Done(_)), "{command:?}: {reply:?}");
+        assert!(matches!(reply, Reply::Done(_) | Reply::Transacted(_)), "{command:?}: {reply:?}");
     }
     assert_eq!(catalog.audit(), Vec::<String>::new());
 }
@@ -127,6 +128,15 @@ fn format_command(command: &Command) -> String {
             DeregistrationTarget::Service(id) => format!("deregister {node} service {id}"),
             DeregistrationTarget::Check(id) => format!("deregister {node} check {id}"),
         },
+        Command::Transact(transaction) => {
+            let steps = transaction.operations.iter().map(|operation| {
+                let TxnOperation::Register { registration, .. } = operation else {
+                    panic!("{operation:?}")
+                };
+                format_command(&Command::Register(registration.clone()))
+            });
+            format!("atomically: {}", steps.collect::<Vec<_>>().join("\n"))
+        }
         other => format!("{other:?}"),
     }
 }
@@ -373,7 +383,7 @@ fn node_name_is_reassigned_to_new_node_id() {
         &mut catalog,
         &[client_member("c", MemberStatus::Alive)],
         &expect![[r#"
-            register c serfHealth critical
+            atomically: register c serfHealth critical
             register c machine "c" 10.0.0.1 serfHealth passing"#]],
     );
 }

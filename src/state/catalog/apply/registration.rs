@@ -130,6 +130,7 @@ fn upsert_node(
 ) {
     // A known node ID under a new name is a rename, so delete the old entry.
     if let Some(old) = catalog.node_ids.get(&node_info.id).filter(|old| *old != name).cloned() {
+        super::failover::await_renamed_node(catalog, &old, changes);
         remove_node(catalog, revision, &old, changes);
     }
     let before = catalog.nodes.get(name).map(|entry| Arc::clone(&entry.node));

@@ -131,6 +131,7 @@ impl OwnerRules<'_> {
             // Indexes, and the other cascades that the module's documentation lists.
             RowKey::Tables
             | RowKey::ServiceRevision(_)
+            | RowKey::Failover(_)
             | RowKey::Coordinates(_)
             | RowKey::Session(_)
             | RowKey::Key(_)

@@ -12,9 +12,8 @@ mod review;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lictor_base::model::limits::PRIMARY_RETURN_TIME;
 use lictor_base::model::maintenance::MaintenanceTarget;
-use lictor_base::model::name::ServiceName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 
@@ -78,13 +77,8 @@ pub(super) fn update(
             FailoverAction::Migrate | FailoverAction::Review(_) => {}
             FailoverAction::MarkUnconfirmed => record.is_unconfirmed = true,
             FailoverAction::Confirm(_) => record.is_unconfirmed = false,
-            // An agent that keeps restarting must not extend the grace.
             FailoverAction::AwaitStartup(node, id) => {
-                if record.serving.contains_key(&(node.clone(), id.clone()))
-                    && matches!(record.grace, None | Some(Grace::Startup { .. }))
-                {
-                    record.grace = Some(Grace::Startup { until: now.after(PRIMARY_RETURN_TIME) });
-                }
+                record.await_startup(&(node.clone(), id.clone()), now);
             }
         }
         store(catalog, revision, name, Some(record), changes);
@@ -92,6 +86,17 @@ pub(super) fn update(
         changes.rows.insert(RowKey::Failover(name.clone()));
     }
     Reply::Done(revision)
+}
+
+/// Gives the primaries on a node that is about to be renamed time to register under its new name.
+pub(super) fn await_renamed_node(catalog: &mut Catalog, node: &NodeName, changes: &mut Changes) {
+    let Some(entry) = catalog.nodes.get(node) else { return };
+    for service in entry.services.values() {
+        if let Some(record) = catalog.failovers.get_mut(&service.name).map(Arc::make_mut) {
+            record.await_startup(&(node.clone(), service.id.clone()), catalog.tables.clock);
+            changes.rows.insert(RowKey::Failover(service.name.clone()));
+        }
+    }
 }
 
 /// Ends the hold of one instance, and returns whether it had one. The caller updates its check.

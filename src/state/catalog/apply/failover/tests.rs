@@ -81,6 +81,12 @@ fn standby_waits_for_a_primary_that_is_starting() {
 }
 
 #[test]
+fn standby_waits_for_a_primary_whose_node_is_renamed() {
+    check("take-id a1; take-id x1 => b2; up x1; down x1 => x1");
+    check("take-id a1; take-id x1 => b2; wait 30; up x1 => x1");
+}
+
+#[test]
 fn record_is_removed_a_week_after_the_last_instance() {
     check("remove a1; remove b2; wait 604799; up a1 => a1");
     check("remove a1; remove b2; wait 604800; up a1");

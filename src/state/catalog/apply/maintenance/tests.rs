@@ -89,6 +89,9 @@ fn parse_command(text: &str) -> Value {
         ["node", node, status] => {
             json!({"op": "register", "node": node, "checks": [{"id": "serfHealth", "status": status}]})
         }
+        ["take-id", node] => {
+            json!({"op": "register", "node": node, "machine": {"id": "1", "address": "10.0.0.1"}})
+        }
         ["migrate"] => json!({"op": "failover", "action": "migrate"}),
         ["boot", node] => json!({"op": "failover", "action": {"await_startup": [node, "db"]}}),
         ["up", node] => register(node, "db", "c", "passing"),
