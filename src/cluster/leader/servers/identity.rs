@@ -111,6 +111,9 @@ pub struct ClusterBinding {
     /// When this restarted agent first saw only servers of another cluster in the gossip pool.
     /// After `POOL_MERGE_MAX` without one of its own servers, it switches to that cluster.
     contested_since: Option<Now>,
+    /// The new cluster ID of a recovered server, and when it appeared, if gossip then still listed
+    /// the other servers as alive.
+    early_recovery: Option<(u64, Now)>,
 }
 
 impl ClusterBinding {
@@ -119,7 +122,7 @@ impl ClusterBinding {
     #[must_use]
     pub fn new(stored: Option<ClusterIdentity>) -> Self {
         let unseen = stored.iter().flat_map(|it| it.servers.keys().cloned()).collect();
-        Self { identity: stored, unseen, contested_since: None }
+        Self { identity: stored, unseen, ..Self::default() }
     }
 
     #[must_use]
@@ -152,11 +155,16 @@ impl ClusterBinding {
             // `lictor operator recover`, so this agent switches to the new ID too.
             let recovered = alive()
                 .filter(|it| contains_server_raft_id(cluster, it))
-                .find_map(TaggedServer::cluster_id);
+                .find_map(|it| it.cluster_id().filter(|id| *id != cluster.id));
+            let early = self.early_recovery.filter(|(id, seen)| {
+                now.since(*seen) < FAILURE_DETECTION_MAX
+                    && alive().any(|it| it.cluster_id() == Some(*id))
+            });
             if alive().any(|it| is_cluster_member(cluster, it)) {
                 next = Some(cluster.id);
-            } else if recovered.is_some() {
-                next = recovered;
+                self.early_recovery = recovered.map(|id| (id, now)).or(self.early_recovery);
+            } else if let Some(id) = recovered.or(early.map(|(id, _)| id)) {
+                (next, self.early_recovery) = (Some(id), None);
             } else {
                 let failed = servers.iter().filter(|it| it.status == MemberStatus::Failed);
                 let failed: Vec<_> = failed
@@ -278,3 +286,6 @@ fn is_alive(member: &Member) -> bool {
 /// only another cluster. The agent then assumes that it was moved on purpose, and switches to that
 /// cluster.
 const POOL_MERGE_MAX: Duration = Duration::from_secs(5);
+
+/// Servers that stay alive for this long beside a recovered one were not lost.
+const FAILURE_DETECTION_MAX: Duration = Duration::from_secs(60);

@@ -322,6 +322,25 @@ fn client_agent_rebinds_only_if_cluster_cannot_return() {
 }
 
 #[test]
+fn client_agent_follows_a_recovered_server_only_if_the_others_fail_soon() {
+    let members = |tag, other| {
+        [
+            server_member(1, ALIVE, &[tag]),
+            Member { address: [10, 0, 0, 2].into(), ..server_member(2, other, &["cluster=1"]) },
+        ]
+    };
+    for (second, expected) in [(10, 1), (600, 2)] {
+        let mut binding = ClusterBinding::default();
+        assert_eq!(called_server_ids(&mut binding, 0, &members("cluster=1", ALIVE)), [1, 2]);
+        assert_eq!(called_server_ids(&mut binding, 1, &members("cluster=7", ALIVE)), [2]);
+        assert_eq!(
+            called_server_ids(&mut binding, second, &members("cluster=7", FAILED)),
+            [expected]
+        );
+    }
+}
+
+#[test]
 fn client_agent_restarted_in_another_pool_rebinds() {
     let mut binding = ClusterBinding::new(bound_to_n1().identity().cloned());
     assert_eq!(

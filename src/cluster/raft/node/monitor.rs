@@ -39,7 +39,7 @@ pub(super) struct PeerMonitor {
     /// Set while the leader reports that it has no quorum.
     quorum_loss: Mutex<Option<QuorumLoss>>,
     levels: PeerCommandLevels,
-    timing: TimingEstimator,
+    pub(super) timing: TimingEstimator,
 }
 
 /// A leader's report that it has no quorum. Such a leader still sends heartbeats, so the followers
