@@ -50,19 +50,6 @@ impl Command {
         self.versioned_fields().map(|field| field.level).fold(level, Ord::max)
     }
 
-    /// Returns whether the command changes the cluster CA, join tokens or machines.
-    #[cfg(test)]
-    pub(in crate::catalog) fn is_pki_command(&self) -> bool {
-        matches!(
-            self,
-            Self::AuthoritySet(_)
-                | Self::JoinTokenCreate(_)
-                | Self::JoinTokenRevoke(_)
-                | Self::Enrol(_)
-                | Self::MachineRemove(_)
-        )
-    }
-
     /// Returns the level below which a server must stop at this command in its Raft log.
     ///
     /// It disregards the check history and the check settings, which every cluster writes. A single

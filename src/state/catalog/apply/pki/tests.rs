@@ -46,7 +46,14 @@ impl Cluster {
         let changed: Vec<RowKey> = (before.row_keys().chain(self.catalog.row_keys()))
             .filter(|key| *key != RowKey::Tables && before.row(key) != self.catalog.row(key))
             .collect();
-        if command.is_pki_command() {
+        if matches!(
+            command,
+            Command::AuthoritySet(_)
+                | Command::JoinTokenCreate(_)
+                | Command::JoinTokenRevoke(_)
+                | Command::Enrol(_)
+                | Command::MachineRemove(_)
+        ) {
             assert_eq!(command.log_entry_level(), CommandLevel::ENROLMENT);
             assert!(changed.iter().all(|key| changes.rows.contains(key)), "{changed:?}");
             assert_eq!(changes.topics.contains(&Topic::Pki), !changed.is_empty());
