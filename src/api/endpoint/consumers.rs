@@ -97,7 +97,7 @@ async fn list_consumers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         ));
     }
     // Admit the request before it causes work on every server.
-    api.read_pool.run_alone(call.peer, || ()).await?;
+    api.read_pool.run_alone(call.read_caller(), || ()).await?;
     let (found, missing_servers) = api.services.backend.collect_consumers(services).await;
     let respond = || {
         let report = ConsumerReport {

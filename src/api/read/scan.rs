@@ -13,7 +13,7 @@ use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
 use crate::error::ApiError;
-use crate::read::pool::SharedResult;
+use crate::read::pool::{ReadCaller, SharedResult};
 use crate::request::call::ApiCall;
 use crate::request::params::QueryParams;
 
@@ -84,7 +84,8 @@ impl<'a> Scan<'a> {
             Ok(Arc::new((result, call.is_filtered.load(Ordering::Relaxed))))
         };
         // Boxed, so that this rare case does not enlarge every waiting query.
-        let shared = Box::pin(api.read_pool.run(call.peer, self.key(purpose), &read)).await?;
+        let shared =
+            Box::pin(api.read_pool.run(call.read_caller(), self.key(purpose), &read)).await?;
         let (result, is_filtered) = shared.downcast_ref::<(T, bool)>().ok_or_else(type_mismatch)?;
         call.record_if_hidden_by_acl(!is_filtered);
         Ok(result.clone())
@@ -101,7 +102,7 @@ impl<'a> Scan<'a> {
         if !self.is_large {
             return read();
         }
-        Box::pin(self.api.read_pool.run_alone(self.call.peer, read)).await?
+        Box::pin(self.api.read_pool.run_alone(self.call.read_caller(), read)).await?
     }
 
     /// Returns `None` if the result must not be shared, because the scan records each token's
@@ -121,6 +122,14 @@ impl<'a> Scan<'a> {
             dns_only_passing: call.agent().and_then(|agent| agent.dns_only_passing),
             permissions: Permissions(call.acl.clone()),
         })
+    }
+}
+
+impl ApiCall {
+    pub(crate) fn read_caller(&self) -> ReadCaller {
+        let is_blocking_query =
+            self.params.non_empty_value("index").is_some_and(|index| index != "0");
+        ReadCaller { client: self.peer, is_blocking_query }
     }
 }
 

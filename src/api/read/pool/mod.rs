@@ -4,7 +4,8 @@
 //! - Client addresses take turns, and no address occupies all threads.
 //! - Identical reads that wait at the same time share one result. A read never joins one that has
 //!   already started, because that one may have loaded its `View` before the caller's last write.
-//! - If the queue is full, a read fails immediately.
+//! - If the queue is full, a new read fails immediately. A blocking query never does, because one
+//!   change wakes all of them at once. The limits on connections bound their number.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -30,13 +31,19 @@ pub(crate) struct ReadPool<K> {
     warnings: LogThrottle,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct ReadCaller {
+    pub client: IpAddr,
+    pub is_blocking_query: bool,
+}
+
 /// The result of a read. Its type is erased, so that the pool is compiled once.
 pub(crate) type SharedResult = Arc<dyn Any + Send + Sync>;
 
 /// A read that one or more requests wait for.
 struct QueuedRead<K> {
-    /// The client whose limit this read counts toward.
-    client: IpAddr,
+    /// The client whose limit this read counts toward, if any.
+    client: Option<IpAddr>,
     key: Option<K>,
     /// Holds `None` if the read has failed or panicked.
     result: SetOnce<Option<SharedResult>>,
@@ -74,18 +81,21 @@ impl<K: PartialEq> ReadPool<K> {
         }
     }
 
-    /// Runs `read` in `client`'s turn, unless an identical read starts first. A read without a key
+    /// Runs `read` in the caller's turn, unless an identical read starts first. A read without a key
     /// is not shared.
     ///
     /// # Errors
     /// Returns [`ApiError::TooManyRequests`] if the queue is full, or the error of `read`.
     pub(crate) async fn run(
         &self,
-        client: IpAddr,
+        caller: ReadCaller,
         key: Option<K>,
         read: &(dyn Fn() -> Result<SharedResult, ApiError> + Sync),
     ) -> Result<SharedResult, ApiError> {
-        let queued = self.enqueue(client, key)?;
+        let client = caller.client;
+        let Some(queued) = self.enqueue(caller, key)? else {
+            return self.resume(client, read).await;
+        };
         // Each request waits for its own turn. Otherwise it could be stuck behind the other reads
         // of the client that queued this one.
         tokio::select! {
@@ -108,18 +118,18 @@ impl<K: PartialEq> ReadPool<K> {
         }
     }
 
-    /// Runs `read` in `client`'s turn, for a result that cannot be cloned.
+    /// Runs `read` in the caller's turn, for a result that cannot be cloned.
     ///
     /// # Errors
     /// Returns [`ApiError::TooManyRequests`] if the queue is full.
     pub(crate) async fn run_alone<T>(
         &self,
-        client: IpAddr,
+        caller: ReadCaller,
         read: impl FnOnce() -> T,
     ) -> Result<T, ApiError> {
-        let _queued = self.enqueue(client, None)?;
+        let _queued = self.enqueue(caller, None)?;
         metrics::counter!("lictor.http.large_reads", "outcome" => "run").increment(1);
-        Ok(self.resume(client, read).await)
+        Ok(self.resume(caller.client, read).await)
     }
 
     /// Runs a further step of an accepted request in `client`'s turn, even if the queue is full.
@@ -134,17 +144,27 @@ impl<K: PartialEq> ReadPool<K> {
         self.threads.try_acquire_many(self.threads.available_permits().try_into().unwrap()).unwrap()
     }
 
-    fn enqueue(&self, client: IpAddr, key: Option<K>) -> Result<Arc<QueuedRead<K>>, ApiError> {
+    /// Returns `None` if a blocking query must run unshared, which keeps the search of the queue short.
+    fn enqueue(
+        &self,
+        ReadCaller { client, is_blocking_query }: ReadCaller,
+        key: Option<K>,
+    ) -> Result<Option<Arc<QueuedRead<K>>>, ApiError> {
         let mut queue = lock(&self.queue);
         queue.retain(|read| 0 < read.strong_count());
-        let mut own = 0;
+        let (mut own, mut limited) = (0, 0);
         for read in queue.iter().filter_map(Weak::upgrade) {
             if key.is_some() && read.key == key {
-                return Ok(read);
+                return Ok(Some(read));
             }
-            own += usize::from(read.client == client);
+            own += usize::from(read.client == Some(client));
+            limited += usize::from(read.client.is_some());
         }
-        if CLIENT_LARGE_READS_QUEUED_MAX <= own || LARGE_READS_QUEUED_MAX <= queue.len() {
+        if is_blocking_query {
+            if LARGE_READS_QUEUED_MAX <= queue.len() - limited {
+                return Ok(None);
+            }
+        } else if CLIENT_LARGE_READS_QUEUED_MAX <= own || LARGE_READS_QUEUED_MAX <= limited {
             metrics::counter!("lictor.http.large_reads", "outcome" => "refused").increment(1);
             if self.warnings.should_log() {
                 tracing::warn!(%client, "refusing large reads, because too many are waiting");
@@ -153,9 +173,10 @@ impl<K: PartialEq> ReadPool<K> {
                 "Too many large reads are waiting; try again later",
             ));
         }
+        let client = (!is_blocking_query).then_some(client);
         let read = Arc::new(QueuedRead { client, key, result: SetOnce::new() });
         queue.push(Arc::downgrade(&read));
-        Ok(read)
+        Ok(Some(read))
     }
 
     /// Returns `false` if another request has already started the read.

@@ -4,8 +4,8 @@ use tokio::task::unconstrained;
 
 use super::*;
 
-fn client(number: u8) -> IpAddr {
-    IpAddr::from([10, 0, 0, number])
+fn client(number: u8) -> ReadCaller {
+    ReadCaller { client: IpAddr::from([10, 0, 0, number]), is_blocking_query: false }
 }
 
 /// Queues pairs of a client and a key while all threads are busy. Returns the keys in the order in
@@ -66,15 +66,23 @@ fn full_queue_refuses_only_new_reads_of_that_client() {
 #[test]
 fn started_read_is_not_shared() {
     let pool = ReadPool::new(1);
-    let first = pool.enqueue(client(1), Some(1)).unwrap();
+    let first = pool.enqueue(client(1), Some(1)).unwrap().unwrap();
     assert!(pool.dequeue(&first));
-    assert!(!Arc::ptr_eq(&first, &pool.enqueue(client(1), Some(1)).unwrap()));
+    assert!(!Arc::ptr_eq(&first, &pool.enqueue(client(1), Some(1)).unwrap().unwrap()));
 }
 
 #[tokio::test]
 async fn one_client_leaves_a_thread_for_the_others() {
     let pool = ReadPool::<()>::new(1);
-    let _first = pool.wait_for_turn(client(1)).await;
-    assert!(pool.wait_for_turn(client(1)).now_or_never().is_none());
-    assert!(pool.wait_for_turn(client(2)).now_or_never().is_some());
+    let _first = pool.wait_for_turn(client(1).client).await;
+    assert!(pool.wait_for_turn(client(1).client).now_or_never().is_none());
+    assert!(pool.wait_for_turn(client(2).client).now_or_never().is_some());
+}
+
+#[test]
+fn blocking_queries_neither_are_refused_nor_cause_refusals() {
+    let (pool, watcher) = (ReadPool::new(1), ReadCaller { is_blocking_query: true, ..client(1) });
+    let _woken: Vec<_> =
+        (0..=LARGE_READS_QUEUED_MAX).map(|key| pool.enqueue(watcher, Some(key)).unwrap()).collect();
+    assert!(pool.enqueue(client(1), None).is_ok());
 }
