@@ -47,7 +47,7 @@ fn read_until_closed(mut stream: TcpStream) -> String {
 fn shutdown_answers_blocking_queries() {
     let agent = TestAgent::dev().start();
     let streams = start_blocking_queries(&agent, 50);
-    wait_for_blocked_queries(&agent, 50 + INTERNAL_WAITERS);
+    wait_for_blocked_queries(&agent, 50);
     agent.signal(Signal::SIGTERM);
     for stream in streams {
         let response = read_until_closed(stream);
@@ -96,9 +96,9 @@ fn refused_rpc_uses_bind_address_and_both_sides_log_it() {
 fn disconnect_cancels_blocking_query() {
     let agent = TestAgent::dev().args(["-hcl", "limits { http_max_conns_per_client = 0 }"]).start();
     let streams = start_blocking_queries(&agent, 300);
-    wait_for_blocked_queries(&agent, 300 + INTERNAL_WAITERS);
+    wait_for_blocked_queries(&agent, 300);
     drop(streams);
-    wait_for_blocked_queries(&agent, INTERNAL_WAITERS);
+    wait_for_blocked_queries(&agent, 0);
 }
 
 /// Returns the number of KV GET requests that have completed or been cancelled.
@@ -119,11 +119,11 @@ fn identical_blocking_queries_get_same_response() {
     for one in &mut clients {
         one.send("GET", &path(index), "").unwrap();
     }
-    wait_for_blocked_queries(&agent, 300 + INTERNAL_WAITERS);
+    wait_for_blocked_queries(&agent, 300);
     // Identical queries share one lookup. Disconnect clients twice, since either batch may include
     // the one that performs it.
     drop(clients.drain(..50));
-    wait_for_blocked_queries(&agent, 250 + INTERNAL_WAITERS);
+    wait_for_blocked_queries(&agent, 250);
     drop(clients.drain(..50));
     agent.http_ok("PUT", "/v1/kv/same", "2");
     let responses: Vec<_> = clients.iter_mut().map(|one| one.read_response().unwrap()).collect();
@@ -139,11 +139,9 @@ fn identical_blocking_queries_get_same_response() {
     // Answered queries stay registered as waiters briefly, and are only counted after that, so
     // poll.
     let counts = || (blocked_query_count(&agent), kv_request_count(&agent));
-    wait_until("200 queries are blocked and 301 counted", || {
-        counts() == (200 + INTERNAL_WAITERS, 1 + 300)
-    });
+    wait_until("200 queries are blocked and 301 counted", || counts() == (200, 1 + 300));
     drop(clients);
-    wait_until("the closed queries are counted", || counts() == (INTERNAL_WAITERS, 1 + 300 + 200));
+    wait_until("the closed queries are counted", || counts() == (0, 1 + 300 + 200));
 }
 
 #[test]
@@ -242,9 +240,3 @@ fn expect_100_continue_is_answered() {
 
 /// Only a hanging test reaches this timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The number of agent tasks that wait on the catalog from shortly after startup: the leader's node
-/// and session tasks, and the tasks that publish this node's coordinate, re-register services after
-/// a restore, repair this node's entry, track the catalog's age, publish zones, end maintenance,
-/// rerun checks after maintenance, and find the nodes of Kubernetes clusters.
-const INTERNAL_WAITERS: usize = 10;

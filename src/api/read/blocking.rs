@@ -195,6 +195,7 @@ pub(crate) async fn wait_for_change(
     wait: Duration,
     changed: impl Future<Output = Result<(), ApiError>>,
 ) -> Result<WaitEnd, ApiError> {
+    let _waiting = api.services.reader.track_blocking_query();
     tokio::select! {
         // Poll shutdown first, so that blocking queries cannot delay it.
         biased;

@@ -109,7 +109,7 @@ async fn a_blocking_query_is_woken_by_its_key_only() {
     server.request("PUT /v1/kv/a 1").await;
     let waiting = server.request("GET /v1/kv/a?index=1&wait=10m&raw");
     let writing = async {
-        while server.reader.blocking_query_count() == 0 {
+        while server.reader.waiter_count() == 0 {
             tokio::task::yield_now().await;
         }
         server.request("PUT /v1/kv/b 2").await;
@@ -133,7 +133,7 @@ async fn a_blocking_query_is_woken_by_its_key_only() {
         x-content-type-options: nosniff
         3"#]]
     .assert_eq(&render_response(response).await);
-    assert_eq!(server.reader.blocking_query_count(), 0);
+    assert_eq!(server.reader.waiter_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -38,5 +38,5 @@ async fn shutdown_completes_blocking_queries() {
     // After shutdown, new queries do not block either.
     assert_eq!(server.request("GET /v1/kv/a?index=1&wait=10m").await.status(), 404);
     assert_eq!(started.elapsed(), std::time::Duration::ZERO);
-    assert_eq!(server.reader.blocking_query_count(), 0);
+    assert_eq!(server.reader.waiter_count(), 0);
 }

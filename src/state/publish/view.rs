@@ -18,6 +18,7 @@ pub fn view_channel() -> (ViewPublisher, ViewReader) {
     let shared = Arc::new(ViewChannelInner {
         current: ArcSwap::from_pointee(View::not_ready()),
         waiters: TopicWaiters::default(),
+        blocking_queries: Arc::default(),
         ended_sessions: Mutex::default(),
         history: ChangeHistory::default(),
     });
@@ -27,6 +28,8 @@ pub fn view_channel() -> (ViewPublisher, ViewReader) {
 struct ViewChannelInner {
     current: ArcSwap<View>,
     waiters: TopicWaiters,
+    /// Each waiting query of an API client holds a clone.
+    blocking_queries: Arc<()>,
     /// Sessions that ended while holding locks and have not been logged yet.
     ended_sessions: Mutex<Vec<InvalidatedSession>>,
     history: ChangeHistory,
@@ -124,9 +127,21 @@ impl ViewReader {
         &self.shared.history
     }
 
+    /// Counts a client's query as waiting until the result is dropped.
+    #[must_use]
+    pub fn track_blocking_query(&self) -> impl Send + use<> {
+        Arc::clone(&self.shared.blocking_queries)
+    }
+
     /// Returns the number of waiting blocking queries.
     #[must_use]
     pub fn blocking_query_count(&self) -> usize {
+        Arc::strong_count(&self.shared.blocking_queries) - 1
+    }
+
+    /// Returns the number of registered waiters, including those of the agent's own tasks.
+    #[must_use]
+    pub fn waiter_count(&self) -> usize {
         self.shared.waiters.count()
     }
 }
