@@ -2,7 +2,9 @@
 //!
 //! | command | token |
 //! |---|---|
-//! | a definition with a token | that token |
+//! | a check from the API | the token of its request if that suffices, else as below |
+//! | a service with a token, or its check | that token |
+//! | a check from a file | its token |
 //! | a maintenance check | its service's token if that suffices, else as below |
 //! | an alias check, or a service that has a token only in a check | that token if it suffices, else as below |
 //! | any other definition, or a removal | the default token if it suffices, else the agent's rights |
@@ -23,7 +25,7 @@ use lictor_state::catalog::command::{
 };
 use lictor_state::catalog::{Command, View};
 
-use crate::LocalView;
+use crate::{DefinitionSource, LocalView};
 
 /// The state from which the tokens of a sync are selected.
 pub(super) struct PrincipalSelector<'a> {
@@ -43,6 +45,11 @@ impl PrincipalSelector<'_> {
         let is_node = matches!(command, Command::Register(it) if it.node_info.is_some());
         if is_node || !self.tokens.is_acl_enabled() {
             return Principal::Agent;
+        }
+        if let Some(own) = self.check_request_token(command)
+            && self.is_allowed(&own, command).await
+        {
+            return own;
         }
         match self.definition_token(command) {
             Some((own, TokenUse::Required)) => return own,
@@ -87,6 +94,18 @@ impl PrincipalSelector<'_> {
         removals
     }
 
+    /// Returns the token with which an API client registered the checks of `command`. It may be newer
+    /// than that of their service, or may have expired since.
+    fn check_request_token(&self, command: &Command) -> Option<Principal> {
+        let Command::Register(registration) = command else { return None };
+        let check = self.local.checks.get(&registration.checks.first()?.id)?;
+        let secret = check.definition.token.as_str();
+        (registration.service.is_none()
+            && check.origin == DefinitionSource::Http
+            && !secret.is_empty())
+        .then(|| Principal::from_secret(Some(secret)))
+    }
+
     /// Returns the token of the service that a command concerns, or else that of its checks.
     fn definition_token(&self, command: &Command) -> Option<(Principal, TokenUse)> {
         let to_principal =
@@ -127,7 +146,8 @@ impl PrincipalSelector<'_> {
         let (service, probe) = (check.service_id.as_ref(), &check.probe);
         let (token, is_optional) = match service.and_then(service_token) {
             Some(token) => (token, *probe == Probe::Maintenance),
-            // An alias check may have inherited its token from a request, only to read its target.
+            None if self.check_request_token(command).is_some() => return None,
+            // The token of an alias check may be meant only for reading its target.
             None => (check_token()?, probe.alias_target().is_some()),
         };
         Some((token, if is_optional { TokenUse::Preferred } else { TokenUse::Required }))
