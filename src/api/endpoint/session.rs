@@ -5,9 +5,11 @@ use axum::response::Response;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::session::{Session, SessionId, SessionIdError};
 use lictor_base::supervise::process::SimProcess;
+use lictor_state::acl::Denial;
 use lictor_state::catalog::command::SessionDestroy;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
+use lictor_state::cluster::ProposeError;
 use lictor_state::cluster::ReadConsistency;
 use uuid::Uuid;
 
@@ -52,12 +54,19 @@ async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> 
     let id = session_id_from_path(&call)?.1;
     call.require_local_datacenter(&api.options)?;
     let Some(id) = id else { return json(call.pretty, &true) };
-    api.propose_unconditional(
-        &call,
-        Command::SessionDestroy(SessionDestroy { id, is_expired: false }),
-    )
-    .await?;
-    json(call.pretty, &true)
+    let command = Command::SessionDestroy(SessionDestroy { id, is_expired: false });
+    match api.propose_unconditional(&call, command).await {
+        Err(error)
+            if !matches!(
+                error,
+                ApiError::Propose(ProposeError::Unauthorized(Denial::UnknownTarget(_)))
+            ) =>
+        {
+            Err(error)
+        }
+        // A session that has already ended is no error.
+        _ => json(call.pretty, &true),
+    }
 }
 
 /// Resets a session's TTL.

@@ -236,7 +236,11 @@ impl WriteAuthorizer {
                 Command::Deregister(subject.to_deregistration())
             }
         };
-        *draft = effects::authorize_and_apply(self, draft, &command)?;
+        match effects::authorize_and_apply(self, draft, &command) {
+            // As in Consul, a transaction may delete what is already gone.
+            Err(Denial::UnknownTarget(_)) if matches!(command, Command::Deregister(_)) => {}
+            result => *draft = result?,
+        }
         Ok(())
     }
 
