@@ -414,7 +414,10 @@ impl Api {
     /// Returns an error if the command cannot be committed or the catalog rejects it.
     async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
         let reply = self.services.proposer.propose(&call.principal, command).await?;
-        reply.into_result().map_err(ApiError::Rejected)
+        reply.into_result().map_err(|mut rejection| {
+            rejection.redact_for(&call.acl);
+            ApiError::Rejected(rejection)
+        })
     }
 
     /// Proposes a command on this server's own authority. Only for a request whose credential is not

@@ -7,7 +7,7 @@ use axum::response::Response;
 use lictor_state::acl::Denial;
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::Transaction;
-use lictor_state::catalog::operation::{TxnFailure, TxnOperation, TxnOutcome};
+use lictor_state::catalog::operation::{TxnConflict, TxnFailure, TxnOperation, TxnOutcome};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, Reply, View};
 use lictor_state::cluster::ProposeError;
@@ -83,9 +83,12 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     };
     match reply {
         Reply::Transacted(found) => build_txn_response(&api, &call, Ok(&found), None),
-        Reply::Aborted(failed) => {
-            build_txn_response(&api, &call, Err(failures_to_json(&op_indexes, &failed)), None)
-        }
+        Reply::Aborted(failed) => build_txn_response(
+            &api,
+            &call,
+            Err(failures_to_json(&call, &op_indexes, &failed)),
+            None,
+        ),
         Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         Reply::Done(_) | Reply::CasMismatch | Reply::LockFailed(_) | Reply::Updated(_) => {
             Err(ApiError::Internal(format!("unexpected reply to a transaction: {reply:?}")))
@@ -115,9 +118,12 @@ async fn dry_run_txn(
         let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
         match &result {
             Ok(found) => build_txn_response(api, call, Ok(found), index),
-            Err(failed) => {
-                build_txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index)
-            }
+            Err(failed) => build_txn_response(
+                api,
+                call,
+                Err(failures_to_json(call, op_indexes, failed)),
+                index,
+            ),
         }
     };
     let prefixes = operations.iter().filter_map(|operation| {
@@ -174,8 +180,18 @@ fn is_result_visible(call: &ApiCall, found: &TxnOutcome) -> bool {
 }
 
 /// Converts failures to JSON, with each operation's index in the client's original list.
-fn failures_to_json(op_indexes: &[usize], failures: &[TxnFailure]) -> Vec<TxnErrorJson> {
-    failures.iter().filter_map(|f| failure_to_json(op_indexes, f.index, &f.conflict)).collect()
+fn failures_to_json(
+    call: &ApiCall,
+    op_indexes: &[usize],
+    failures: &[TxnFailure],
+) -> Vec<TxnErrorJson> {
+    let to_json = |mut failure: TxnFailure| {
+        if let TxnConflict::Rejected(rejection) = &mut failure.conflict {
+            rejection.redact_for(&call.acl);
+        }
+        failure_to_json(op_indexes, failure.index, &failure.conflict)
+    };
+    failures.iter().cloned().filter_map(to_json).collect()
 }
 
 fn denials_to_json(op_indexes: &[usize], denied: &[(usize, Denial)]) -> Vec<TxnErrorJson> {

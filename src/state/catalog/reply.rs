@@ -17,6 +17,7 @@ use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::zone_update::UpdateOutcome;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::Authorizer;
 use crate::catalog::operation::{TxnFailure, TxnOutcome};
 use crate::catalog::row::RowKey;
 
@@ -132,6 +133,17 @@ pub enum Rejection {
     Enrolment(EnrolmentError),
     MaintenanceTargetUnknown(MaintenanceTarget),
     MaintenanceLimit,
+}
+
+impl Rejection {
+    /// Removes the details that the caller's token may not read.
+    pub fn redact_for(&mut self, acl: &Authorizer) {
+        if let Self::NodeNameReserved { node, owner_id, owner_address } = self
+            && !acl.can_read_node(node)
+        {
+            [*owner_id, *owner_address] = ["<hidden>"; 2].map(str::to_owned);
+        }
+    }
 }
 
 impl fmt::Display for Rejection {
