@@ -51,7 +51,8 @@ pub(crate) async fn restore_snapshot(
     let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let id = uuid::Uuid::new_v4().to_string();
-    let options = RestoreOptions { id: id.clone(), grace, is_forced: call.params.has("force") };
+    let options =
+        RestoreOptions { id: id.clone(), grace, is_forced: call.params.is_enabled("force") };
     let task_api = api.clone();
     let decoder =
         tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, &options));

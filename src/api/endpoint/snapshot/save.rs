@@ -33,6 +33,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     if let Some(warning) = api.services.backend.duplicate_cluster_warning() {
         return Err(ApiError::Refused(warning));
     }
+    let has_recovery = call.params.is_enabled("recovery");
     let is_stale = call.params.has("stale");
     let consistency = if is_stale { ReadConsistency::Stale } else { ReadConsistency::Linearizable };
     api.services.proposer.read_barrier(consistency).await?;
@@ -50,7 +51,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
         ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
     });
     let description = ArchiveMeta {
-        recovery: api.services.backend.recovery_settings().filter(|_| call.params.has("recovery")),
+        recovery: api.services.backend.recovery_settings().filter(|_| has_recovery),
         ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
     };
     let index = QueryMeta {

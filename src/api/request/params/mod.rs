@@ -41,6 +41,14 @@ impl QueryParams {
         self.pairs.iter().any(|(key, _)| key == name)
     }
 
+    /// Returns whether a parameter is present, with any value that does not mean false.
+    pub(crate) fn is_enabled(&self, name: &str) -> bool {
+        let is_false = |value: &str| {
+            ["0", "f", "false", "no", "off"].iter().any(|it| it.eq_ignore_ascii_case(value))
+        };
+        self.first_value(name).is_some_and(|value| !is_false(value))
+    }
+
     pub(crate) fn first_value(&self, name: &str) -> Option<&str> {
         self.all_values(name).next()
     }
