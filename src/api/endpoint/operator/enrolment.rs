@@ -54,27 +54,43 @@ async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let ca_hash = hash_ca(require_ca(&view)?)?;
     let replaced =
         replaced.map(|name| find_replaceable_machine(&api, &view, &name, &token)).transpose()?;
+    if replaced.is_some_and(|machine| find_raft_peer(&api, &machine.node).is_some()) {
+        call.acl.can_write_operator().or_deny("operator:write", "")?;
+    }
     if let Some(machine) = replaced.filter(|_| token.services.is_empty()) {
         token.services.clone_from(&machine.services);
     }
     if !api.propose(&call, Command::JoinTokenCreate(Box::new(token.clone()))).await? {
         return Err(ApiError::Invalid("A join token with this SecretHash exists".to_owned()));
     }
-    // The removal comes last, because it cannot be undone. The caller discards the secret if it fails.
-    if let Some(machine) = replaced {
-        if let Some(peer) = find_raft_peer(&api, &machine.node) {
-            api.services
-                .proposer
-                .change_raft_peers(&call.principal, PeerChange::Remove(peer.id))
-                .await?;
-        }
-        remove_machine_and_member(&api, &call, &machine.node).await?;
+    // The removal comes last, because it cannot be undone.
+    if let Some(machine) = replaced
+        && let Err(error) = remove_replaced_machine(&api, &call, &machine.node).await
+    {
+        // If this fails too, the token still expires, and the caller discards its secret.
+        let revoke = Command::JoinTokenRevoke(JoinTokenRevoke { secret_hash: token.secret_hash });
+        let _ = api.services.proposer.propose(&call.principal, revoke).await;
+        return Err(error);
     }
     let mut cluster = api.services.proposer.cluster_status();
     cluster.peers.retain(|peer| replaced.is_none_or(|machine| machine.node != peer.node));
     let servers = select_server_addresses(cluster);
     let token = JoinTokenJson::new(&token, token.created);
     json(call.pretty, &CreatedJoinTokenJson { token, servers, ca_hash })
+}
+
+async fn remove_replaced_machine(
+    api: &Api,
+    call: &ApiCall,
+    node: &NodeName,
+) -> Result<(), ApiError> {
+    if let Some(peer) = find_raft_peer(api, node) {
+        api.services
+            .proposer
+            .change_raft_peers(&call.principal, PeerChange::Remove(peer.id))
+            .await?;
+    }
+    remove_machine_and_member(api, call, node).await
 }
 
 /// Returns the machine `name`, if its agent is down and `token` enrols the same role.
