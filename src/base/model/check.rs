@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::health::HealthStatus;
+use crate::model::health::{HealthSeverity, HealthStatus};
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
@@ -55,6 +55,11 @@ pub struct Check {
 }
 
 impl Check {
+    #[must_use]
+    pub fn texts(&self) -> CheckTexts<'_> {
+        CheckTexts { name: &self.name, notes: &self.notes, output: &self.output }
+    }
+
     /// Returns whether the check is passing or warning, or has been since it was registered.
     #[must_use]
     pub fn has_passed(&self) -> bool {
@@ -278,6 +283,24 @@ pub fn maintenance_reason(notes: &str) -> Option<&str> {
 /// The end of the default text that Consul puts in a maintenance check's notes if the operator
 /// gives no reason.
 const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
+
+/// The texts that can explain why a check does not pass.
+#[derive(Clone, Copy)]
+pub struct CheckTexts<'a> {
+    pub name: &'a str,
+    pub notes: &'a str,
+    pub output: &'a str,
+}
+
+impl<'a> CheckTexts<'a> {
+    /// Returns the first non-blank line of the output, or of the notes during maintenance. Falls back
+    /// to the name.
+    #[must_use]
+    pub fn summarize(self, severity: HealthSeverity) -> &'a str {
+        let text = if severity == HealthSeverity::Maintenance { self.notes } else { self.output };
+        text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or(self.name)
+    }
+}
 
 /// Returns the first non-blank line of a check's output, with credentials redacted and truncated
 /// for logs and tables.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lictor_base::model::check::CheckTexts;
 use lictor_base::model::health::HealthSeverity;
 use serde::{Deserialize, Serialize};
 
@@ -94,12 +95,8 @@ pub(crate) struct HealthCheck<S = HealthSeverity> {
 }
 
 impl HealthCheck {
-    /// Returns a one-line description of the check: the first non-blank line of its output, or of
-    /// its notes during maintenance. Falls back to the check's name.
     pub(crate) fn one_line_summary(&self) -> &str {
-        let text =
-            if self.status == HealthSeverity::Maintenance { &self.notes } else { &self.output };
-        let line = text.lines().map(str::trim).find(|line| !line.is_empty());
-        line.unwrap_or(&self.name)
+        CheckTexts { name: &self.name, notes: &self.notes, output: &self.output }
+            .summarize(self.status)
     }
 }

@@ -133,7 +133,7 @@ fn to_failing_check(check: &Arc<Check>) -> Option<FailingCheck<'_>> {
         id: check.id.as_str(),
         is_node_check: check.service.is_none(),
         severity,
-        output: if severity == HealthSeverity::Maintenance { &check.notes } else { &check.output },
+        output: check.texts().summarize(severity),
         since: check.status_since,
     })
 }
