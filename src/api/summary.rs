@@ -144,7 +144,12 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
                 && let Ok(service) = ServiceName::new(service)
                 && acl.can_read_instance(node, &service)
             {
-                let (node, cause, since) = (node.clone(), problem.to_string(), problem.since);
+                let cause = if acl.can_read_agent(node) {
+                    problem.to_string()
+                } else {
+                    "the instance has stopped; use a token with agent:read to see why".to_owned()
+                };
+                let (node, since) = (node.clone(), problem.since);
                 lost.insert(LostInstance { node, service, id, cause, since });
             }
         }

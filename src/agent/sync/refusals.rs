@@ -12,13 +12,14 @@ pub(crate) struct RefusedRegistrations(Vec<AgentProblem>);
 
 impl RefusedRegistrations {
     /// Records a refusal. An empty `subject` denotes a deregistration, which is only logged.
-    pub(super) fn record(&mut self, subject: &str, reason: &str) {
+    pub(super) fn record(&mut self, subject: &str, service: Option<String>, reason: &str) {
         if subject.is_empty() {
             tracing::warn!(reason, "the servers refused a deregistration");
             return;
         }
         let cause = format!("The servers refused {subject}: {reason}");
-        self.0.push(AgentProblem::warning(subject, &cause, "see `lictor help troubleshooting`"));
+        let problem = AgentProblem::warning(subject, &cause, "see `lictor help troubleshooting`");
+        self.0.push(AgentProblem { service, ..problem });
     }
 
     /// Replaces the agent's problems with the refusals that were recorded since the previous call.

@@ -409,6 +409,7 @@ impl CatalogSyncer {
 
     async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
         let subject = describe_command(&command);
+        let service = find_service_name(&command, &self.local.load());
         let principal = self.principal_selector().select(&command).await;
         let hint = acl_denial_hint(&principal, &command);
         match self.field_mask.propose(&principal, command).await {
@@ -418,7 +419,7 @@ impl CatalogSyncer {
                 // neither.
                 Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
-                    lock(&self.refused).record(&subject, &reject.to_string());
+                    lock(&self.refused).record(&subject, service, &reject.to_string());
                     SyncOutcome::Refused
                 }
             },
@@ -426,11 +427,11 @@ impl CatalogSyncer {
             Err(ProposeError::Stopping) => SyncOutcome::Refused,
             Err(error) if is_transient(&error) => SyncOutcome::NoLeader,
             Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
-                lock(&self.refused).record(&subject, hint);
+                lock(&self.refused).record(&subject, service, hint);
                 SyncOutcome::Refused
             }
             Err(error) => {
-                lock(&self.refused).record(&subject, &error.to_string());
+                lock(&self.refused).record(&subject, service, &error.to_string());
                 SyncOutcome::Refused
             }
         }
@@ -499,6 +500,18 @@ fn describe_command(command: &Command) -> String {
         (None, Some(check)) => format!("check {}", check.id),
         (None, None) => format!("node {}", registration.node),
     }
+}
+
+/// Returns the name of the service that a command registers, or whose checks it registers.
+fn find_service_name(command: &Command, local: &LocalView) -> Option<String> {
+    let Command::Register(registration) = command else { return None };
+    let name = match &registration.service {
+        Some(service) => &service.name,
+        None => {
+            &local.services.get(registration.checks.first()?.service_id.as_ref()?)?.definition.name
+        }
+    };
+    Some(name.to_string())
 }
 
 /// Mixed into the agent's seed, so that sync jitter is independent of the check schedule.

@@ -265,6 +265,7 @@ impl<'a> ClusterSync<'a> {
         let skipped = self.skipped.iter().take(PROBLEMS_REPORTED_MAX).map(|(key, error)| {
             let cause = format!("the Service {key} in {name} is skipped: {error}");
             AgentProblem::warning(&format!("{subject} service {key}"), &cause, "")
+                .about_service(key.split_once('/').map_or(key, |(_, name)| name))
         });
         self.shared.report(Some(name), failure.into_iter().chain(restore).chain(skipped).collect());
     }
