@@ -5,6 +5,7 @@ use std::path::Path;
 
 use lictor_base::model::failover::describe_lost_failovers;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_cli::{CliError, Output, RecoverFlags, read_snapshot, render_with_header, row};
 use lictor_cluster::raft::{LostEntry, StoppedServer};
 use lictor_server::{RecoveredMachine, ServerError, recover_from_snapshot};
@@ -78,11 +79,12 @@ fn describe_next_steps(machine: &RecoveredMachine, data_dir: &Path) -> Vec<Strin
         lines.push("Then print a join token for each of the other servers:".to_owned());
     }
     let token_file = data_dir.join("management.token");
-    let flag = has_management_token.then(|| format!(" -token-file {}", token_file.display()));
+    let flag = has_management_token
+        .then(|| format!(" -token-file {}", quote_for_shell(&token_file.to_string_lossy())));
     let flag = flag.unwrap_or_default();
-    lines.extend(
-        lost_servers.iter().map(|it| format!("  lictor invite -server -replace {it}{flag}")),
-    );
+    lines.extend(lost_servers.iter().map(|it| {
+        format!("  lictor invite -server -replace {}{flag}", quote_for_shell(it.as_str()))
+    }));
     lines
 }
 

@@ -107,6 +107,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lictor_agent::AgentError;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::tls::TlsError;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
@@ -245,9 +246,10 @@ pub enum ServerError {
     /// `-init` has found a member of an earlier cluster.
     #[error(
         "`init` would create a second cluster: an earlier one has a member at {member}. To rejoin \
-         it, run `lictor invite -server -replace {node}` on a running member, then start this \
+         it, run `lictor invite -server -replace {}` on a running member, then start this \
          agent with that join token. To create a new cluster anyway, run `touch {}`",
-        decision_file.display()
+        quote_for_shell(node),
+        quote_for_shell(&decision_file.to_string_lossy())
     )]
     EarlierCluster { member: String, node: String, decision_file: PathBuf },
     /// The join token is for another cluster than the identity in this data directory.

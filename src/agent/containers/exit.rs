@@ -1,6 +1,7 @@
 //! Decides whether a container that is not running has crashed, and describes the crash.
 
 use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::terminal::quote_for_shell;
 
 use crate::containers::details::ContainerDetails;
 use crate::containers::labels::{LabelContext, build_services};
@@ -29,7 +30,7 @@ pub(super) fn build_crash_problems(
     } else {
         (
             format!("container {name} exited with code {}", container.state.exit_code),
-            format!("see `{} logs {name}`", context.engine.as_str()),
+            format!("see `{} logs {}`", context.engine.as_str(), quote_for_shell(name)),
         )
     };
     let next_step = format!("{next_step}, then start or remove it");

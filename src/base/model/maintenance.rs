@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::model::name::{NodeName, ServiceId, ServiceName};
+use crate::model::terminal::format_flag;
 use crate::model::time::Now;
 use crate::model::uuid_text::UuidText;
 
@@ -100,17 +101,6 @@ impl MaintenanceTarget {
             Self::Service(name) => format_flag("name", name.as_str()),
         };
         format!("lictor maint -disable{node}{service}")
-    }
-}
-
-/// Formats a flag of a shell command, with a leading space.
-#[must_use]
-pub fn format_flag(name: &str, value: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.:/".contains(it);
-    if value.chars().all(is_plain) && !value.starts_with('-') {
-        format!(" -{name} {value}")
-    } else {
-        format!(" -{name}='{}'", value.replace('\'', r"'\''"))
     }
 }
 

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use lictor_base::model::terminal::quote_for_shell;
+
 use crate::dev::cluster_dir::ClusterDir;
 use crate::dev::secure::ClusterSecurity;
 use crate::dev::servers::{AgentRole, ServerReport};
@@ -38,7 +40,9 @@ pub(super) fn format_example_commands(
         "127.0.0.1:8500" => String::new(),
         address => format!("-http-addr={address} "),
     };
-    let dir = dir.map(|dir| format!("-dir={} ", dir.display())).unwrap_or_default();
+    let dir = dir
+        .map(|dir| format!("-dir={} ", quote_for_shell(&dir.to_string_lossy())))
+        .unwrap_or_default();
     let mut lines = vec![
         format!("  lictor kv put {}greeting hello", at(first)),
         format!("  lictor kv get {}greeting", at(last)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceReport};
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::has_cluster_maintenance_and_consumers;
 use serde_json::Value;
@@ -184,7 +185,7 @@ fn suggest_target(client: &AgentClient, flags: &Flags) -> Option<String> {
     let Some(node) = &flags.node else {
         let services: BTreeMap<String, Value> = client.try_fetch_json(&get("services"))?;
         let name = suggest_similar_name(flags.name.as_ref()?, services.keys().map(String::as_str))?;
-        return Some(format!("-name {name}"));
+        return Some(format!("-name {}", quote_for_shell(&name)));
     };
     let entry: Value =
         client.try_fetch_json(&get(&format!("node/{}", endpoint::percent_encode(node))))?;
@@ -192,14 +193,17 @@ fn suggest_target(client: &AgentClient, flags: &Flags) -> Option<String> {
         let nodes: Vec<CatalogNode> = client.try_fetch_json(&get("nodes"))?;
         return Some(format!(
             "-node {}",
-            suggest_similar_name(node, nodes.iter().map(|it| it.name.as_str()))?
+            quote_for_shell(&suggest_similar_name(node, nodes.iter().map(|it| it.name.as_str()))?)
         ));
     };
     let by_name = services
         .iter()
         .find(|(_, it)| it.get("Service").is_some_and(|it| it == flags.service_id()));
     let similar = || suggest_similar_name(flags.service_id(), services.keys().map(String::as_str));
-    Some(format!("-service {}", by_name.map(|(id, _)| id.clone()).or_else(similar)?))
+    Some(format!(
+        "-service {}",
+        quote_for_shell(&by_name.map(|(id, _)| id.clone()).or_else(similar)?)
+    ))
 }
 
 /// Replaces the 404 of an agent or server that lacks an endpoint with the names of the older servers.

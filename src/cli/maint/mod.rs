@@ -13,6 +13,7 @@ use std::time::Duration;
 use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::maintenance::MaintenanceKind;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::model::time::parse_duration;
 use serde_json::Value;
 
@@ -122,7 +123,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (flags.service_id().is_empty() && flags.enable, flags.operands.as_slice())
     {
         output.print_diagnostic(&format!(
-            "hint: this applies to the whole node; `-service {id}` selects one service"
+            "hint: this applies to the whole node; `-service {}` selects one service",
+            quote_for_shell(id)
         ));
     }
     let refused = |message: &str| Err(CliError::Message(message.to_owned()));

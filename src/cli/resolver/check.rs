@@ -6,6 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::forward_config::DNS_PORT;
+use lictor_base::model::terminal::quote_for_shell;
 
 use crate::error::CliError;
 use crate::output::Output;
@@ -332,7 +333,7 @@ impl<'a> ResolutionTrace<'a> {
             AddressLookupResult::Empty(_) => format!(
                 "# `lictor dig -explain {}` says why.\n\
                  # With ACLs, the token in `acl.tokens.dns` has to read the service and its nodes.",
-                self.name
+                quote_for_shell(&self.name)
             ),
         };
         ResolutionHop::broken("agent", text, remedy)

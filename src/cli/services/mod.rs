@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_config::ConfigSources;
 use serde_json::{Map, Value, json};
 
@@ -146,7 +147,8 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
         }
         (None, [file]) if !file.exists() => {
             let (file, text) = (file.display(), "no such file or directory");
-            let hint = format!("`-id {file}` selects a service by its ID");
+            let hint =
+                format!("`-id {}` selects a service by its ID", quote_for_shell(&file.to_string()));
             return Err(CliError::WithHint { message: format!("{file}: {text}"), hint });
         }
         (None, files) => {

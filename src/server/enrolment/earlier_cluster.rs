@@ -16,6 +16,7 @@ use lictor_base::accept::find_among_connections;
 use lictor_base::durable;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::network::TcpConnection;
 use lictor_cluster::gossip::PoolSockets;
 use lictor_config::{Config, SeedAddress};
@@ -184,7 +185,7 @@ impl DuplicateGuard {
              operator start-over`. To rejoin instead, stop this server, empty its data directory, \
              run `lictor invite -server -replace {}` on a running member, and start with that \
              join token.",
-            self.node
+            quote_for_shell(self.node.as_str())
         ))
     }
 }

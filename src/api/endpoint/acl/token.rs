@@ -10,6 +10,7 @@ use lictor_base::model::field_size::validate_string;
 use lictor_base::model::limits::{TOKEN_NAME_BYTES_MAX, TOKEN_TTL_MIN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::model::uuid_text::UuidText;
 use lictor_config::DownPolicy;
@@ -277,7 +278,7 @@ pub(super) fn reject_machine_token(api: &Api, accessor: &UuidText) -> Result<(),
     };
     Err(ApiError::Invalid(format!(
         "Cannot delete the agent token of a machine; use `lictor operator machine remove {}`",
-        machine.node
+        quote_for_shell(machine.node.as_str())
     )))
 }
 

@@ -38,5 +38,24 @@ pub fn is_terminal_control(character: char) -> bool {
         || matches!(character, '\u{2066}'..='\u{2069}')
 }
 
+/// Quotes one word of a suggested shell command, unless it needs no quotes.
+#[must_use]
+pub fn quote_for_shell(word: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.:/".contains(it);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// Formats a flag of a suggested shell command, with a leading space.
+#[must_use]
+pub fn format_flag(name: &str, value: &str) -> String {
+    let value = quote_for_shell(value);
+    let separator = if value.starts_with(['-', '\'']) { '=' } else { ' ' };
+    format!(" -{name}{separator}{value}")
+}
+
 #[cfg(test)]
 mod tests;

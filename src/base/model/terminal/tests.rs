@@ -30,3 +30,9 @@ fn exempt_characters_are_not_escaped() {
 fn check(bytes: &[u8], expected: &Expect) {
     expected.assert_eq(&escape_for_terminal(bytes, &[]));
 }
+
+#[test]
+fn suggested_flag_is_one_shell_word() {
+    let flags = ["web-1", "a; rm b", "it's", "-x", ""].map(|it| super::format_flag("id", it));
+    assert_eq!(flags.concat(), r" -id web-1 -id='a; rm b' -id='it'\''s' -id=-x -id=''");
+}
