@@ -291,6 +291,9 @@ fn read_token_file(path: &Path) -> Result<String, String> {
     let bytes = read_file_bounded(path, &name, CONFIG_FILE_BYTES_MAX)
         .map_err(|error| describe(&error.message))?;
     let token = text::decode(&bytes).map_err(|error| describe(&error.kind.to_string()))?;
+    if token.trim().is_empty() {
+        return Err(describe("the file is empty"));
+    }
     Ok(token.trim().to_owned())
 }
 

@@ -179,6 +179,9 @@ impl AgentClient {
         // each value.
         let env = |name: &str| Some(std::env::var(name).ok()?.trim_end_matches('\r').to_owned());
         let endpoint = endpoint::resolve_endpoint(flags, &env)?;
+        if let Some(file) = &endpoint.empty_token_file {
+            output.print_diagnostic(&format!("warning: the token file {file} is empty"));
+        }
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

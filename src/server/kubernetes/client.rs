@@ -241,7 +241,14 @@ impl KubeClient {
         let mut request = self.http.get(url);
         // The kubelet replaces a pod's token before it expires.
         if let Some(path) = &self.token_file {
-            request = request.bearer_auth(block_in_place(|| read_text(path))?.trim());
+            let token = block_in_place(|| read_text(path))?;
+            if token.trim().is_empty() {
+                return Err(KubeError::Settings(format!(
+                    "the token file {} is empty",
+                    path.display()
+                )));
+            }
+            request = request.bearer_auth(token.trim());
         }
         let response = request.send().await?;
         match response.status().as_u16() {

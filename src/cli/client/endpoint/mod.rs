@@ -22,6 +22,8 @@ pub(crate) struct AgentEndpoint {
     /// Path of the UNIX socket, if the agent listens on one.
     pub(super) socket: Option<PathBuf>,
     pub(super) token: Option<String>,
+    /// The token file, if it is empty. As in Consul, requests then have no token.
+    pub(super) empty_token_file: Option<String>,
     /// User and password for HTTP basic authentication at a proxy.
     pub(super) auth: Option<(String, String)>,
     /// `None` if the connection does not use TLS.
@@ -65,7 +67,7 @@ pub(super) fn resolve_endpoint(
     let address = pick(&flags.http_addr, "CONSUL_HTTP_ADDR");
     let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
     let use_tls = parse_bool_env_var(&env, "CONSUL_HTTP_SSL", false)?;
-    let token = resolve_token(flags, &env)?;
+    let (token, empty_token_file) = resolve_token(flags, &env)?;
     let auth = env("CONSUL_HTTP_AUTH").map(|text| {
         let (user, password) = text.split_once(':').unwrap_or((&text, ""));
         (user.to_owned(), password.to_owned())
@@ -76,6 +78,7 @@ pub(super) fn resolve_endpoint(
                 base_url: "http://localhost".to_owned(),
                 display_address: address.clone(),
                 socket: Some(Path::new(path).to_owned()),
+                empty_token_file,
                 token,
                 auth,
                 tls: None,
@@ -126,6 +129,7 @@ pub(super) fn resolve_endpoint(
         base_url,
         display_address,
         socket: None,
+        empty_token_file,
         token,
         auth,
         tls: (scheme == "https").then_some(tls),
@@ -137,21 +141,21 @@ pub(crate) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODE_SET).to_string()
 }
 
-/// Returns the ACL token. `-token` takes precedence over `-token-file`, and both over the
-/// environment.
+/// Returns the ACL token, or the name of an empty token file. `-token` takes precedence over
+/// `-token-file`, and both over the environment.
 fn resolve_token(
     flags: &ClientFlags,
     env: &dyn Fn(&str) -> Option<String>,
-) -> Result<Option<String>, CliError> {
+) -> Result<(Option<String>, Option<String>), CliError> {
     if flags.token.is_some() {
-        return Ok(flags.token.clone());
+        return Ok((flags.token.clone(), None));
     }
     let from_env = || env("CONSUL_HTTP_TOKEN");
     let file = match &flags.token_file {
         Some(file) => file.clone(),
         None => match (from_env(), env("CONSUL_HTTP_TOKEN_FILE")) {
             (None, Some(file)) => file,
-            (token, _) => return Ok(token),
+            (token, _) => return Ok((token, None)),
         },
     };
     let refused = |source: &dyn std::fmt::Display| {
@@ -161,7 +165,10 @@ fn resolve_token(
     };
     let bytes = fs_err::read(&file).map_err(|source| refused(&source))?;
     let text = text::decode(&bytes).map_err(|error| refused(&format!("{file}: {error}")))?;
-    Ok(Some(text.trim().to_owned()).filter(|token| !token.is_empty()))
+    Ok(match text.trim() {
+        "" => (None, Some(file)),
+        token => (Some(token.to_owned()), None),
+    })
 }
 
 fn parse_bool_env_var(
