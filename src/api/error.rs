@@ -146,6 +146,7 @@ impl ApiError {
             | Self::Internal(_)
             | Self::Panic(_) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Propose(error) => match error {
+                ProposeError::RateLimited => StatusCode::SERVICE_UNAVAILABLE,
                 ProposeError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
                 ProposeError::Denied | ProposeError::Unauthorized(_) => StatusCode::FORBIDDEN,
                 ProposeError::NoLeader

@@ -413,7 +413,12 @@ impl Api {
     /// # Errors
     /// Returns an error if the command cannot be committed or the catalog rejects it.
     async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
-        let reply = self.services.proposer.propose(&call.principal, command).await?;
+        let proposer = &self.services.proposer;
+        let reply = if request::rate::is_exempt(call.path()) {
+            proposer.propose(&call.principal, command).await?
+        } else {
+            proposer.propose_rate_limited(&call.principal, command).await?
+        };
         reply.into_result().map_err(|mut rejection| {
             rejection.redact_for(&call.acl);
             ApiError::Rejected(rejection)
@@ -423,7 +428,7 @@ impl Api {
     /// Proposes a command on this server's own authority. Only for a request whose credential is not
     /// a token, after the handler has verified it.
     async fn propose_as_server(&self, command: Command) -> Result<(), ApiError> {
-        let reply = self.services.proposer.propose(&Principal::Agent, command).await?;
+        let reply = self.services.proposer.propose_rate_limited(&Principal::Agent, command).await?;
         reply.into_result().map(drop).map_err(ApiError::Rejected)
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use lictor_agent::{Agent, AgentOptions, ContainerFeed};
-use lictor_api::ApiServices;
 use lictor_api::router::HttpService;
+use lictor_api::{ApiServices, HttpRules};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
@@ -121,7 +121,7 @@ async fn start_components(
     let handle =
         build_agent_handle(context, &agent, &cluster, metrics, guard, &log_level, request_sender);
     let debug_json = Arc::clone(&handle.config);
-    let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(&config)));
+    let rules = share_http_rules(&config, &backend);
     let mut tasks = spawn_maintenance_tasks(&handle, &backend, &tls, &shutdown.http);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
@@ -160,6 +160,18 @@ async fn start_components(
         shutdown,
         pid_file,
     })
+}
+
+/// Builds the reloadable rules of the API, and applies their write rate to forwarded writes too.
+fn share_http_rules(config: &Config, backend: &CatalogBackend) -> Arc<ArcSwap<HttpRules>> {
+    let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(config)));
+    if let Some(raft) = backend.raft() {
+        let rules = Arc::clone(&rules);
+        raft.limit_forwarded_writes(move || {
+            rules.load().limiter.as_ref().is_none_or(|it| it.admit_forwarded_write())
+        });
+    }
+    rules
 }
 
 fn build_agent_handle(

@@ -70,7 +70,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
         return dry_run_txn(&api, &call, options, &op_indexes, &operations).await;
     }
     let command = Command::Transact(Transaction { operations });
-    let reply = match api.services.proposer.propose(&call.principal, command).await {
+    let reply = match api.services.proposer.propose_rate_limited(&call.principal, command).await {
         Err(ProposeError::Unauthorized(Denial::Operations(denied))) => {
             return build_txn_response(
                 &api,

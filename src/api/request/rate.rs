@@ -1,5 +1,5 @@
 //! Enforces `limits.request_limits` on the API requests that a server handles, including those that
-//! client agents forward.
+//! client agents forward. The leader also counts the writes that other servers forward.
 //!
 //! DNS and the agents' own writes are exempt, so a flood cannot keep a failed instance in DNS.
 
@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use axum::http::Method;
 use lictor_base::model::rate_limit::{RateLimitMode, RequestRate, RequestRates};
 use lictor_base::supervise::{LogThrottle, Throttle};
+use lictor_state::cluster::ProposeError;
 
 use crate::Api;
 use crate::error::ApiError;
@@ -34,6 +35,34 @@ impl RequestLimiter {
             warnings: LogThrottle::default(),
         })
     }
+
+    /// Counts a write that another server has forwarded, and returns whether to accept it.
+    pub fn admit_forwarded_write(&self) -> bool {
+        self.admit(RequestKind::Write, "forwarded", None)
+    }
+
+    fn admit(&self, kind: RequestKind, route: &'static str, client: Option<IpAddr>) -> bool {
+        let (throttle, limit_type, setting) = match kind {
+            RequestKind::Read => (&self.reads, "global/read", "read_rate"),
+            RequestKind::Write => (&self.writes, "global/write", "write_rate"),
+        };
+        if throttle.as_ref().is_none_or(Throttle::try_take) {
+            return true;
+        }
+        let mode = self.mode.as_str();
+        let labels = [("limit_type", limit_type), ("op", route), ("mode", mode)];
+        metrics::counter!("consul.rpc.rate_limit.exceeded", &labels).increment(1);
+        if self.warnings.should_log() {
+            let client = client.map(tracing::field::display);
+            tracing::warn!(
+                client,
+                route,
+                mode,
+                "requests exceed `limits.request_limits.{setting}`"
+            );
+        }
+        self.mode != RateLimitMode::Enforcing
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,7 +84,7 @@ pub(crate) fn check_route_rate(
     if api.services.rules.load().limiter.is_none()
         || route.is_served_by_every_agent()
         || route.path == TXN_ROUTE
-        || EXEMPT_PREFIXES.iter().any(|prefix| route.path_after_v1().starts_with(prefix))
+        || is_exempt(route.path)
     {
         return Ok(());
     }
@@ -74,27 +103,17 @@ pub(crate) fn check_request_rate(
     client: IpAddr,
 ) -> Result<(), ApiError> {
     let rules = api.services.rules.load();
-    let Some(limiter) = &rules.limiter else { return Ok(()) };
-    let (throttle, limit_type, setting) = match kind {
-        RequestKind::Read => (&limiter.reads, "global/read", "read_rate"),
-        RequestKind::Write => (&limiter.writes, "global/write", "write_rate"),
-    };
-    if throttle.as_ref().is_none_or(Throttle::try_take) {
-        return Ok(());
-    }
-    let mode = limiter.mode.as_str();
-    let labels = [("limit_type", limit_type), ("op", route), ("mode", mode)];
-    metrics::counter!("consul.rpc.rate_limit.exceeded", &labels).increment(1);
-    if limiter.warnings.should_log() {
-        tracing::warn!(%client, route, mode, "requests exceed `limits.request_limits.{setting}`");
-    }
-    if limiter.mode != RateLimitMode::Enforcing {
+    if rules.limiter.as_ref().is_none_or(|limiter| limiter.admit(kind, route, Some(client))) {
         Ok(())
     } else if kind == RequestKind::Write && api.services.proposer.cluster_status().is_leader {
-        Err(ApiError::Busy(RETRY_LATER.to_owned()))
+        Err(ProposeError::RateLimited.into())
     } else {
         Err(ApiError::TooManyRequests(RETRY_ELSEWHERE))
     }
+}
+
+pub(crate) fn is_exempt(path: &str) -> bool {
+    EXEMPT_PREFIXES.iter().any(|prefix| path.trim_start_matches("/v1/").starts_with(prefix))
 }
 
 /// Only its body shows whether a transaction writes, so its handler checks the rate.
@@ -105,6 +124,3 @@ const EXEMPT_PREFIXES: [&str; 4] =
     ["status/", "operator/raft/", "operator/autopilot/", "internal/ui/overview"];
 
 const RETRY_ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
-
-const RETRY_LATER: &str =
-    "rate limit exceeded for operation that can only be performed by the leader, try again later";

@@ -131,10 +131,6 @@ impl Route {
             && !PATHS_IGNORING_DC.contains(&self.path)
     }
 
-    pub(crate) fn path_after_v1(&self) -> &'static str {
-        self.path.splitn(3, '/').nth(2).unwrap_or_default()
-    }
-
     fn first_segment_after_v1(&self) -> Option<&'static str> {
         self.path.split('/').nth(2)
     }

@@ -30,6 +30,16 @@ pub trait Proposer: Send + Sync + 'static {
         command: Command,
     ) -> ProposeFuture<'a, Reply>;
 
+    /// Like [`Proposer::propose`], but if another server leads, that one counts the command against
+    /// its `limits.request_limits`.
+    fn propose_rate_limited<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
+        self.propose(principal, command)
+    }
+
     /// Makes the leader restart a session's TTL. The session must exist.
     fn renew_session<'a>(
         &'a self,
@@ -120,6 +130,12 @@ pub enum ProposeError {
     Peers(String),
     #[error("the server is shutting down")]
     Stopping,
+    /// The leader's write rate is exceeded. Only `propose_rate_limited` gets this, so older agents need
+    /// not decode it. The message matches Consul's.
+    #[error(
+        "rate limit exceeded for operation that can only be performed by the leader, try again later"
+    )]
+    RateLimited,
 }
 
 impl ProposeError {

@@ -164,6 +164,7 @@ struct RaftNodeInner {
     tokens: Arc<dyn TokenResolver>,
     /// The sessions renewed while this server is the leader.
     renewals: SessionRenewals,
+    admit_forwarded_write: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Background tasks that run until shutdown.
     tasks: Mutex<JoinSet<()>>,
     /// Cancelled once openraft has stopped and cannot be restarted in this process.
@@ -373,7 +374,15 @@ impl Proposer for RaftNode {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        Box::pin(self.propose_command(principal, command))
+        Box::pin(self.propose_command(principal, command, false))
+    }
+
+    fn propose_rate_limited<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
+        Box::pin(self.propose_command(principal, command, true))
     }
 
     fn renew_session<'a>(

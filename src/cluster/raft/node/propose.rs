@@ -33,6 +33,9 @@ pub(super) struct CommandRequest {
     /// Whether the sender has resolved the token in the primary datacenter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_primary_token: bool,
+    /// Whether an API client's request caused the command.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_rate_limited: bool,
     /// Whether this server created the request.
     #[serde(skip)]
     is_local: bool,
@@ -62,6 +65,13 @@ impl LeaderRequest for CommandRequest {
     }
 
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<Reply>, ProposeError> {
+        // The API has already counted a local request.
+        if self.is_rate_limited
+            && !self.is_local
+            && node.inner.admit_forwarded_write.get().is_some_and(|admit| !admit())
+        {
+            return Err(ProposeError::RateLimited);
+        }
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
         let encoded = monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?;
         let caller = GateCaller {
@@ -74,14 +84,20 @@ impl LeaderRequest for CommandRequest {
 }
 
 impl RaftNode {
+    /// Sets the function that counts an API write from another server, and returns whether to accept it.
+    pub fn limit_forwarded_writes(&self, admit: impl Fn() -> bool + Send + Sync + 'static) {
+        self.inner.admit_forwarded_write.get_or_init(|| Box::new(admit));
+    }
+
     pub(super) async fn propose_command(
         &self,
         principal: &Principal,
         command: Command,
+        is_rate_limited: bool,
     ) -> Result<Reply, ProposeError> {
         let (names, started) = (command.metrics(), Instant::now());
         metrics::counter!("consul.client.rpc").increment(1);
-        let result = self.encode_and_propose(principal, command).await;
+        let result = self.encode_and_propose(principal, command, is_rate_limited).await;
         if let Some(names) = names {
             record_propose_time(names, started.elapsed());
         }
@@ -92,6 +108,7 @@ impl RaftNode {
         &self,
         principal: &Principal,
         mut command: Command,
+        is_rate_limited: bool,
     ) -> Result<Reply, ProposeError> {
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
@@ -111,6 +128,7 @@ impl RaftNode {
             needs_authorization: secret.is_some(),
             principal: secret.map_or(RemotePrincipal::Anonymous, RemotePrincipal::Token),
             is_primary_token: self.inner.tokens.is_primary_token(principal),
+            is_rate_limited,
             is_local: true,
             command: encoded,
         };

@@ -190,6 +190,7 @@ pub(in crate::raft) async fn start_with_storage(
             clock: options.clock,
             tokens: options.tokens,
             renewals: SessionRenewals::default(),
+            admit_forwarded_write: std::sync::OnceLock::new(),
             tasks: Mutex::default(),
             terminated: CancellationToken::new(),
         }),
