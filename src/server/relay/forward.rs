@@ -2,16 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
-use axum::http::{Method, Request, Uri};
+use axum::http::{Method, Request, StatusCode, Uri};
 use axum::response::Response;
 use h2::Reason;
 use lictor_api::relay::{Relay, RelayBody, RelayError, RelayFuture};
 use lictor_base::model::time::parse_duration;
+use lictor_base::supervise::process::new_rng;
 use lictor_cluster::remote::ServerRoute;
 use lictor_cluster::rpc::Dialer;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -79,6 +81,7 @@ impl<D: Dialer> ServerRelayInner<D> {
         let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
         let mut request = Request::from_parts(head.clone(), body);
         let (started, mut retries, mut leaderless) = (Instant::now(), 0, BTreeSet::new());
+        let mut overloaded = BTreeSet::new();
         let mut deadline =
             Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);
         loop {
@@ -90,6 +93,20 @@ impl<D: Dialer> ServerRelayInner<D> {
                 () = self.stop.cancelled(), if non_blocking_uri.is_some() => None,
             };
             let mut error = match sent {
+                Some(Ok(response)) if response.status() == StatusCode::TOO_MANY_REQUESTS => {
+                    self.route.fail_over(server);
+                    let may_retry =
+                        started.elapsed() < self.hold_timeout && !self.stop.is_cancelled();
+                    let Some(copy) = copy.clone().filter(|_| may_retry) else {
+                        return Ok(response);
+                    };
+                    drop(response);
+                    overloaded.insert(server);
+                    self.back_off_if_next_is_overloaded(&overloaded).await;
+                    deadline = Instant::now() + self.hold_timeout;
+                    request = repeat_request(&head, copy.into(), started);
+                    continue;
+                }
                 Some(Ok(mut response)) => {
                     if response.headers_mut().remove(NO_LEADER_HEADER).is_none() {
                         return Ok(response);
@@ -130,6 +147,12 @@ impl<D: Dialer> ServerRelayInner<D> {
                 (None, Some(copy)) => repeat_request(&head, copy.clone().into(), started),
                 (None, None) => return Err(RelayError::ConnectionLost),
             };
+        }
+    }
+
+    async fn back_off_if_next_is_overloaded(&self, overloaded: &BTreeSet<SocketAddr>) {
+        if self.route.current().is_none_or(|next| overloaded.contains(&next)) {
+            sleep(OVERLOAD_DELAY.mul_f64(0.5 + new_rng().f64())).await;
         }
     }
 
@@ -200,3 +223,6 @@ const HOLD_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Delay before trying the next server after a failed connection attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Mean delay before a request is repeated at a server that has refused it with 429.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(400);

@@ -11,6 +11,7 @@
 //!   server may have received is retried only if it is a read.
 //! - A request waits up to `rpc_hold_timeout` for an available server. Settings below two seconds
 //!   are raised to that value.
+//! - For the same time, a request that gets 429 is repeated, unless its body is streamed.
 //! - When the agent stops, its blocking queries return the current data.
 //!
 //! Suggested reading order: [`mod@forward`] and [`mod@connections`] for the client agent, then

@@ -426,3 +426,22 @@ async fn blocking_query_fails_within_ten_seconds_if_no_server_has_a_leader() {
     assert!(!response.contains(NO_LEADER_HEADER), "{response}");
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
 }
+
+struct OverloadedApi;
+
+impl HttpService for OverloadedApi {
+    fn respond(&self, _: Request, _: HttpCaller) -> ResponseFuture {
+        Box::pin(async { Response::builder().status(429).body(Body::empty()).unwrap() })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_that_gets_429_is_repeated_until_the_hold_timeout() {
+    let (server, started) = (leader_server(), Instant::now());
+    let harness = RelayHarness::new(vec![Arc::new(OverloadedApi), server.router.clone()]);
+    assert!(put_key(&harness, 1).await.starts_with("200"));
+    assert_eq!(started.elapsed().as_secs(), 0);
+    let harness = RelayHarness::new(vec![Arc::new(OverloadedApi)]);
+    assert!(put_key(&harness, 1).await.starts_with("429"));
+    assert_eq!(started.elapsed().as_secs(), HOLD_TIMEOUT.as_secs());
+}
