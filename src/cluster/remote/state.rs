@@ -19,7 +19,7 @@ use lictor_state::publish::ViewPublisher;
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
-use crate::remote::excerpts::ExcerptStore;
+use crate::remote::excerpts::{ExcerptStore, PROVISIONAL};
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
 use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
@@ -160,11 +160,13 @@ impl CatalogCacheState {
                 let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
                 let node = node.or_else(|| Some(store.decode_node(name)?.node))?;
                 let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks: Vec::new() }];
-                Excerpt { revision: Revision(1), nodes, ..Excerpt::default() }
+                Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
             }
             ExcerptKey::Token(_) => return None,
         };
-        self.apply_excerpt_to_cache(key, Revision(0), excerpt, now, shared)
+        let outcome = self.apply_excerpt_to_cache(key, Revision(0), excerpt, now, shared);
+        self.excerpts.mark_outdated_if_provisional(key);
+        outcome
     }
 
     /// Queues a change to the prefetched services for the next write of the cache file.
@@ -257,6 +259,7 @@ pub(super) fn restore_cache(
     let mut excerpts = ExcerptStore::default();
     for (key, excerpt) in stored {
         excerpts.apply_update(&key, Revision(0), excerpt, now);
+        excerpts.mark_outdated_if_provisional(&key);
     }
     for log in log {
         (confirmed, servers) = (log.confirmed, log.servers);
@@ -270,6 +273,7 @@ pub(super) fn restore_cache(
                 Some(excerpt) => drop(excerpts.apply_update(&key, known, excerpt, now)),
                 None => drop(excerpts.remove(&key)),
             }
+            excerpts.mark_outdated_if_provisional(&key);
         }
     }
     if is_from_older_version {

@@ -26,7 +26,7 @@ impl CatalogCache {
 
     /// Applies changes from the servers in a loop of blocking calls.
     async fn run_subscription(&self) {
-        let mut behind = 0;
+        let (mut behind, mut stuck_count) = (0, 0);
         let mut delay = POLL_DELAY_MIN;
         let mut is_resubscribing = false;
         loop {
@@ -81,11 +81,16 @@ impl CatalogCache {
                         let _ = self.shared.first_refresh.set(());
                     }
                     behind = 0;
-                    delay = if is_current { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
                     // The server would immediately repeat changes that the cache has not accepted.
                     let is_stuck =
-                        || has_changes && self.build_subscription_request().known == request.known;
-                    if is_current && allows_burst && !is_stuck() {
+                        has_changes && self.build_subscription_request().known == request.known;
+                    stuck_count = if is_stuck { stuck_count + 1 } else { 0 };
+                    if stuck_count == STUCK_RESPONSES_MAX {
+                        tracing::warn!("the catalog cache keeps rejecting the servers' updates");
+                    }
+                    let is_useful = is_current && stuck_count < STUCK_RESPONSES_MAX;
+                    delay = if is_useful { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
+                    if is_current && allows_burst && !is_stuck {
                         continue;
                     }
                 }
@@ -197,6 +202,9 @@ const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 /// the agent assumes that the cluster was recreated and refetches everything. A server gives that
 /// response only after waiting to catch up.
 const SERVERS_BEHIND_MAX: u32 = 8;
+
+/// Number of consecutive responses without progress, after which the subscription backs off.
+const STUCK_RESPONSES_MAX: u64 = 50;
 
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -40,6 +40,8 @@ mod simulation;
 
 mod convergence;
 
+mod rest;
+
 mod faults;
 
 mod client;

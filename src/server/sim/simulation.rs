@@ -32,6 +32,7 @@ use crate::sim::operator::{OperatorRequest, send_operator_requests};
 use crate::sim::oracle::find_violations;
 use crate::sim::problems::{await_problem_convergence, change_problems, wait_for_real_problem};
 use crate::sim::process::ProcessControl;
+use crate::sim::rest::await_rest;
 use crate::sim::script::{ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
 use crate::sim::site::{Protection, Site};
@@ -211,6 +212,7 @@ impl Simulation {
         report.violations.extend(find_windows_without_successful_write(&report.history, &expected));
         recovered?;
         stopped.map_err(|_elapsed| "a client never got an answer".to_owned())?;
+        report.violations.extend(await_rest(&hosts).await.err());
         self.servers.clone().stop().await;
         Ok(())
     }

@@ -31,12 +31,22 @@ pub struct ExcerptStore {
 struct CachedExcerpt {
     /// The catalog revision at which this service, node or token last changed on the servers.
     revision: Revision,
+    /// Set while the data did not come from the current servers.
+    is_outdated: bool,
     nodes: BTreeMap<NodeName, NodeExcerpt>,
     /// The token's permissions, if this cache entry is for an ACL token.
     grants: Option<Arc<TokenGrants>>,
     /// Set if this cache entry was read since `accessed_at`.
     accessed: AccessFlag,
     accessed_at: Now,
+}
+
+impl CachedExcerpt {
+    fn mark_outdated(&mut self) {
+        self.revision = PROVISIONAL;
+        // Without data, the entry is the same as one that the servers have never had.
+        self.is_outdated = !self.nodes.is_empty() || self.grants.is_some();
+    }
 }
 
 impl ExcerptStore {
@@ -60,6 +70,7 @@ impl ExcerptStore {
             self.names.insert(key, &accessed);
             CachedExcerpt {
                 revision: Revision(0),
+                is_outdated: false,
                 nodes: BTreeMap::new(),
                 grants: None,
                 accessed,
@@ -68,6 +79,7 @@ impl ExcerptStore {
         });
         let mut before = std::mem::take(&mut cached.nodes);
         cached.revision = excerpt.revision;
+        cached.is_outdated = false;
         cached.grants = excerpt.grants;
         cached.nodes.extend(excerpt.unchanged.iter().filter_map(|name| before.remove_entry(name)));
         let mut touched: BTreeSet<NodeName> = before.into_keys().collect();
@@ -97,16 +109,19 @@ impl ExcerptStore {
     /// replaces it. Used when the cluster was replaced, because revisions of different clusters are
     /// not comparable, and for data that an older version stored.
     pub(super) fn mark_all_entries_outdated(&mut self) {
-        self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
+        self.entries.values_mut().for_each(CachedExcerpt::mark_outdated);
     }
 
-    /// Returns whether the cached data for `key` did not come from the current servers, for example
-    /// because it is from a replaced cluster. Such data has the revision `PROVISIONAL`. Returns
-    /// `false` for an empty entry, because servers also report that revision for a key that has
-    /// never had any data.
+    /// Marks an entry that was filled from local data as outdated, if it has the lowest revision. The
+    /// cache file stores the state only in that form.
+    pub(super) fn mark_outdated_if_provisional(&mut self, key: &ExcerptKey) {
+        if let Some(cached) = self.entries.get_mut(key).filter(|it| it.revision == PROVISIONAL) {
+            cached.mark_outdated();
+        }
+    }
+
     pub(super) fn is_entry_outdated(&self, key: &ExcerptKey) -> bool {
-        let cached = self.entries.get(key).filter(|cached| cached.revision == PROVISIONAL);
-        cached.is_some_and(|cached| !cached.nodes.is_empty() || cached.grants.is_some())
+        self.entries.get(key).is_some_and(|cached| cached.is_outdated)
     }
 
     /// Returns the revision of `key` to send in a subscription request. For an entry that the
@@ -281,10 +296,9 @@ fn restore_check_notes_and_output(
     Arc::new(Check { notes, output, definition, settings, ..(**check).clone() })
 }
 
-/// The revision given to cached data that did not come from the current servers, so that any server
-/// response replaces it. No catalog write has revision 1, because the first Raft log entry is the
-/// list of servers.
-const PROVISIONAL: Revision = Revision(1);
+/// The lowest revision, with which outdated data loses every conflict. It does not identify such data:
+/// the servers also report it for what has never been written, such as the anonymous token.
+pub(super) const PROVISIONAL: Revision = Revision(1);
 
 #[cfg(test)]
 mod tests;

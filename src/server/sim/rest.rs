@@ -1,0 +1,81 @@
+//! Checks that a cluster without clients or faults makes few calls and disk writes.
+
+use std::time::Duration;
+
+use lictor_base::model::telemetry_config::TelemetryConfig;
+use lictor_base::model::time::Now;
+use tokio::time::sleep;
+
+use crate::sim::hosts::Hosts;
+use crate::sim::process::AgentHandle;
+use crate::telemetry::metrics::MetricsRecorder;
+
+/// Waits for a quiet period. Sessions may still expire during the first ones.
+pub(super) async fn await_rest(hosts: &Hosts) -> Result<(), String> {
+    let agents = hosts.running();
+    for agent in &agents {
+        // This makes a client agent subscribe to the anonymous token.
+        agent.send_as("", "GET /v1/agent/services", b"").await;
+    }
+    for _ in 1..PERIODS_MAX {
+        if check_period(&agents).await.is_ok() {
+            return Ok(());
+        }
+    }
+    check_period(&agents).await
+}
+
+async fn check_period(agents: &[AgentHandle]) -> Result<(), String> {
+    // All simulated agents run on this thread.
+    let recorder = MetricsRecorder::new(TelemetryConfig::default());
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let mut disks: Vec<_> = agents.iter().map(|agent| (agent, data_dir_bytes(agent), 0)).collect();
+    for _ in 0..SAMPLES_PER_PERIOD {
+        sleep(SAMPLE_INTERVAL).await;
+        for (agent, before, writes) in &mut disks {
+            let bytes = data_dir_bytes(agent);
+            *writes += u32::from(std::mem::replace(before, bytes) != bytes);
+            if FILE_WRITES_MAX < *writes {
+                return Err(format!(
+                    "at rest, {} keeps writing to its data directory",
+                    agent.name()
+                ));
+            }
+        }
+    }
+    let counters = recorder.cumulative_snapshot(Now(0)).counters;
+    let servers = agents.iter().filter(|it| it.agent.raft().is_some()).count();
+    // Each agent may renew its certificate, and each server polls the others once a second.
+    let limits = [
+        ("consul.raft.apply", agents.len()),
+        ("consul.client.rpc", 4 * agents.len()),
+        ("consul.rpc.request", 4 * (agents.len() + servers * servers)),
+    ];
+    for (name, count_max) in limits {
+        let count: f64 = counters.iter().filter(|it| it.name == name).map(|it| it.value).sum();
+        if f64::from(u32::try_from(count_max).unwrap()) < count {
+            return Err(format!("at rest, {name} rises by {count} in one period"));
+        }
+    }
+    Ok(())
+}
+
+/// A server's Raft log is on a simulated disk, so its writes are counted as commands instead.
+fn data_dir_bytes(agent: &AgentHandle) -> u64 {
+    let (mut dirs, mut bytes) = (vec![agent.control.machine.data_dir.clone()], 0);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs_err::read_dir(dir).into_iter().flatten().flatten() {
+            match entry.metadata() {
+                Ok(metadata) if metadata.is_dir() => dirs.push(entry.path()),
+                metadata => bytes += metadata.map_or(0, |it| it.len()),
+            }
+        }
+    }
+    bytes
+}
+
+const PERIODS_MAX: u32 = 4;
+const SAMPLES_PER_PERIOD: u32 = 6;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+
+const FILE_WRITES_MAX: u32 = 3;
