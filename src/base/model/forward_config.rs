@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The settings `recursors`, `dns_config.recursor_timeout` and `dns_config.recursor_strategy`.
+/// The settings `recursors` and `dns_config.recursor_*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardConfig {
     /// The recursors in configured order, without duplicates. An empty list disables forwarding.
@@ -12,6 +12,8 @@ pub struct ForwardConfig {
     pub strategy: RecursorStrategy,
     /// How long to wait for a recursor before trying the next one.
     pub timeout: Duration,
+    /// Whether queries have random letter case (DNS 0x20), instead of lowercase.
+    pub randomizes_case: bool,
 }
 
 /// A configured upstream resolver, or a source of resolver addresses.
@@ -69,7 +71,12 @@ impl fmt::Display for Recursor {
 impl Default for ForwardConfig {
     fn default() -> Self {
         let timeout = Duration::from_secs(2);
-        Self { recursors: Vec::new(), strategy: RecursorStrategy::default(), timeout }
+        Self {
+            recursors: Vec::new(),
+            strategy: RecursorStrategy::default(),
+            timeout,
+            randomizes_case: true,
+        }
     }
 }
 

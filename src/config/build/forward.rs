@@ -35,6 +35,7 @@ pub(crate) fn read_forward_config(
         }
         forward.timeout = timeout;
     }
+    forward.randomizes_case = read::get_bool(section, "recursor_random_case").unwrap_or(true);
     let word = read::get_str(section, "recursor_strategy");
     if !word.is_empty() {
         match RecursorStrategy::parse(word) {

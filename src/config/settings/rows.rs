@@ -185,6 +185,8 @@ settings! {
         "dns_config.recursor_strategy": Text, "`sequential`", Reload;
         /// how long to wait for a recursor before trying the next
         "dns_config.recursor_timeout": Duration, "`2s`", Reload;
+        /// forward names in random letter case, which hinders spoofing; `false` sends lowercase
+        "dns_config.recursor_random_case": Bool, "`true`", Reload;
         /// TTL of node answers
         "dns_config.node_ttl": Duration, "`0s`", Reload;
         /// TTL of service answers, by service name; `web*` matches a prefix and `*` matches all

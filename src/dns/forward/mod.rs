@@ -18,8 +18,8 @@
 //!   never used for other names, so no bailiwick check is needed.
 //! - Identical concurrent queries share one fetch. An undetected loop therefore causes a timeout
 //!   rather than a query storm, because the looped query waits for itself.
-//! - A failing recursor is never dropped, only queried last. A recursor that forwards back to this
-//!   agent is excluded for as long as probes detect the loop.
+//! - A recursor that fails a query and a probe is never dropped, only queried last. One that forwards
+//!   back to this agent is excluded for as long as probes detect the loop.
 //! - Record data passes through unchanged, except that its names are decompressed.
 //! - A client's EDNS options and cookies are not forwarded.
 //!

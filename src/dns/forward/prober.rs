@@ -1,4 +1,4 @@
-//! Probes recursors to detect loops and recoveries.
+//! Probes recursors to detect loops, failures and recoveries.
 //!
 //! Probes run at startup, after each reconfiguration, every few minutes, and when a recursor fails
 //! or sends a query back. They then repeat every few seconds until all recursors are healthy.
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::lock::lock;
 use tokio::time::sleep;
 
@@ -17,7 +18,8 @@ use crate::forward::health::ProbeOutcome;
 use crate::forward::probe::{self, ProbeStatus};
 use crate::forward::selector::{ForwardingPath, INITIAL_FORMAT};
 use crate::forward::upstreams::{Upstreams, random_id_and_case_bits};
-use crate::forward::wire::{self, CaseEcho, ReplyVerdict};
+use crate::forward::wire::{self, CaseEcho, EncodedQuery, ReplyVerdict};
+use crate::responder::upstream::UpstreamQuery;
 
 /// Probes the recursors periodically until cancelled.
 pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
@@ -61,8 +63,13 @@ pub(in crate::forward) async fn probe_all_recursors(shared: Arc<ForwarderInner>)
 /// `Forwarder::intercept_loop_probe` handles a probe that does loop back.
 async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor: SocketAddr) {
     let nonce = rand::random();
-    let sent_query = probe::build_probe_query(nonce)
-        .and_then(|query| wire::encode_query(&query, INITIAL_FORMAT, random_id_and_case_bits()));
+    let sent_query = probe::build_probe_query(nonce).and_then(|query| {
+        wire::encode_query(
+            &query,
+            upstreams.configured_format(INITIAL_FORMAT),
+            random_id_and_case_bits(),
+        )
+    });
     let Ok(sent_query) = sent_query else { return };
     lock(&shared.probes).record_sent(nonce, recursor, shared.clock.now());
     let result = exchange_with_recursor(
@@ -81,6 +88,10 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     lock(&upstreams.selector).update_health(recursor, |health| health.record_probe(outcome));
     let Some(verdict) = verdict else {
         lock(&upstreams.selector).record_missed_probe(recursor);
+        let has_failures = lock(&upstreams.selector).has_failures(recursor);
+        if has_failures && is_responding(upstreams, recursor).await {
+            lock(&upstreams.selector).record_success(recursor);
+        }
         return;
     };
     if lock(&shared.probes).status(nonce) == ProbeStatus::Returned {
@@ -94,6 +105,52 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     if lock(&upstreams.selector).record_forwarding_loop_status(recursor, ForwardingPath::Onward) {
         tracing::info!(%recursor, "the recursor no longer forwards to this agent");
     }
+}
+
+/// Demotes a recursor that has failed a query, unless it responds to a probe. One slow name must not
+/// send the private names to a fallback that does not know them.
+pub(in crate::forward) fn confirm_failure(
+    shared: &Arc<ForwarderInner>,
+    upstreams: &Arc<Upstreams>,
+    recursor: SocketAddr,
+) {
+    shared.probe_trigger.notify_one();
+    if lock(&upstreams.selector).replace_suspicion(recursor, true) {
+        return;
+    }
+    let (forwarder, upstreams) = (Arc::clone(shared), Arc::clone(upstreams));
+    shared.spawn(async move {
+        let is_responding = is_responding(&upstreams, recursor).await;
+        let mut selector = lock(&upstreams.selector);
+        if selector.replace_suspicion(recursor, false) && !is_responding {
+            selector.record_failure(recursor, forwarder.clock.now());
+        }
+    });
+}
+
+/// Sends the liveness probe. A recursor needs no upstream server to reply to it (RFC 6761 §6.3).
+async fn is_responding(upstreams: &Upstreams, recursor: SocketAddr) -> bool {
+    let sent_query = Name::from_ascii("localhost.").and_then(|name| {
+        let query = UpstreamQuery {
+            name,
+            qtype: RecordType::A,
+            dnssec_ok: false,
+            checking_disabled: false,
+        };
+        wire::encode_query(
+            &query,
+            upstreams.configured_format(INITIAL_FORMAT),
+            random_id_and_case_bits(),
+        )
+    });
+    let Ok(sent_query) = sent_query.map(EncodedQuery::without_recursion) else { return false };
+    let reply = exchange_with_recursor(
+        recursor,
+        &sent_query,
+        INITIAL_FORMAT.transport,
+        upstreams.config.timeout,
+    );
+    reply.await.is_ok_and(|verdict| !matches!(verdict, ReplyVerdict::Wrong(_)))
 }
 
 /// Minimum delay between rounds of probes.

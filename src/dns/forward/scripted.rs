@@ -159,6 +159,9 @@ impl ScriptedAnswers {
     /// tests for forwarding loops is answered separately, and neither is logged nor uses up a list.
     fn take_actions_for_query(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
         let name = received.query.queries[0].name();
+        if name.is_localhost() {
+            return &[ScriptedAction::NxDomain];
+        }
         if probe::nonce_from_probe_name(name).is_some() {
             if let ProbeBehavior::LoopBack(forwarder) = &self.probe_behavior
                 && let Some(forwarder) = lock(forwarder).as_ref()

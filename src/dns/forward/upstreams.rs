@@ -12,15 +12,18 @@ use lictor_base::model::time::Now;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls_at_one_second, clamp_ttls};
+use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls, clamp_ttls};
 use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::health::RecursorHealth;
 use crate::forward::hosts::HostAddresses;
+use crate::forward::prober::confirm_failure;
 use crate::forward::selector::{RecursorCandidate, RecursorSelector};
 use crate::forward::system::RecursorAddresses;
 use crate::forward::telemetry;
-use crate::forward::wire::{self, CaseEcho, EdnsMode, QueryEntropy, QueryFormat, ReplyVerdict};
+use crate::forward::wire::{
+    self, CaseEcho, EdnsMode, QnameCase, QueryEntropy, QueryFormat, ReplyVerdict,
+};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult};
 
 /// The recursors of one configuration, with their health, cache and in-flight queries.
@@ -63,6 +66,14 @@ impl Upstreams {
     /// Returns the recursor addresses in configured order.
     pub(in crate::forward) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    pub(in crate::forward) fn configured_format(&self, format: QueryFormat) -> QueryFormat {
+        if self.config.randomizes_case {
+            format
+        } else {
+            QueryFormat { case: QnameCase::Lowercase, ..format }
+        }
     }
 
     /// Copies what probes have found out about the recursors that `previous` also has.
@@ -163,8 +174,8 @@ impl Drop for InFlightGuard {
 
 /// Queries the recursors in order until one answers.
 async fn query_recursors_in_order(
-    shared: &ForwarderInner,
-    upstreams: &Upstreams,
+    shared: &Arc<ForwarderInner>,
+    upstreams: &Arc<Upstreams>,
     query: &UpstreamQuery,
 ) -> Result<UpstreamAnswer, UpstreamError> {
     let deadline = Instant::now() + FORWARD_TIME_MAX;
@@ -180,6 +191,7 @@ async fn query_recursors_in_order(
             Ok(answer) if candidate.is_fallback && is_negative_answer(&answer) => {
                 return prefer_stale_over_negative(upstreams, query, answer, now());
             }
+            Ok(answer) if candidate.is_fallback => return Ok(cap_ttls(answer, FALLBACK_TTL_SECS)),
             Ok(answer) => return Ok(answer),
             // Do not overwrite the error of an earlier recursor: an error response is more
             // informative than a timeout.
@@ -210,7 +222,7 @@ fn prefer_stale_over_negative(
     match upstreams.cache.lookup(query, now) {
         CacheLookup::Stale(..) => Err(UpstreamError::Useless),
         CacheLookup::Fresh(_) | CacheLookup::Failed(_) | CacheLookup::Missing => {
-            Ok(cap_ttls_at_one_second(negative))
+            Ok(cap_ttls(negative, FALLBACK_NEGATIVE_TTL_SECS))
         }
     }
 }
@@ -218,8 +230,8 @@ fn prefer_stale_over_negative(
 /// Queries one recursor, retrying over TCP or without EDNS if needed, and updates the recursor's
 /// health and supported query format.
 async fn query_recursor(
-    shared: &ForwarderInner,
-    upstreams: &Upstreams,
+    shared: &Arc<ForwarderInner>,
+    upstreams: &Arc<Upstreams>,
     candidate: RecursorCandidate,
     query: &UpstreamQuery,
     deadline: Instant,
@@ -230,8 +242,7 @@ async fn query_recursor(
             Ok(outcome) => outcome,
             Err(error) => {
                 tracing::debug!(recursor = %candidate.address, %error, "a recursor did not answer");
-                shared.probe_trigger.notify_one();
-                lock(&upstreams.selector).record_failure(candidate.address, now());
+                confirm_failure(shared, upstreams, candidate.address);
                 return Err(UpstreamError::Unreachable);
             }
         };
@@ -261,8 +272,8 @@ async fn query_recursor(
         }
         ReplyVerdict::Wrong(_) | ReplyVerdict::OtherCase | ReplyVerdict::Truncated => {
             tracing::debug!(recursor = %candidate.address, ?verdict, "a recursor sent an unusable reply");
-            selector.record_failure(candidate.address, now());
-            shared.probe_trigger.notify_one();
+            drop(selector);
+            confirm_failure(shared, upstreams, candidate.address);
             Err(UpstreamError::Useless)
         }
     }
@@ -276,7 +287,7 @@ async fn exchange_with_tcp_edns_fallback(
     query: &UpstreamQuery,
     deadline: Instant,
 ) -> io::Result<(QueryFormat, ReplyVerdict)> {
-    let mut format = candidate.format;
+    let mut format = upstreams.configured_format(candidate.format);
     loop {
         let sent_query = wire::encode_query(query, format, random_id_and_case_bits())
             .map_err(io::Error::other)?;
@@ -301,3 +312,8 @@ async fn exchange_with_tcp_edns_fallback(
 pub(in crate::forward) fn random_id_and_case_bits() -> QueryEntropy {
     QueryEntropy { id: rand::random(), case_bits: rand::random() }
 }
+
+// The TTLs for a fallback's answers. They are short, because the preferred recursor may have other
+// data for the name. They are not zero, so that the cache absorbs client retries.
+const FALLBACK_TTL_SECS: u32 = 5;
+const FALLBACK_NEGATIVE_TTL_SECS: u32 = 1;

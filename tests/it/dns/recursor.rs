@@ -49,7 +49,7 @@ impl FakeRecursor {
         let address = socket.local_addr().unwrap();
         let is_stopped = Arc::new(AtomicBool::new(false));
         let handler = Arc::new(move |received: &ReceivedQuery| {
-            if is_loop_probe(&received.query) {
+            if is_probe(&received.query) {
                 return Some(encode_reply(
                     &empty_reply(&received.query, ResponseCode::NXDomain),
                     received,
@@ -130,8 +130,9 @@ fn serve_tcp(
     }
 }
 
-fn is_loop_probe(query: &Message) -> bool {
-    query.queries[0].name().to_lowercase().to_ascii().ends_with(LOOP_PROBE_SUFFIX)
+fn is_probe(query: &Message) -> bool {
+    let name = query.queries[0].name();
+    name.is_localhost() || name.to_lowercase().to_ascii().ends_with(LOOP_PROBE_SUFFIX)
 }
 
 /// Builds the scripted reply to `query`. Returns `None` if the script is `silent`.

@@ -260,10 +260,9 @@ pub(in crate::forward) fn clamp_ttls(mut answer: UpstreamAnswer) -> UpstreamAnsw
     answer
 }
 
-/// Caps an answer's TTLs at `SHORT_TTL_SECS`, so that it expires quickly in this cache and in
-/// clients.
-pub(in crate::forward) fn cap_ttls_at_one_second(mut answer: UpstreamAnswer) -> UpstreamAnswer {
-    for_each_record(&mut answer, |record| record.ttl = record.ttl.min(SHORT_TTL_SECS));
+/// Caps an answer's TTLs, so that it expires quickly in this cache and in clients.
+pub(in crate::forward) fn cap_ttls(mut answer: UpstreamAnswer, secs_max: u32) -> UpstreamAnswer {
+    for_each_record(&mut answer, |record| record.ttl = record.ttl.min(secs_max));
     answer
 }
 
@@ -285,11 +284,6 @@ fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
 
 /// TTL of records in a stale answer (RFC 8767 §4).
 const STALE_TTL_SECS: u32 = 30;
-
-/// TTL for a negative answer from a fallback recursor. It is short because the preferred recursor,
-/// which did not answer, may know the name. It is not zero, so that the cache absorbs client
-/// retries.
-const SHORT_TTL_SECS: u32 = 1;
 
 /// How long to wait after a failed refresh before retrying a stale answer (RFC 8767 §5).
 const RECHECK_AFTER: Duration = Duration::from_secs(30);

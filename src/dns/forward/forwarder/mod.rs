@@ -145,7 +145,7 @@ impl Forwarder {
     }
 
     /// Switches to a new set of recursors. In-flight queries to the old ones still complete. The
-    /// cache is kept if the addresses are unchanged.
+    /// cache is kept if the addresses and the letter case are unchanged.
     ///
     /// # Errors
     /// Returns [`ForwardError::OwnListener`] if a recursor is this agent. The old configuration
@@ -155,7 +155,9 @@ impl Forwarder {
         let previous = shared.upstreams.load_full();
         let hosts = hosts::resolve_recursor_host_names(&config.recursors, &previous.hosts).await;
         let addresses = shared.recursor_addresses(config, &hosts)?;
-        let cache = if previous.addresses() == addresses.addresses {
+        let cache = if previous.addresses() == addresses.addresses
+            && previous.config.randomizes_case == config.randomizes_case
+        {
             Arc::clone(&previous.cache)
         } else {
             Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX))

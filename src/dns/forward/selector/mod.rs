@@ -26,7 +26,9 @@ struct RecursorState {
     /// The transport, letter case and EDNS setting for the first attempt of each query to this
     /// recursor.
     format: QueryFormat,
-    /// Number of timeouts and unusable replies since the last answer.
+    /// Whether a query has failed, and neither a liveness probe nor an answer has followed yet.
+    is_suspected: bool,
+    /// Number of confirmed failures since the last answer.
     failures: u32,
     /// The end of the backoff after a failure. Until then, this recursor is queried only after the
     /// healthy ones.
@@ -81,6 +83,7 @@ impl RecursorSelector {
         let recursor = |address: &SocketAddr| RecursorState {
             address: *address,
             format: INITIAL_FORMAT,
+            is_suspected: false,
             failures: 0,
             lame_until: Now::default(),
             answers_probes: None,
@@ -125,6 +128,7 @@ impl RecursorSelector {
         let mut has_recovered = false;
         self.update_recursor(address, |recursor| {
             has_recovered = 0 < recursor.failures;
+            recursor.is_suspected = false;
             recursor.failures = 0;
             recursor.lame_until = Now::default();
         });
@@ -171,8 +175,24 @@ impl RecursorSelector {
         self.recursors.iter().any(is_unhealthy)
     }
 
-    /// Records a timeout or an unusable reply. Each consecutive failure demotes the recursor for
-    /// longer.
+    /// Sets whether a recursor awaits the result of a liveness probe. Returns the previous value.
+    pub(in crate::forward) fn replace_suspicion(
+        &mut self,
+        address: SocketAddr,
+        mut is_suspected: bool,
+    ) -> bool {
+        self.update_recursor(address, |recursor| {
+            std::mem::swap(&mut recursor.is_suspected, &mut is_suspected);
+        });
+        is_suspected
+    }
+
+    pub(in crate::forward) fn has_failures(&self, address: SocketAddr) -> bool {
+        self.recursors.iter().any(|recursor| recursor.address == address && 0 < recursor.failures)
+    }
+
+    /// Records that both a query and the liveness probe have failed. Each consecutive failure demotes
+    /// the recursor for longer.
     pub(in crate::forward) fn record_failure(&mut self, address: SocketAddr, now: Now) {
         self.update_recursor(address, |recursor| {
             let doublings = recursor.failures.min(LAME_DOUBLINGS_MAX);

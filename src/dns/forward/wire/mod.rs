@@ -66,6 +66,16 @@ pub(in crate::forward) struct EncodedQuery {
     dnssec_ok: bool,
 }
 
+impl EncodedQuery {
+    /// Clears the RD flag.
+    pub(in crate::forward) fn without_recursion(mut self) -> Self {
+        if let Some(flags) = self.bytes.get_mut(2) {
+            *flags &= !1;
+        }
+        self
+    }
+}
+
 /// The classification of a message received in reply to a query.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::forward) enum ReplyVerdict {
@@ -216,12 +226,8 @@ impl ServerQuery {
             case: QnameCase::Lowercase,
             edns: EdnsMode::Edns,
         };
-        let mut sent_query =
-            encode_query(query, format, QueryEntropy { id: 0, case_bits: [0; 4] })?;
-        if let Some(flags) = sent_query.bytes.get_mut(2) {
-            *flags &= !1;
-        }
-        Ok(Self(sent_query))
+        let entropy = QueryEntropy { id: 0, case_bits: [0; 4] };
+        Ok(Self(encode_query(query, format, entropy)?.without_recursion()))
     }
 
     #[must_use]

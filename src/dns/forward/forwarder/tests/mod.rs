@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use lictor_base::model::forward_config::{ForwardConfig, Recursor, RecursorStrategy};
+use lictor_base::model::forward_config::{ForwardConfig, Recursor};
 use lictor_base::model::limits::MISMATCHED_REPLIES_MAX;
 use lictor_base::model::lock::lock;
 use tokio::net::UdpSocket;
@@ -58,7 +58,7 @@ fn test_options() -> ForwarderOptions {
 
 fn config(recursors: &[ScriptedRecursor], timeout: Duration) -> ForwardConfig {
     let recursors = recursors.iter().map(|recursor| Recursor::Address(recursor.address)).collect();
-    ForwardConfig { recursors, timeout, strategy: RecursorStrategy::Sequential }
+    ForwardConfig { recursors, timeout, ..ForwardConfig::default() }
 }
 
 async fn start_recursors(script: &[RecursorScript]) -> Vec<ScriptedRecursor> {
@@ -344,11 +344,20 @@ async fn stale_answer_is_served_before_client_timeout() {
     assert_eq!(format_fetched(&third), "NoError, www.example. 60 A");
 }
 
+/// Waits until the first recursor has failed its liveness probe.
+async fn wait_for_demotion(forwarder: &Forwarder) {
+    let demoted = async {
+        while forwarder.stats().recursors[0].1 != RecursorStatus::Lame {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(10 * LONG_TIMEOUT, demoted).await.expect("the recursor is demoted");
+}
+
 #[tokio::test]
 async fn unreachable_recursor_fails_fast_and_is_cached() {
     let recursors = vec![Recursor::Address(UNREACHABLE)];
-    let config =
-        ForwardConfig { recursors, timeout: LONG_TIMEOUT, strategy: RecursorStrategy::Sequential };
+    let config = ForwardConfig { recursors, timeout: LONG_TIMEOUT, ..ForwardConfig::default() };
     let forwarder = forwarder(&config, test_options());
     assert_eq!(
         format_fetched(&forwarder.answer_from_cache_or_recursors(a_query("a.")).await),
@@ -356,7 +365,7 @@ async fn unreachable_recursor_fails_fast_and_is_cached() {
     );
     let cached = forwarder.lookup_cached(&a_query("a.")).unwrap();
     assert_eq!(format_fetched(&cached), "no recursor could be reached");
-    assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Lame);
+    wait_for_demotion(&forwarder).await;
     advance_clock(&forwarder, Duration::from_secs(2));
     assert!(forwarder.lookup_cached(&a_query("a.")).is_none());
 }

@@ -29,8 +29,8 @@ async fn error_fails_over_to_next_recursor() {
         LONG_TIMEOUT,
         &[(&[&[Code(ResponseCode::ServFail)]], &[&[Silence]]), (&[&[Answer]], &[&[Silence]])],
         &expect![[r#"
-            NoError, www.example. 60 A
-            NoError, www.example. 60 A
+            NoError, www.example. 5 A
+            NoError, www.example. 5 A
             asked: udp udp
             asked: udp udp
         "#]],
@@ -45,8 +45,8 @@ async fn error_fails_over_to_next_recursor() {
             (&[&[Answer]], &[&[Silence]]),
         ],
         &expect![[r#"
-            NoError, www.example. 60 A
-            NoError, www.example. 60 A
+            NoError, www.example. 5 A
+            NoError, www.example. 5 A
             asked: udp udp
             asked: udp udp
             asked: udp tcp udp tcp
@@ -69,8 +69,8 @@ async fn timeout_fails_over_to_next_recursor() {
             (&[&[Answer]], &[&[Silence]]),
         ],
         &expect![[r#"
-            NoError, www.example. 60 A
-            NoError, www.example. 60 A
+            NoError, www.example. 5 A
+            NoError, www.example. 5 A
             asked: udp udp udp udp
             asked: udp udp udp udp
             asked: udp udp
@@ -119,7 +119,7 @@ async fn recovered_recursor_is_queried_first_again() {
         forwarder.answer_from_cache_or_recursors(a_query(&format!("{number}.example."))).await;
     }
     probe().await;
-    assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Lame);
+    super::wait_for_demotion(&forwarder).await;
     let first = ScriptedRecursor::start_at(address, &[&[Answer]], &[&[Silence]]).await;
     probe().await;
     assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Good, "no time has passed");
@@ -235,4 +235,16 @@ async fn own_listener_is_rejected_as_recursor() {
         ForwardConfig { recursors: vec![Recursor::Address(address)], ..ForwardConfig::default() };
     let refused = Forwarder::new(&config, vec!["0.0.0.0:8600".parse().unwrap()], 1, 1).await;
     assert_eq!(refused.err(), Some(ForwardError::OwnListener(address)));
+}
+
+#[tokio::test]
+async fn slow_name_does_not_demote_a_recursor() {
+    let private: RecursorScript = (&[&[Silence], &[Silence], &[Answer]], &[&[Silence]]);
+    let recursors = start_recursors(&[private, (&[&[Answer]], &[&[Silence]])]).await;
+    let forwarder = forwarder(&config(&recursors, SHORT_TIMEOUT), test_options());
+    // Only the fallback's answer has a short TTL.
+    for (name, ttl) in [("slow.example.", 5), ("db.example.", 60)] {
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
+        assert_eq!(format_fetched(&fetched), format!("NoError, {name} {ttl} A"));
+    }
 }
