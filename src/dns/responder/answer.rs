@@ -22,6 +22,7 @@ use crate::responder::record::{
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind, Target};
 use crate::responder::upstream::PendingLookup;
+use crate::responder::upstream::UpstreamResult;
 use crate::responder::wire_name::WireName;
 use crate::responder::{QueryContext, dns_sd, shuffle};
 
@@ -122,6 +123,20 @@ impl Answer {
         self.answers.truncate(self.answers_max);
     }
 
+    /// Shuffles each set of addresses within an answer whose order is otherwise fixed.
+    fn with_shuffled_addresses(mut self, rng: &mut fastrand::Rng) -> Self {
+        let is_ipv4 = |it: &AnswerRecord| it.record.data.ip().map(|ip| ip.is_ipv4());
+        let is_same_set = |one: &AnswerRecord, next: &AnswerRecord| {
+            is_ipv4(one).is_some()
+                && is_ipv4(one) == is_ipv4(next)
+                && one.record.owner == next.record.owner
+        };
+        if self.order == AnswerOrder::Fixed {
+            self.answers.chunk_by_mut(is_same_set).for_each(|set| rng.shuffle(set));
+        }
+        self
+    }
+
     /// Returns the index of the first SRV record of each priority except the lowest. Records are
     /// shuffled only within their priority, so that a truncated response omits standbys first.
     pub(super) fn priority_starts(&self) -> impl Iterator<Item = usize> {
@@ -158,13 +173,26 @@ pub(super) fn build_answer(
             return Answer { ede: Some(*ede), ..Answer::empty(ResponseCode::Refused) };
         }
         LookupOutcome::InZone(zone, found) => {
-            return answer_context.answer_from_zone_lookup(zone, found);
+            return answer_context
+                .answer_from_zone_lookup(zone, found)
+                .with_shuffled_addresses(rng);
         }
         LookupOutcome::FromRecursor(result) => {
-            return answer_context.answer_from_recursor_response(result);
+            return answer_context
+                .answer_from_recursor_response(result)
+                .with_shuffled_addresses(rng);
         }
         LookupOutcome::FromServer(result) => {
-            return answer_context.answer_from_server_response(result);
+            let answer = answer_context.answer_from_server_response(result);
+            // The server has ordered a fresh answer, and a prepared query may rank its instances.
+            let is_cached =
+                matches!(result, UpstreamResult::Answered(it) if it.stale_for.is_some());
+            let is_query = matches!(answer_context.target.kind, NameKind::Query { .. });
+            return if is_cached && !is_query {
+                answer.with_shuffled_addresses(rng)
+            } else {
+                answer
+            };
         }
         LookupOutcome::Pending(lookup) => {
             return Answer {

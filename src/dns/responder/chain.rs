@@ -274,15 +274,10 @@ fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<Wir
 /// Returns whether the additional section, such as that of an upstream answer, already has
 /// addresses for `host`.
 fn has_glue_for_host(answer: &Answer, host: &WireName) -> bool {
-    let is_address = |data: &RecordData| match data {
-        RecordData::Address(_) => true,
-        RecordData::Srv { .. } => false,
-        RecordData::Other(data) => matches!(&**data, RData::A(_) | RData::AAAA(_)),
-    };
     let is_for_host =
         |set: &&AdditionalSet| matches!(&set.owner, OwnerName::Named(name) if name == host);
     let mut sets = answer.additional_sets.iter().filter(is_for_host);
-    sets.any(|set| set.records.iter().any(|(_, data)| is_address(data)))
+    sets.any(|set| set.records.iter().any(|(_, data)| data.ip().is_some()))
 }
 
 /// Returns the target host of a record, and whether the record is of type SVCB or HTTPS.

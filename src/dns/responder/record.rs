@@ -33,6 +33,15 @@ pub(super) enum RecordData {
 }
 
 impl RecordData {
+    /// Returns the address of an A or AAAA record.
+    pub(super) fn ip(&self) -> Option<IpAddr> {
+        match self {
+            Self::Address(ip) => Some(*ip),
+            Self::Srv { .. } => None,
+            Self::Other(data) => data.ip_addr(),
+        }
+    }
+
     /// Converts to hickory's `RData`.
     pub(super) fn to_rdata(&self) -> RData {
         match self {
