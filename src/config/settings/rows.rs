@@ -219,7 +219,7 @@ settings! {
         "dns_config.max_udp_size": Integer, "65507", Reload;
         /// when to set the TC flag: `false` sets it only in signed responses, and `true` also sets
         /// it when `udp_answer_limit` is exceeded
-        "dns_config.enable_truncate": Bool, "for answers that do not fit", Reload;
+        "dns_config.enable_truncate": Bool, "for UDP answers that do not fit", Reload;
         /// disable DNS name compression
         "dns_config.disable_compression": Bool, "`false`", Reload;
         /// include node metadata as TXT records

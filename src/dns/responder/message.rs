@@ -2,8 +2,8 @@
 //!
 //! Additional TXT records are dropped first, then additional addresses, then answer records from
 //! the end. Additional records are dropped a whole RRset at a time and without setting TC (RFC 2181 §9).
-//! Dropping answer records sets TC. In a signed response, dropping answer or authority records sets
-//! TC whatever `enable_truncate` is.
+//! Dropping answer records sets TC over UDP. In a signed response, dropping answer or authority
+//! records sets TC whatever `enable_truncate` is.
 //!
 //! In a truncated UDP response, the remaining answer records keep their address glue, as in Consul,
 //! because some clients read addresses only from there. Space for the OPT record is reserved first,
@@ -161,7 +161,8 @@ pub(super) fn write_message(
     let policy = if must_be_complete { TruncationPolicy::Always } else { configured };
     let is_truncated = match policy {
         TruncationPolicy::Never => false,
-        TruncationPolicy::WhenFull => is_truncated,
+        // Resolvers discard a truncated response that they cannot retry.
+        TruncationPolicy::WhenFull => is_truncated && (can_retry_over_tcp || answers == 0),
         TruncationPolicy::Always => is_truncated || limit < wanted,
     };
     let questions = usize::from(envelope.question.is_some());

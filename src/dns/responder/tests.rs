@@ -283,12 +283,12 @@ fn shuffle_puts_every_instance_first_sometimes() {
 }
 
 #[test]
-fn tcp_answer_is_truncated_at_65535_bytes() {
+fn tcp_answer_ends_at_65535_bytes_without_tc() {
     let view = view_with_instances(5_000);
     for qtype in ["A", "SRV"] {
         let reply = respond_to_name(&view, "web.service.consul", qtype, DnsTransport::Tcp, 1);
         let formatted = text::format_message(&reply);
-        assert!(formatted.starts_with("status NOERROR, flags qr aa tc rd"), "{qtype}");
+        assert!(formatted.starts_with("status NOERROR, flags qr aa rd"), "{qtype}");
         assert!(formatted.contains("\nedns version 0"), "{qtype}");
         let answers = formatted.lines().filter(|line| line.starts_with("answer")).count();
         assert!(65_000 < reply.len() && 1_000 < answers && answers <= 4_096, "{qtype} {answers}");

@@ -63,7 +63,7 @@ fn large_service_is_resampled_every_second() {
             let context = QueryContext { now: Now(now), ..query_context(&view, &config) };
             let (answers, is_truncated) =
                 query_answers(&context, qtype, DnsTransport::Tcp, &mut worker);
-            assert!(is_truncated && 1_000 < answers.len(), "{qtype} {}", answers.len());
+            assert!(!is_truncated && 1_000 < answers.len(), "{qtype} {}", answers.len());
             answers
         };
         // The cached answer holds a random subset of the instances for one second. Each response
