@@ -14,7 +14,7 @@ use crate::resolver::docker::DockerEngine;
 use crate::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVED_STUB};
 use crate::resolver::nsswitch::NssHostSources;
 use crate::resolver::resolv_conf::ResolvConf;
-use crate::resolver::setup::ResolverKind;
+use crate::resolver::setup::{BIND_RECORD_LIMIT_REMEDY, BIND_RECORDS_MAX, ResolverKind};
 use crate::resolver::{AgentDns, read_libc_config_file};
 use crate::table;
 
@@ -297,6 +297,14 @@ impl<'a> ResolutionTrace<'a> {
         if is_working {
             return ResolutionHop::passed(name, text);
         }
+        if kind.is_none_or(|kind| matches!(kind, ResolverKind::Bind))
+            && self.exceeds_record_limit(server, found)
+        {
+            let text = format!("{text}: it refuses more than {BIND_RECORDS_MAX} records");
+            let remedy =
+                format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", ResolverKind::Bind.restart_hint());
+            return ResolutionHop::broken(name, text, remedy);
+        }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
         let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
@@ -320,6 +328,14 @@ impl<'a> ResolutionTrace<'a> {
             );
         }
         ResolutionHop::broken(name, text, kind.setup_instructions(self.agent))
+    }
+
+    /// Returns whether a resolver that reaches the agent fails because of the number of addresses.
+    fn exceeds_record_limit(&self, server: SocketAddr, found: &AddressLookupResult) -> bool {
+        *found == AddressLookupResult::Empty(ResponseCode::ServFail)
+            && BIND_RECORDS_MAX < lookup::count_addresses(self.agent.address, &self.name)
+            && lookup::query_addresses(server, &format!("0a000001.addr.{}", self.agent.domain))
+                .is_found()
     }
 
     fn check_agent(&self) -> ResolutionHop {

@@ -9,7 +9,7 @@
 //! answers, which also reveal a file that it does not include or has not reloaded yet. Its
 //! configuration is only searched for a stale port.
 
-mod setup;
+pub(crate) mod setup;
 
 mod check;
 

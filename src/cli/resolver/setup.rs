@@ -126,7 +126,9 @@ impl ResolverKind {
                 )
             }
             Self::Dnsmasq | Self::Unbound => restart,
-            Self::Bind => self.dnssec_exemption_instructions(agent),
+            Self::Bind => {
+                format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", self.dnssec_exemption_instructions(agent))
+            }
             Self::Direct if agent.address.port() == DNS_PORT => RECURSORS_HINT.to_owned(),
             Self::Direct => format!(
                 "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS_HINT}"
@@ -192,9 +194,16 @@ stub-zone:
         }
     }
 
-    fn restart_hint(self) -> String {
+    pub(super) fn restart_hint(self) -> String {
         format!("# Then run: systemctl restart {}", self.program_name())
     }
 }
 
 const RECURSORS_HINT: &str = "# The agent needs `recursors` to answer for all other names.";
+
+/// BIND's default for `max-records-per-type`. It answers SERVFAIL for a larger set.
+pub(crate) const BIND_RECORDS_MAX: usize = 100;
+
+pub(super) const BIND_RECORD_LIMIT_REMEDY: &str = "\
+# Since 9.18.28, BIND refuses a service with more than 100 instances. Skip the next step for an older one.
+# Add to `options` in /etc/bind/named.conf.options: max-records-per-type 4096;";

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::migration::compare::dns::ComparisonQuestion;
 use crate::migration::compare::{AnswerFact, AnswerFacts, ClusterAnswers};
 use crate::migration::str_field;
+use crate::resolver::setup::BIND_RECORDS_MAX;
 
 pub(super) struct ComparisonReport {
     questions: usize,
@@ -18,6 +19,8 @@ pub(super) struct ComparisonReport {
     /// cluster" or "both clusters". The report then prints this one cause instead of each DNS
     /// difference.
     empty_dns_cluster: Option<&'static str>,
+    /// Risks of the migration that are no difference between the answers.
+    notes: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -103,7 +106,8 @@ impl ComparisonReport {
             (false, true) => Some("the new cluster"),
             (true, true) => Some("both clusters"),
         };
-        Self { questions: questions.len(), differences, empty_dns_cluster }
+        let notes = Vec::from_iter(describe_large_answers(new, &dns_questions));
+        Self { questions: questions.len(), differences, empty_dns_cluster, notes }
     }
 
     pub(super) fn has_no_questions(&self) -> bool {
@@ -131,6 +135,7 @@ impl ComparisonReport {
         let mut lines: Vec<String> = visible
             .map(AnswerDifference::to_line)
             .chain(self.hint_if_dns_has_no_records())
+            .chain(self.notes.iter().cloned())
             .collect();
         let (questions, different) = (self.questions, self.differences_to_print(false).count());
         let by_design = self.differences.len() - different;
@@ -148,6 +153,7 @@ impl ComparisonReport {
             "Different": different,
             "DifferentByDesign": self.differences.len() - different,
             "Cause": self.hint_if_dns_has_no_records(),
+            "Notes": self.notes,
             "Differences": self.differences_to_print(show_all).collect::<Vec<_>>(),
         })
     }
@@ -161,6 +167,20 @@ impl ComparisonReport {
             format!("DNS of {cluster} has no record for any name: does the agent have a `default` token that may read them?")
         })
     }
+}
+
+/// Consul cuts a UDP answer short without TC, so a resolver in front of it never saw all records.
+fn describe_large_answers(
+    new: &ClusterAnswers,
+    dns_questions: &BTreeSet<String>,
+) -> Option<String> {
+    let sizes =
+        dns_questions.iter().filter_map(|it| Some((new.by_question.get(it)?.by_text.len(), it)));
+    let (count, question) = sizes.max().filter(|(count, _)| BIND_RECORDS_MAX < *count)?;
+    Some(format!(
+        "{question} has {count} records. A forwarding BIND refuses more than {BIND_RECORDS_MAX}, unless \
+         `max-records-per-type` is raised; see `lictor resolver setup bind`"
+    ))
 }
 
 impl AnswerFacts {
