@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
+use futures_util::future::select_all;
 use lictor_base::model::definition::ProbeTls;
 use lictor_base::network::Network;
 use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, CertificateError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -62,7 +63,9 @@ impl ProbeConnector {
         let mut config = config.map_err(|error| ConnectError::Handshake(error.to_string()))?;
         config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-        Ok(Box::new(stream.map_err(|error| ConnectError::Handshake(error.to_string()))?))
+        Ok(Box::new(
+            stream.map_err(|error| ConnectError::Handshake(explain_handshake_error(&error)))?,
+        ))
     }
 }
 
@@ -77,29 +80,67 @@ impl ConnectError {
     }
 }
 
-/// Opens a TCP connection, trying `addresses` in order. If the first address family (IPv4 or IPv6)
-/// is slow, tries the other one in parallel (Happy Eyeballs, RFC 6555).
+/// Adds the likely cause and a workaround to the errors that another TLS client might not get.
+fn explain_handshake_error(error: &io::Error) -> String {
+    use rustls::Error::{AlertReceived, InvalidCertificate, PeerIncompatible};
+    let hint = match error.get_ref().and_then(|it| it.downcast_ref()) {
+        Some(
+            AlertReceived(
+                AlertDescription::HandshakeFailure
+                | AlertDescription::ProtocolVersion
+                | AlertDescription::InsufficientSecurity,
+            )
+            | PeerIncompatible(_),
+        ) => PARAMETERS_HINT,
+        Some(InvalidCertificate(
+            CertificateError::Expired | CertificateError::ExpiredContext { .. },
+        )) => "; renew the certificate",
+        Some(InvalidCertificate(_)) => CERTIFICATE_HINT,
+        _ => "",
+    };
+    format!("{error}{hint}")
+}
+
+/// Opens a TCP connection. Whenever an attempt fails or is slow, starts the next one, alternating
+/// between IPv4 and IPv6 (Happy Eyeballs, RFC 8305).
 async fn connect_with_happy_eyeballs(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     let (preferred, fallback): (Vec<_>, Vec<_>) =
-        addresses.into_iter().partition(|address| address.is_ipv4() == prefers_ipv4);
-    let [mut first, second] =
-        [&preferred, &fallback].map(|family| Box::pin(TcpStream::connect(family.as_slice())));
-    let stream = if fallback.is_empty() {
-        first.await?
-    } else {
-        match timeout(FALLBACK_DELAY, &mut first).await {
-            Ok(Ok(stream)) => stream,
-            // If both address families fail, report the preferred family's error. The other one
-            // often fails only because this host does not support it.
-            Ok(Err(error)) => second.await.map_err(|_| error)?,
-            Err(_) => select_ok([first, second]).await?.0,
+        addresses.iter().copied().partition(|address| address.is_ipv4() == prefers_ipv4);
+    let mut untried = (0..addresses.len())
+        .flat_map(|at| [preferred.get(at), fallback.get(at)])
+        .flatten()
+        .copied()
+        .collect::<Vec<_>>()
+        .into_iter();
+    let (mut attempts, mut first_error) = (Vec::new(), None);
+    loop {
+        if let Some(address) = untried.next() {
+            // A check holds at most two sockets, so only the oldest attempt continues.
+            attempts.truncate(1);
+            attempts.push(Box::pin(TcpStream::connect(address)));
         }
-    };
-    stream.set_nodelay(true)?;
-    Ok(stream)
+        if attempts.is_empty() {
+            // A later address often fails only because this host does not support its family.
+            return Err(first_error.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into()));
+        }
+        let Ok((result, index, _)) = timeout(FALLBACK_DELAY, select_all(&mut attempts)).await
+        else {
+            continue;
+        };
+        match result {
+            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+        drop(attempts.remove(index));
+    }
 }
 
-/// How long a connection attempt to the preferred address family runs alone before the other family
-/// is tried too (RFC 6555).
+/// How long a connection attempt runs before the next one starts.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
+
+const PARAMETERS_HINT: &str = "; the target may need a client certificate, or lack TLS 1.2 or 1.3 with \
+    X25519, P-256 or P-384 and AES-GCM or ChaCha20; enable those, or use a `tcp` or script check";
+
+const CERTIFICATE_HINT: &str = "; use a version 3 certificate of a trusted CA, with the host as an \
+    alternative name and an RSA-2048 or P-256 key, or set `tls_skip_verify`";

@@ -18,7 +18,9 @@ use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use lictor_base::model::definition::ProbeTls;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::{CHECK_BODY_READ_BYTES_MAX, CHECK_REDIRECTS_MAX};
+use lictor_base::model::limits::{
+    CHECK_BODY_READ_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_REDIRECTS_MAX,
+};
 use lictor_base::model::time::GoDuration;
 use tokio::time::{Instant, timeout_at};
 
@@ -102,6 +104,12 @@ async fn fetch_following_redirects(
     // Send header names in title case (`Content-Type`) as Go's HTTP client does, because some
     // servers compare them case-sensitively.
     builder.title_case_headers(true);
+    // Only the status decides, so tolerate the imperfect headers that Go's client tolerates.
+    builder
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .max_headers(CHECK_HEADERS_MAX);
     for _ in 0..=CHECK_REDIRECTS_MAX {
         let (address, message) = (request.address()?, request.to_http_request()?);
         let tls = request.is_https().then_some(&probe.tls);

@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::pki_types::CertificateDer;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::sync::OnceCell;
 
 use crate::model::tls_config::{TlsConfig, TlsFiles};
-use crate::tls::{AgentTls, AnyCertVerifier, TlsError, TlsIdentity, contexts, files, trust};
+use crate::tls::{AgentTls, TlsError, TlsIdentity, contexts, files, trust};
 
 impl AgentTls {
     /// Returns the TLS configuration for a health check's next connection.
@@ -67,7 +67,7 @@ impl CheckTlsContext {
     fn build_client_config(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
         let provider = contexts::crypto_provider(&self.settings);
         let verifier: Arc<dyn ServerCertVerifier> = if skip_verify {
-            Arc::new(AnyCertVerifier::default())
+            Arc::new(SkipVerification)
         } else {
             trust::system_verifier(&self.authorities, Arc::clone(&provider))?
         };
@@ -86,5 +86,46 @@ impl CheckTlsContext {
         // check would not notice that it has expired or been replaced.
         config.resumption = Resumption::disabled();
         Ok(config)
+    }
+}
+
+/// Implements `tls_skip_verify` without parsing the certificate, whose version, key or extensions
+/// webpki might reject. The handshake's signature proves nothing if any key is accepted.
+#[derive(Debug)]
+struct SkipVerification;
+
+impl ServerCertVerifier for SkipVerification {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        [algorithms.supported_schemes(), vec![SignatureScheme::ECDSA_NISTP521_SHA512]].concat()
     }
 }

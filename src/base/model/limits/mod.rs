@@ -275,6 +275,9 @@ pub const LOOKUPS_RUNNING_MAX: usize = 32;
 /// check's output.
 pub const CHECK_BODY_READ_BYTES_MAX: usize = 64 * 1024;
 
+/// Maximum number of response headers of an HTTP check.
+pub const CHECK_HEADERS_MAX: usize = 1_000;
+
 /// Maximum size of the response headers of a check over HTTP/2.
 pub const CHECK_HEADERS_BYTES_MAX: u32 = 16 * 1024;
 
