@@ -56,6 +56,9 @@ impl ChangeLog {
         for (subject, change) in diff_definitions(before, after) {
             if self.definitions.record_and_should_log(&subject, now) {
                 log_definition_change(&change, source);
+                if let DefinitionChange::CheckUpdated(check) = change {
+                    warn_if_check_id_was_taken(check, before, after);
+                }
             }
         }
     }
@@ -136,6 +139,21 @@ impl ChangeSource {
             Self::Catalog => "catalog",
             Self::Reaper => "deregister_critical_service_after",
         }
+    }
+}
+
+/// The previous owner silently loses the check, and may then resolve although it is down.
+fn warn_if_check_id_was_taken(check: &CheckDefinition, before: &LocalView, after: &LocalView) {
+    let owner = before.checks.get(&check.id).and_then(|it| it.definition.service_id.as_ref());
+    if let Some(owner) =
+        owner.filter(|id| check.service_id.as_ref() != Some(id) && after.services.contains_key(*id))
+    {
+        tracing::warn!(
+            check = check.id.as_str(),
+            from = owner.as_str(),
+            to = service_id_of(check),
+            "A registration took the ID of another service's check; give each check its own ID"
+        );
     }
 }
 
