@@ -384,7 +384,6 @@ impl AgentHarness {
             tls: lictor_base::tls::AgentTls::default(),
             network: lictor_base::network::Network::System,
             check_output_bytes_max: 4096,
-            discard_check_output: setup.discard_check_output,
             flap_hold: Duration::ZERO,
             check_concurrency: CheckConcurrency::MAX,
             check_update_interval: Duration::from_secs(
@@ -398,7 +397,7 @@ impl AgentHarness {
         let agent = Agent::start_with_prober(
             prober.clone(),
             options,
-            setup.files,
+            FileDefinitions { discard_check_output: setup.discard_check_output, ..setup.files },
             reader.clone(),
             cluster.clone(),
             Arc::new(AclsDisabled),

@@ -82,6 +82,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
+use lictor_base::model::node::Meta;
 use lictor_state::acl::Denial;
 use lictor_state::catalog::command::NodeAttributes;
 
@@ -135,7 +136,7 @@ impl DefinitionSource {
 #[derive(Clone, Debug)]
 pub struct AgentOptions {
     pub node: NodeName,
-    /// The node's ID, addresses and metadata, as registered in the catalog.
+    /// The node's ID, addresses and built-in metadata. [`FileDefinitions`] has the configured metadata.
     pub node_info: NodeAttributes,
     pub datacenter: Datacenter,
     /// Directory for API registrations and check states. `None` disables persistence.
@@ -152,7 +153,6 @@ pub struct AgentOptions {
     pub network: lictor_base::network::Network,
     /// Maximum size of a check's stored output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
-    pub discard_check_output: bool,
     pub check_concurrency: CheckConcurrency,
     /// Delay before a check whose output changed, but not its status, is synced to the catalog.
     /// Zero syncs immediately.
@@ -190,6 +190,8 @@ pub struct FileDefinitions {
     pub checks: Vec<CheckDefinition>,
     /// The ACL token that registers the services of containers; empty to use the agent's token.
     pub container_token: String,
+    pub node_meta: Meta,
+    pub discard_check_output: bool,
 }
 
 /// A service that is registered with this agent.
@@ -255,6 +257,8 @@ pub struct LocalView {
     /// The checks that could cause a failover, and whose target has not responded since the agent
     /// started.
     starting_checks: imbl::OrdSet<CheckId>,
+    node_meta: Arc<Meta>,
+    discard_check_output: bool,
 }
 
 /// An error from an agent operation. Messages match Consul's if it has an equivalent.

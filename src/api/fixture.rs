@@ -438,7 +438,6 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         tls: lictor_base::tls::AgentTls::default(),
         network: lictor_base::network::Network::System,
         check_output_bytes_max: 4096,
-        discard_check_output: false,
         flap_hold: Duration::ZERO,
         check_concurrency: CheckConcurrency::MAX,
         check_update_interval: Duration::from_secs(300),

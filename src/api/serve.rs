@@ -60,6 +60,8 @@ pub struct HttpRules {
     pub allows_unprintable: bool,
     /// Whether `?cached` is honored.
     pub allows_cached: bool,
+    /// The template for the web UI's link to a service's dashboard.
+    pub dashboard_url: String,
     /// `None` unless request rates are limited.
     pub limiter: Option<Arc<RequestLimiter>>,
 }
@@ -72,6 +74,7 @@ impl Default for HttpRules {
             write_networks: Vec::new(),
             allows_unprintable: false,
             allows_cached: true,
+            dashboard_url: String::new(),
             limiter: None,
         }
     }

@@ -103,7 +103,6 @@ pub(crate) fn build_agent_options(
         tls: dialer.tls.clone(),
         network: dialer.network.clone(),
         check_output_bytes_max: config.check_output_max_size,
-        discard_check_output: config.settings.discard_check_output,
         check_update_interval: config.settings.check_update_interval,
         flap_hold: config.settings.check_flap_hold,
         check_concurrency: checks_running,
@@ -128,10 +127,16 @@ pub(crate) fn configured_services_and_checks(config: &Config) -> FileDefinitions
         .file_services
         .as_ref()
         .map(TokenSecret::as_str));
-    FileDefinitions { services, checks, container_token: container_token.unwrap_or("").to_owned() }
+    FileDefinitions {
+        services,
+        checks,
+        container_token: container_token.unwrap_or("").to_owned(),
+        node_meta: config.node_meta.clone(),
+        discard_check_output: config.settings.discard_check_output,
+    }
 }
 
-/// Returns the node attributes that this agent registers in the catalog.
+/// Returns the node attributes that this agent registers, without the reloadable `node_meta`.
 pub(crate) fn node_attributes(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
     let networks =
@@ -142,10 +147,9 @@ pub(crate) fn node_attributes(config: &Config, identity: &AgentIdentity) -> Node
         tagged_addresses.insert(format!("{network}_{family}"), address.to_string());
     }
     tagged_addresses.extend(config.tagged_addresses.clone());
-    let mut meta = config.node_meta.clone();
     // Consul agents always set these node meta keys, and API clients expect them.
-    meta.entry(SEGMENT_META_KEY.to_owned()).or_default();
-    meta.insert(VERSION_META_KEY.to_owned(), CONSUL_VERSION.to_owned());
+    let meta = [(SEGMENT_META_KEY, ""), (VERSION_META_KEY, CONSUL_VERSION)];
+    let meta = meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     NodeAttributes {
         id: identity.id.clone(),
         address: Address::Ip(identity.advertised),
@@ -271,6 +275,7 @@ pub(crate) fn build_http_rules(config: &Config) -> HttpRules {
         write_networks: config.http.allow_write_from.clone(),
         allows_unprintable: config.http.allows_unprintable,
         allows_cached: config.http.use_cache,
+        dashboard_url: config.ui.dashboard_url.clone(),
         limiter: RequestLimiter::new(config.limits.rates).map(Arc::new),
     }
 }

@@ -120,7 +120,6 @@ async fn start_components(
             .await?;
     let handle =
         build_agent_handle(context, &agent, &cluster, metrics, guard, &log_level, request_sender);
-    let debug_json = Arc::clone(&handle.config);
     let rules = share_http_rules(&config, &backend);
     let mut tasks = spawn_maintenance_tasks(&handle, &backend, &tls, &shutdown.http);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
@@ -144,10 +143,12 @@ async fn start_components(
         sources,
         outline,
         config,
-        debug_config: debug_json,
+        debug_config: Arc::clone(&handle.config),
         identity,
         requests,
         log_level,
+        metrics: handle.metrics.clone(),
+        tokens: catalog.tokens,
         rules,
         http_limiter,
         dns,

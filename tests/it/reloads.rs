@@ -63,7 +63,7 @@ fn reload_reports_a_pending_restart_every_time() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
     let text = r#"service { name = "web" }
-        acl { tokens { agent = "hunter2" config_file_service_registration = "hunter2" } }"#;
+        acl { tokens { master = "hunter2" config_file_service_registration = "hunter2" } }"#;
     fs::write(dir.path().join("a.hcl"), text).unwrap();
     let reload = || -> Value {
         serde_json::from_str(&agent.http_ok("PUT", "/v1/agent/reload?changes", "")).unwrap()
@@ -74,8 +74,8 @@ fn reload_reports_a_pending_restart_every_time() {
     };
     let web = json!({"Sign": "+", "Item": "service web", "Details": [], "NeedsRestart": false});
     let applied = token("config_file_service_registration", false);
-    assert_eq!(reload(), json!([web, token("agent", true), applied]));
-    assert_eq!(reload(), json!([token("agent", true)]));
+    assert_eq!(reload(), json!([web, applied, token("master", true)]));
+    assert_eq!(reload(), json!([token("master", true)]));
     assert_eq!(agent.http_ok("PUT", "/v1/agent/reload", ""), "");
 }
 

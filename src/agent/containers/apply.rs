@@ -137,7 +137,7 @@ fn register_container(
 ) -> Result<(), SkipReason> {
     let output = container.state.output.as_str();
     // The history needs the output to distinguish a requested stop from a failure.
-    let is_discarded = options.discard_check_output && requested_container_state(output).is_none();
+    let is_discarded = local.discard_check_output && requested_container_state(output).is_none();
     let output = if is_discarded { "" } else { output };
     let output = truncate_output(output.to_owned(), options.check_output_bytes_max);
     for service in container.services.clone()?.iter() {

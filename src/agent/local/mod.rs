@@ -267,6 +267,8 @@ pub(crate) fn apply_file_definitions(
     remove_matching_checks(local, |id, check| {
         check.origin == DefinitionSource::File && !checks.contains(id)
     });
+    local.node_meta = Arc::new(files.node_meta);
+    local.discard_check_output = files.discard_check_output;
     upsert_configured_services(local, files.services, script_policy)?;
     upsert_configured_checks(local, files.checks, script_policy)
 }

@@ -96,7 +96,7 @@ async fn run_checks_for_initial_status(
     let runs = checks.into_values().map(|check| async move {
         let bytes_max = check.output_bytes_max.unwrap_or(options.check_output_bytes_max);
         let ProbeResult { status, output } = prober.run(Arc::new(check.clone()), bytes_max).await?;
-        let output = if options.discard_check_output { String::new() } else { output };
+        let output = if files.discard_check_output { String::new() } else { output };
         let state = PersistedCheckState {
             status,
             output,

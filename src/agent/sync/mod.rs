@@ -223,13 +223,11 @@ pub(crate) fn plan_sync(
     scope: &SyncScope,
 ) -> SyncPlan {
     let mut diff = SyncPlan::default();
-    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, desired.node_info, scope)) {
-        diff.node_registration = Some(build_register_command(
-            desired,
-            Some(desired.node_info.clone()),
-            None,
-            Vec::new(),
-        ));
+    let mut node_info = desired.node_info.clone();
+    node_info.meta.extend(desired.local.node_meta.as_ref().clone());
+    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, &node_info, scope)) {
+        diff.node_registration =
+            Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
     let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
     let services = scope.services.iter();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
@@ -99,6 +100,7 @@ pub(crate) async fn run(
     let mut repair = RepairSchedule::default();
     let mut restored = syncer.reader.register_waiter(vec![Topic::Restore]);
     let mut entry = syncer.reader.register_waiter(vec![Topic::Node(syncer.options.node.clone())]);
+    let mut token_change = syncer.tokens.watch_agent_tokens();
     loop {
         let (mut is_restored, mut is_upgraded) = (false, false);
         // Each incremental sync postpones the timer, so dropped fields need their own deadline.
@@ -127,15 +129,15 @@ pub(crate) async fn run(
             // The catalog was replaced, for example by a snapshot restore, so its data about this
             // node may be outdated. Run a full sync.
             () = restored.changed() => is_restored = true,
+            // A new token may allow the writes that the servers have refused.
+            Some(()) = OptionFuture::from(token_change.as_mut()) => {
+                token_change = syncer.tokens.watch_agent_tokens();
+            }
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
             () = entry.changed(), if repair.next_deadline().is_none() => {
                 if syncer.needs_repair() && repair.schedule(syncer.clock.now()) {
-                    tracing::warn!(
-                        "another writer keeps changing this node in the catalog, so this agent \
-                         repairs it only once a minute; look for a second agent with this name, a \
-                         program that uses the catalog API, or blocked gossip"
-                    );
+                    tracing::warn!("{CONTENTION_WARNING}");
                 }
                 continue;
             }
@@ -516,3 +518,7 @@ fn find_service_name(command: &Command, local: &LocalView) -> Option<String> {
 
 /// Mixed into the agent's seed, so that sync jitter is independent of the check schedule.
 const JITTER_SEED: u64 = 0x5ec0_11ec_7ab1_e5ed;
+
+const CONTENTION_WARNING: &str = "another writer keeps changing this node in the catalog, so this \
+    agent repairs it only once a minute; look for a second agent with this name, a program that uses \
+    the catalog API, or blocked gossip";

@@ -75,7 +75,7 @@ impl AgentTask {
     }
 
     fn expire_result(&mut self, id: &CheckId, now: Now) {
-        let output = if self.options.discard_check_output { "" } else { EXPIRED_OUTPUT };
+        let output = if self.local.discard_check_output { "" } else { EXPIRED_OUTPUT };
         local::set_check_result(&mut self.local, id, HealthStatus::Critical, output.to_owned());
         self.tracker.record_status(id, HealthStatus::Critical, now);
         self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);

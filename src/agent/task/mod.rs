@@ -409,7 +409,11 @@ fn restore_local_view(
     options: &AgentOptions,
     catalog: &View,
 ) -> Result<LocalView, AgentError> {
-    let mut view = LocalView::default();
+    let mut view = LocalView {
+        node_meta: Arc::new(files.node_meta),
+        discard_check_output: files.discard_check_output,
+        ..LocalView::default()
+    };
     // Insert all services before any checks, because a check from a configuration file may refer to
     // a service registered through the API. Configuration files are applied first, because they
     // take precedence over persisted API registrations.

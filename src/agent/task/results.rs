@@ -93,7 +93,7 @@ impl AgentTask {
             } else {
                 (status, output)
             };
-        let output = if self.options.discard_check_output { String::new() } else { output };
+        let output = if self.local.discard_check_output { String::new() } else { output };
         let change = local::set_check_result(&mut self.local, id, status, output);
         if CheckChange::Confirmed <= change {
             self.tracker.record_status(id, status, self.clock.now());

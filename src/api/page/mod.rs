@@ -126,7 +126,7 @@ fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
         "datacenter": api.options.datacenter.folded(),
         "domain": api.options.domain,
         "acl": api.services.tokens.is_acl_enabled(),
-        "dashboard": api.options.ui.dashboard_url,
+        "dashboard": api.services.rules.load().dashboard_url,
     });
     let scripts = files::EMBEDDED.iter().filter_map(|(name, _)| name.strip_suffix(".js"));
     let preload =

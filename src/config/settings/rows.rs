@@ -31,7 +31,7 @@ settings! {
         /// UUID of this node
         "node_id": Text, "random, stored in `data_dir`", Restart;
         /// node metadata that clients can filter on
-        "node_meta": Map, "none", Restart;
+        "node_meta": Map, "none", Reload;
         /// region of this node, and of its services that set no locality
         "locality.region": Text, "none", Restart;
         /// availability zone within that region
@@ -89,7 +89,7 @@ settings! {
         "non_voting_server": Bool, "`false`", Restart;
         /// multiplier, from 1 to 10, for the heartbeat timeout that triggers an election; slow
         /// networks and disks are tolerated at any value
-        "performance.raft_multiplier": Integer, "1", Restart;
+        "performance.raft_multiplier": Integer, "1", Reload;
         /// how long reads and writes wait for a leader; client agents measure it from the loss of
         /// their last server
         "performance.rpc_hold_timeout": Duration, "`7s`", Restart => leader_hold: Duration, "RPCHoldTimeout";
@@ -267,7 +267,7 @@ settings! {
         /// maximum HTTP connections per client address; 0 for no limit
         "limits.http_max_conns_per_client": Integer, "200", Reload;
         /// maximum RPC connections per agent address; 0 for no limit
-        "limits.rpc_max_conns_per_client": Integer, "100", Restart;
+        "limits.rpc_max_conns_per_client": Integer, "100", Reload;
         /// time that a client has for the TLS handshake on the HTTPS port; 0 selects the default
         "limits.https_handshake_timeout": Duration, "`5s`", Restart => https_handshake_timeout: Duration, "HTTPSHandshakeTimeout";
         /// time that an agent has for each handshake on a server's RPC port; 0 selects the default
@@ -295,7 +295,7 @@ settings! {
         "ui_config.dir": Text, "none", Restart;
         /// the `service` entry is a template for a [dashboard link](page.md#settings) on each
         /// service's page
-        "ui_config.dashboard_url_templates": Map, "none", Restart;
+        "ui_config.dashboard_url_templates": Map, "none", Reload;
         /// name of `ui_config.enabled` before Consul 1.9
         "ui": Bool, "none", Restart;
         /// name of `ui_config.content_path` before Consul 1.9
@@ -328,7 +328,7 @@ settings! {
         /// maximum stored output per check, in bytes
         "check_output_max_size": Integer, "4096", Restart;
         /// do not store check output
-        "discard_check_output": Bool, "`false`", Restart => discard_check_output: bool, "DiscardCheckOutput";
+        "discard_check_output": Bool, "`false`", Reload => discard_check_output: bool, "DiscardCheckOutput";
     }
 
     "Containers" {
@@ -377,7 +377,7 @@ settings! {
         /// omit the gauges whose names include the hostname
         "telemetry.disable_hostname": Bool, "`false`", Restart;
         /// `+NAME` includes and `-NAME` excludes metrics with that prefix
-        "telemetry.prefix_filter": Texts, "none", Restart;
+        "telemetry.prefix_filter": Texts, "none", Reload;
         /// include metrics that match no filter
         "telemetry.filter_default": Bool, "`true`", Restart;
         // Typed as a string, because a negative duration is valid here.
@@ -512,19 +512,19 @@ settings! {
         /// name of `initial_management` before Consul 1.11
         "acl.tokens.master": Text, "none", Restart;
         /// token for requests that carry none
-        "acl.tokens.default": Text, "none", Restart;
+        "acl.tokens.default": Text, "none", Reload;
         /// token that the agent uses to update its own node
-        "acl.tokens.agent": Text, "`default`", Restart;
+        "acl.tokens.agent": Text, "`default`", Reload;
         /// token that grants access to this agent even without a server
-        "acl.tokens.agent_recovery": Text, "none", Restart;
+        "acl.tokens.agent_recovery": Text, "none", Reload;
         /// name of `agent_recovery` before Consul 1.11
-        "acl.tokens.agent_master": Text, "none", Restart;
+        "acl.tokens.agent_master": Text, "none", Reload;
         /// token for DNS queries
-        "acl.tokens.dns": Text, "`default`", Restart;
+        "acl.tokens.dns": Text, "`default`", Reload;
         /// token for services in configuration files that do not set one
         "acl.tokens.config_file_service_registration": Text, "none", Reload;
         /// accepted and stored; tokens are not replicated
-        "acl.tokens.replication": Text, "none", Restart;
+        "acl.tokens.replication": Text, "none", Reload;
     }
 
     "Access control before Consul 1.4" {
@@ -541,12 +541,12 @@ settings! {
         /// equivalent to `acl.tokens.initial_management`
         "acl_master_token": Text, "none", Restart;
         /// equivalent to `acl.tokens.default`
-        "acl_token": Text, "none", Restart;
+        "acl_token": Text, "none", Reload;
         /// equivalent to `acl.tokens.agent`
-        "acl_agent_token": Text, "none", Restart;
+        "acl_agent_token": Text, "none", Reload;
         /// equivalent to `acl.tokens.agent_recovery`
-        "acl_agent_master_token": Text, "none", Restart;
+        "acl_agent_master_token": Text, "none", Reload;
         /// equivalent to `acl.tokens.replication`
-        "acl_replication_token": Text, "none", Restart;
+        "acl_replication_token": Text, "none", Reload;
     }
 }

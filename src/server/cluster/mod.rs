@@ -155,6 +155,7 @@ pub(crate) struct ClusterService {
     pub(crate) role: ClusterRole,
     /// It runs only on a server, beside the leader loop.
     pub(crate) liveness: Arc<LivenessMonitor>,
+    rpc_limiter: Option<Arc<ConnectionLimiter>>,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
     stop: CancellationToken,
@@ -233,9 +234,11 @@ impl ClusterService {
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint);
+        let mut rpc_limiter = None;
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
             let (handler, mut options) =
                 endpoint.build_rpc_server_handler(context, raft, files, &stop);
+            rpc_limiter = Some(Arc::clone(&options.limiter));
             options.enrolment = CertificateIssuer::new(context, &lan_pool).map(|it| it as _);
             let serving = rpc::serve(listener, endpoint.dialer.tls, handler, options, stop.clone());
             tasks.spawn(in_current_sim_process(serving));
@@ -274,11 +277,19 @@ impl ClusterService {
             relay_handler,
             role,
             liveness,
+            rpc_limiter,
             backend,
             tasks,
             stop,
             stop_gossip,
         })
+    }
+
+    pub(crate) fn reload(&self, config: &Config) {
+        if let Some((limiter, raft)) = self.rpc_limiter.as_ref().zip(self.backend.raft()) {
+            limiter.set_per_client_max(config.limits.rpc_max_conns_per_client);
+            raft.set_multiplier_min(config.raft_multiplier);
+        }
     }
 
     /// Transfers leadership before shutdown, so that the other servers need not wait for an

@@ -30,6 +30,8 @@ use crate::pid_file::PidFile;
 use crate::running::reload::failed_reload;
 use crate::settings::AgentIdentity;
 use crate::telemetry::log::LogHandle;
+use crate::telemetry::metrics::MetricsRecorder;
+use crate::tokens::AgentTokenStore;
 use crate::watches::WatchSet;
 
 /// The state of a started agent: all components that must be reloaded or shut down.
@@ -43,6 +45,8 @@ pub(crate) struct RunningAgent {
     pub(crate) identity: AgentIdentity,
     pub(crate) requests: mpsc::Receiver<MainLoopRequest>,
     pub(crate) log_level: LogHandle,
+    pub(crate) metrics: MetricsRecorder,
+    pub(crate) tokens: AgentTokenStore,
     /// Operator-configured rules for the HTTP API, such as blocked endpoints.
     pub(crate) rules: Arc<ArcSwap<HttpRules>>,
     pub(crate) http_limiter: Arc<ConnectionLimiter>,

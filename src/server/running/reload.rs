@@ -61,6 +61,9 @@ impl RunningAgent {
         self.dns.reload_forwarder(&loaded.config).await.map_err(|error| error.to_string())?;
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|error| error.to_string())?;
+        self.tokens.reload(self.config.acl.tokens.clone(), loaded.config.acl.tokens.clone());
+        self.metrics.reload_filters(&loaded.config.telemetry);
+        self.cluster.reload(&loaded.config);
         self.dns.reload(&loaded.config, &self.identity.node).await;
         self.tls.reload_from(&tls);
         self.watches.apply_watch_definitions(&loaded.config.watches);

@@ -1,9 +1,10 @@
 //! Stores the tokens that this agent uses itself, whether they are configured or set at runtime.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
+use lictor_base::model::lock::lock;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_config::{AgentTokens, Config};
 use lictor_state::acl::AgentTokenKind;
@@ -18,6 +19,8 @@ pub(crate) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
 
 struct AgentTokenStoreInner {
     current: ArcSwap<AgentTokens>,
+    /// The tokens that were set through the API. The lock also orders the changes of `current`.
+    from_api: Mutex<AgentTokens>,
     changes: watch::Sender<()>,
     /// The file that persists the tokens, or `None` if persistence is disabled.
     file_path: Option<PathBuf>,
@@ -28,13 +31,19 @@ impl AgentTokenStore {
     pub(crate) fn open(config: &Config) -> Self {
         let dir = config.data_dir.as_ref().filter(|_| config.acl.persists_tokens);
         let file_path = dir.map(|dir| dir.join(file::FILE_NAME));
-        let mut tokens = config.acl.tokens.clone();
+        let (mut tokens, mut from_api) = (config.acl.tokens.clone(), AgentTokens::default());
         if let Some(path) = &file_path {
-            file::load_tokens(path, &mut tokens);
+            file::load_tokens(path, &mut from_api);
+            for kind in KINDS {
+                if let secret @ Some(_) = slot_of(&mut from_api, kind) {
+                    slot_of(&mut tokens, kind).clone_from(secret);
+                }
+            }
         }
         let current = ArcSwap::from_pointee(tokens);
         Self(Arc::new(AgentTokenStoreInner {
             current,
+            from_api: Mutex::new(from_api),
             changes: watch::Sender::new(()),
             file_path,
             is_acl_enabled: config.acl.enabled,
@@ -79,6 +88,29 @@ impl AgentTokenStore {
         secrets.map(|secret| SecretHash::from_secret(secret.as_str())).collect()
     }
 
+    /// Applies the tokens whose configured value has changed. The others keep any value from the API.
+    pub(crate) fn reload(&self, mut before: AgentTokens, mut after: AgentTokens) {
+        let mut from_api = lock(&self.0.from_api);
+        for kind in KINDS {
+            let mut tokens = AgentTokens::clone(&self.load());
+            let [old, new, current, overriding] =
+                [&mut before, &mut after, &mut tokens, &mut *from_api].map(|it| slot_of(it, kind));
+            if old == new || (new.is_none() && overriding.is_some()) {
+                continue;
+            }
+            current.clone_from(new);
+            // A persisted token would override the new one at the next start.
+            if overriding.take().is_some()
+                && let Some(path) = &self.0.file_path
+                && let Err(error) = file::save_token(path, kind, None)
+            {
+                tracing::warn!(%error, "cannot remove a replaced token from the data directory");
+            }
+            self.0.current.store(Arc::new(tokens));
+            self.0.changes.send_replace(());
+        }
+    }
+
     /// Replaces one of the agent's tokens, or clears it if `secret` is `None`.
     ///
     /// # Errors
@@ -88,22 +120,36 @@ impl AgentTokenStore {
         kind: AgentTokenKind,
         secret: Option<TokenSecret>,
     ) -> Result<(), String> {
+        let mut from_api = lock(&self.0.from_api);
         let mut tokens = AgentTokens::clone(&self.load());
-        let slot = match kind {
-            AgentTokenKind::Default => &mut tokens.default,
-            AgentTokenKind::Agent => &mut tokens.agent,
-            AgentTokenKind::Recovery => &mut tokens.agent_recovery,
-            AgentTokenKind::Replication => &mut tokens.replication,
-            AgentTokenKind::Dns => &mut tokens.dns,
-            AgentTokenKind::FileServices => &mut tokens.file_services,
-        };
-        slot.clone_from(&secret);
+        slot_of(&mut tokens, kind).clone_from(&secret);
         if let Some(path) = &self.0.file_path {
-            file::save_token(path, kind, secret)
+            file::save_token(path, kind, secret.clone())
                 .map_err(|error| format!("cannot persist the token: {error}"))?;
         }
+        *slot_of(&mut from_api, kind) = secret;
         self.0.current.store(Arc::new(tokens));
         self.0.changes.send_replace(());
         Ok(())
     }
 }
+
+fn slot_of(tokens: &mut AgentTokens, kind: AgentTokenKind) -> &mut Option<TokenSecret> {
+    match kind {
+        AgentTokenKind::Default => &mut tokens.default,
+        AgentTokenKind::Agent => &mut tokens.agent,
+        AgentTokenKind::Recovery => &mut tokens.agent_recovery,
+        AgentTokenKind::Replication => &mut tokens.replication,
+        AgentTokenKind::Dns => &mut tokens.dns,
+        AgentTokenKind::FileServices => &mut tokens.file_services,
+    }
+}
+
+const KINDS: [AgentTokenKind; 6] = [
+    AgentTokenKind::Default,
+    AgentTokenKind::Agent,
+    AgentTokenKind::Recovery,
+    AgentTokenKind::Replication,
+    AgentTokenKind::Dns,
+    AgentTokenKind::FileServices,
+];

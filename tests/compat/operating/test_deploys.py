@@ -69,8 +69,8 @@ class Deploys(Place):
         self.write("conf/a.hcl", files + 'acl { tokens { agent = "hunter2" } } node_meta { api_key = "hunter2" }')
         self.assertEqual(server.run("reload", "-dry-run").splitlines()[:-1], [
             "- service api",
-            "~ setting acl.tokens.agent: differs (needs a restart)",
-            "~ setting node_meta: api_key differs (needs a restart)",
+            "~ setting acl.tokens.agent: differs",
+            "~ setting node_meta: api_key differs",
             "~ setting ports.dns: unset → 53 (needs a restart)"])
         self.assertNotIn("hunter2", str(server.get("agent/outline?next")))
         self.write("zones/example.test.zone", zone + "b 60 A nothing\n")

@@ -11,6 +11,7 @@ use std::time::Duration;
 use lictor_base::model::lock::lock;
 
 use crate::raft::config::RaftTiming;
+use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
 
 /// Estimates the heartbeat and election timeouts that this server needs.
@@ -18,14 +19,21 @@ pub(super) struct TimingEstimator {
     /// This server's Raft ID.
     local_id: u64,
     /// The shortest heartbeat and election timeouts that the configuration allows.
-    timing_min: RaftTiming,
+    timing_min: Mutex<RaftTiming>,
     /// The most recent round-trip times to each server, by Raft ID.
     round_trips: Mutex<BTreeMap<u64, VecDeque<Duration>>>,
 }
 
+impl RaftNode {
+    /// Changes the lower bound of the timeouts, which then adapt as they do to a new latency.
+    pub fn set_multiplier_min(&self, multiplier: u32) {
+        *lock(&self.inner.monitor.timing.timing_min) = RaftTiming::new(multiplier);
+    }
+}
+
 impl TimingEstimator {
     pub(super) fn new(local_id: u64, timing_min: RaftTiming) -> Self {
-        Self { local_id, timing_min, round_trips: Mutex::default() }
+        Self { local_id, timing_min: Mutex::new(timing_min), round_trips: Mutex::default() }
     }
 
     pub(super) fn record_round_trip(&self, server: u64, round_trip: Duration) {
@@ -39,7 +47,8 @@ impl TimingEstimator {
         let voters = consensus.metrics().membership_config;
         let others = voters.voter_ids().filter(|voter| *voter != self.local_id);
         let round_trip = self.longest_round_trip(others);
-        RaftTiming::for_latency(round_trip, consensus.log.write_latency()).max(self.timing_min)
+        RaftTiming::for_latency(round_trip, consensus.log.write_latency())
+            .max(*lock(&self.timing_min))
     }
 
     /// Returns the round-trip time to the most distant of `servers`. Each server's minimum is used,

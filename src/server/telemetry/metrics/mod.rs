@@ -113,6 +113,10 @@ impl MetricsRecorder {
         Self { naming: Arc::new(self.naming.without_hostname()), ..self.clone() }
     }
 
+    pub(crate) fn reload_filters(&self, next: &TelemetryConfig) {
+        self.naming.reload_filters(next);
+    }
+
     /// Returns the metrics accumulated since startup.
     pub(crate) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
         let mut snapshot =

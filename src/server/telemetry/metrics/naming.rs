@@ -1,30 +1,41 @@
 //! Renames and filters metrics according to the telemetry configuration.
 
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
 use lictor_api::{Metric, MetricsSnapshot};
 use lictor_base::model::telemetry_config::TelemetryConfig;
 
 pub(crate) struct MetricNaming {
-    config: TelemetryConfig,
-    /// The hostname, which Consul includes in gauge names.
+    config: Arc<ArcSwap<TelemetryConfig>>,
+    /// The hostname, which Consul includes in gauge names. Empty to omit it.
     host: String,
 }
 
 impl MetricNaming {
     pub(crate) fn new(config: TelemetryConfig) -> Self {
         let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
-        Self { config, host: host.unwrap_or_default() }
+        Self { config: Arc::new(ArcSwap::from_pointee(config)), host: host.unwrap_or_default() }
+    }
+
+    pub(crate) fn reload_filters(&self, next: &TelemetryConfig) {
+        let filters = next.filters.clone();
+        self.config.store(Arc::new(TelemetryConfig {
+            filters,
+            ..TelemetryConfig::clone(&self.config.load())
+        }));
     }
 
     /// Returns the same naming with `disable_hostname` set.
     pub(crate) fn without_hostname(&self) -> Self {
-        let config = TelemetryConfig { disable_hostname: true, ..self.config.clone() };
-        Self { config, host: self.host.clone() }
+        Self { config: Arc::clone(&self.config), host: String::new() }
     }
 
     /// Applies the configured prefix and hostname to the metric names, and removes the metrics that
     /// are filtered out.
     pub(crate) fn apply(&self, mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
-        let with_host: Vec<Metric> = if self.config.disable_hostname || self.host.is_empty() {
+        let config = self.config.load();
+        let with_host: Vec<Metric> = if config.disable_hostname || self.host.is_empty() {
             Vec::new()
         } else {
             snapshot.gauges.iter().filter_map(|gauge| self.gauge_with_hostname(gauge)).collect()
@@ -38,9 +49,9 @@ impl MetricNaming {
         for sample in &mut snapshot.samples {
             self.replace_prefix(&mut sample.name);
         }
-        snapshot.gauges.retain(|metric| self.config.is_metric_enabled(&metric.name));
-        snapshot.counters.retain(|metric| self.config.is_metric_enabled(&metric.name));
-        snapshot.samples.retain(|sample| self.config.is_metric_enabled(&sample.name));
+        snapshot.gauges.retain(|metric| config.is_metric_enabled(&metric.name));
+        snapshot.counters.retain(|metric| config.is_metric_enabled(&metric.name));
+        snapshot.samples.retain(|sample| config.is_metric_enabled(&sample.name));
         snapshot
     }
 
@@ -51,7 +62,7 @@ impl MetricNaming {
 
     fn replace_prefix(&self, name: &mut String) {
         if let Some(rest) = name.strip_prefix(CONSUL_PREFIX) {
-            *name = format!("{}.{rest}", self.config.prefix);
+            *name = format!("{}.{rest}", self.config.load().prefix);
         }
     }
 }
@@ -63,14 +74,18 @@ const CONSUL_PREFIX: &str = "consul.";
 mod tests {
     use super::*;
 
-    fn check(config: TelemetryConfig, expected: &[&str]) {
+    fn naming(config: TelemetryConfig) -> MetricNaming {
+        MetricNaming { host: "h1".to_owned(), ..MetricNaming::new(config) }
+    }
+
+    fn check(naming: &MetricNaming, expected: &[&str]) {
         let metric = |name: &str| Metric { name: name.to_owned(), labels: Vec::new(), value: 1.0 };
         let snapshot = MetricsSnapshot {
             counters: vec![metric("consul.raft.apply"), metric("lictor.dns.cache")],
             gauges: vec![metric("consul.autopilot.healthy"), metric("lictor.http.connections")],
             ..Default::default()
         };
-        let named = MetricNaming { config, host: "h1".to_owned() }.apply(snapshot);
+        let named = naming.apply(snapshot);
         let actual: Vec<_> =
             named.counters.iter().chain(&named.gauges).map(|it| &it.name).collect();
         assert_eq!(actual, expected);
@@ -79,7 +94,7 @@ mod tests {
     #[test]
     fn gauges_are_also_reported_with_the_hostname() {
         check(
-            TelemetryConfig::default(),
+            &naming(TelemetryConfig::default()),
             &[
                 "consul.raft.apply",
                 "lictor.dns.cache",
@@ -92,9 +107,8 @@ mod tests {
 
     #[test]
     fn hostname_can_be_omitted_for_one_sink() {
-        let naming = MetricNaming { config: TelemetryConfig::default(), host: "h1".to_owned() };
         check(
-            naming.without_hostname().config,
+            &naming(TelemetryConfig::default()).without_hostname(),
             &[
                 "consul.raft.apply",
                 "lictor.dns.cache",
@@ -110,6 +124,6 @@ mod tests {
         let prefix = "a.b".to_owned();
         let config =
             TelemetryConfig { prefix, disable_hostname: true, filters, filter_default: true };
-        check(config, &["a.b.raft.apply", "lictor.dns.cache", "a.b.autopilot.healthy"]);
+        check(&naming(config), &["a.b.raft.apply", "lictor.dns.cache", "a.b.autopilot.healthy"]);
     }
 }
