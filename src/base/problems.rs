@@ -36,6 +36,7 @@ pub enum ProblemSource {
     CertificateFiles,
     CertificateRenewal,
     Reload,
+    Tokens,
     AclReplication,
     Kubernetes,
 }
@@ -55,6 +56,7 @@ impl ProblemSource {
             Self::LateChecks => "late_checks",
             Self::CertificateFiles | Self::CertificateRenewal => "certificates",
             Self::Reload => "reload",
+            Self::Tokens => "tokens",
             Self::AclReplication => "acl_replication",
             Self::Kubernetes => "kubernetes",
         }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use lictor_agent::{Agent, AgentOptions, ContainerFeed};
 use lictor_api::router::HttpService;
@@ -48,6 +49,7 @@ use crate::telemetry::catalog_log::CatalogChangeLogger;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::{gauges, statsd};
+use crate::tokens::validity::report_invalid_tokens;
 use crate::watches::WatchSet;
 use crate::{ServerError, certificates, debug_config, identity};
 
@@ -278,6 +280,12 @@ fn spawn_catalog_tasks(
     spawn_with_restart_on_panic("consumers", stop, tasks, move |stop| {
         Arc::clone(&diagnostics).track_consumers(own_node.clone(), stop)
     });
+    if config.acl.enabled {
+        let catalog = catalog.clone();
+        spawn_with_restart_on_panic("own tokens", stop, tasks, move |stop| {
+            stop.run_until_cancelled_owned(report_invalid_tokens(catalog.clone())).map(drop)
+        });
+    }
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
         spawn_with_restart_on_panic("missing rules", stop, tasks, move |stop| {

@@ -13,6 +13,8 @@ mod secondary;
 
 mod watch;
 
+pub(crate) mod validity;
+
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
