@@ -70,6 +70,20 @@ impl ConfigSources {
     pub fn should_load_file(&self, path: &Path) -> bool {
         self.format.or_else(|| format_from_extension(path)).is_some()
     }
+
+    /// Returns the skipped files that were probably meant as configuration, unlike certificates,
+    /// scripts and backups.
+    #[must_use]
+    pub fn find_ignored_files(&self) -> Vec<PathBuf> {
+        let entries = self.paths.iter().flat_map(fs::read_dir).flatten().flatten();
+        let is_ignored = |path: &PathBuf| {
+            let name = path.to_string_lossy().to_ascii_lowercase();
+            !self.should_load_file(path) && UNSUPPORTED_SUFFIXES.iter().any(|it| name.ends_with(it))
+        };
+        let mut paths: Vec<_> = entries.map(|entry| entry.path()).filter(is_ignored).collect();
+        paths.sort();
+        paths
+    }
 }
 
 /// The merged document of all sources, with the errors and warnings from reading them.
@@ -422,3 +436,6 @@ pub(super) fn io_error(path: &Path, error: &std::io::Error) -> ConfigError {
         _ => ConfigError::at(&location, format!("cannot be read: {error}")),
     }
 }
+
+const UNSUPPORTED_SUFFIXES: [&str; 9] =
+    [".yaml", ".yml", ".toml", ".conf", ".cfg", ".jsonc", ".json5", ".json.txt", ".hcl.txt"];

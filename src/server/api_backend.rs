@@ -48,7 +48,7 @@ use crate::settings::ServerIdentity;
 use crate::telemetry::gauges::collect_metrics;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::monitor::LogMonitors;
-use crate::telemetry::statistics::{AgentStats, StatsCollector};
+use crate::telemetry::statistics::{AgentStats, StatsCollector, StatsSection};
 
 /// A request to the agent's main loop, such as a reload or a shutdown.
 pub(crate) enum MainLoopRequest {
@@ -79,6 +79,7 @@ pub(crate) struct RunningAgentHandle {
     pub(crate) datacenters: Option<DatacenterRouter>,
     /// The current configuration as JSON.
     pub(crate) config: Arc<ArcSwap<Value>>,
+    pub(crate) config_notices: Arc<ArcSwap<StatsSection>>,
     pub(crate) metrics: MetricsRecorder,
     pub(crate) reader: ViewReader,
     pub(crate) proposer: Arc<dyn Proposer>,

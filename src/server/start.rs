@@ -72,6 +72,7 @@ pub(crate) async fn start(
     let prepared =
         PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process };
     let running = Box::pin(start_components(prepared, host)).await?;
+    running.publish_config_notices(&[]);
     let RunningAgent { config, identity, .. } = &running;
     host.report_ready(config, &build_banner(config, identity, &http, &cluster));
     Ok(running)
@@ -146,6 +147,7 @@ async fn start_components(
         outline,
         config,
         debug_config: Arc::clone(&handle.config),
+        config_notices: Arc::clone(&handle.config_notices),
         identity,
         requests,
         log_level,
@@ -197,6 +199,7 @@ fn build_agent_handle(
         is_encrypted: config.encryption.is_some(),
         datacenters: catalog.datacenters.clone(),
         config: Arc::new(ArcSwap::from_pointee(debug_config::to_json(config, identity))),
+        config_notices: Arc::default(),
         metrics,
         reader: catalog.reader.clone(),
         proposer: Arc::clone(&catalog.proposer),

@@ -22,9 +22,9 @@ pub(crate) struct AgentSelf {
 }
 
 impl AgentSelf {
-    /// Returns the key and the message of each entry of `Stats.notices`.
+    /// Returns the key and the message of each entry of `Stats.notices` and `Stats.config_notices`.
     pub(crate) fn notices(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.stats.get("notices").into_iter().flatten()
+        ["notices", "config_notices"].into_iter().filter_map(|it| self.stats.get(it)).flatten()
     }
 }
 

@@ -112,5 +112,6 @@ impl StatusSummary {
     }
 }
 
-/// The notices about conditions that only reduce an agent's resilience.
-const HARMLESS_NOTICES: [&str; 3] = ["prefetch", "serf_lan_udp", "serf_wan_udp"];
+/// The notices about conditions that leave answers correct.
+const HARMLESS_NOTICES: [&str; 5] =
+    ["ignored_files", "pending_restart", "prefetch", "serf_lan_udp", "serf_wan_udp"];

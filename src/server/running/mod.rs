@@ -31,6 +31,7 @@ use crate::running::reload::failed_reload;
 use crate::settings::AgentIdentity;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
+use crate::telemetry::statistics::StatsSection;
 use crate::tokens::AgentTokenStore;
 use crate::watches::WatchSet;
 
@@ -42,6 +43,7 @@ pub(crate) struct RunningAgent {
     pub(crate) config: Config,
     /// The current configuration as JSON, shared with the API.
     pub(crate) debug_config: Arc<ArcSwap<Value>>,
+    pub(crate) config_notices: Arc<ArcSwap<StatsSection>>,
     pub(crate) identity: AgentIdentity,
     pub(crate) requests: mpsc::Receiver<MainLoopRequest>,
     pub(crate) log_level: LogHandle,

@@ -62,7 +62,7 @@ impl RunningAgent {
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|error| error.to_string())?;
         self.tokens.reload(self.config.acl.tokens.clone(), loaded.config.acl.tokens.clone());
-        self.metrics.reload_filters(&loaded.config.telemetry);
+        self.metrics.reload_filters(&loaded.config.metric_names);
         self.cluster.reload(&loaded.config);
         self.dns.reload(&loaded.config, &self.identity.node).await;
         self.tls.reload_from(&tls);
@@ -75,6 +75,7 @@ impl RunningAgent {
         for key in setting_keys(&changes, true) {
             tracing::warn!("`{key}` changed, which takes effect at the next start");
         }
+        self.publish_config_notices(&changes);
         self.debug_config.store(Arc::new(debug_config::to_json(&loaded.config, &self.identity)));
         self.config = loaded.config;
         self.outline.update_after_reload(loaded.outline.clone());
@@ -83,6 +84,29 @@ impl RunningAgent {
             tracing::info!("certificates reloaded: new connections will use them");
         }
         Ok(loaded.outline)
+    }
+
+    /// Publishes which parts of the configuration files have no effect.
+    pub(crate) fn publish_config_notices(&self, changes: &[ConfigChange]) {
+        let files = self.sources.find_ignored_files();
+        let files: Vec<_> =
+            files.iter().take(IGNORED_FILES_LISTED_MAX).map(|it| it.to_string_lossy()).collect();
+        let notices = [
+            (
+                "pending_restart",
+                "These changes wait for a restart",
+                setting_keys(changes, true).join(", "),
+            ),
+            (
+                "ignored_files",
+                "Only `.json` and `.hcl` files are read, so the agent ignores",
+                files.join(", "),
+            ),
+        ];
+        let notices = notices.into_iter().filter(|(.., list)| !list.is_empty());
+        self.config_notices.store(Arc::new(
+            notices.map(|(key, text, list)| (key, format!("{text}: {list}"))).collect(),
+        ));
     }
 
     /// Summarizes either the running configuration or the configuration files on disk, without
@@ -204,3 +228,5 @@ fn log_reload(before: &LocalView, after: &LocalView, settings: &[&str]) {
         "configuration reloaded"
     );
 }
+
+const IGNORED_FILES_LISTED_MAX: usize = 10;

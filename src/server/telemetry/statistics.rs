@@ -1,5 +1,5 @@
 //! Collects the `AgentStats` of `/v1/agent/self`: Consul's sections and keys, plus lictor's own
-//! sections `catalog` and `notices` (warnings for the operator).
+//! sections `catalog`, `config_notices` and `notices` (warnings for the operator).
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::telemetry::process;
 /// Statistics by section and key.
 pub(crate) type AgentStats = BTreeMap<String, BTreeMap<String, String>>;
 
-type StatsSection = Vec<(&'static str, String)>;
+pub(crate) type StatsSection = Vec<(&'static str, String)>;
 
 /// A snapshot of the agent's state, from which the statistics are computed.
 pub(crate) struct StatsCollector<'a> {
@@ -40,6 +40,8 @@ impl StatsCollector<'_> {
             ("agent", self.agent_section()),
             ("build", build_info_section()),
             ("catalog", self.catalog_section()),
+            // An older CLI would count these as problems if they were in `notices`.
+            ("config_notices", self.handle.config_notices.load().to_vec()),
             ("consul", self.consul_section()),
             ("raft", self.raft_section()),
             ("runtime", runtime_section()),
