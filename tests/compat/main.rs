@@ -71,6 +71,8 @@ mod sample_data;
 
 mod program;
 
+mod checks;
+
 mod clients;
 
 mod aws;

@@ -144,3 +144,22 @@ const PARAMETERS_HINT: &str = "; the target may need a client certificate, or la
 
 const CERTIFICATE_HINT: &str = "; use a version 3 certificate of a trusted CA, with the host as an \
     alternative name and an RSA-2048 or P-256 key, or set `tls_skip_verify`";
+
+#[tokio::test]
+async fn silent_and_refusing_addresses_are_skipped() {
+    let [silent, refusing, working] = [(); 3].map(|()| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        socket
+    });
+    let addresses = [&silent, &silent, &refusing, &working].map(|it| it.local_addr().unwrap());
+    let _listeners = [silent, working].map(|it| it.listen(0).unwrap());
+    // The kernel ignores further attempts once the backlog is full.
+    let mut queued = Vec::new();
+    while let Ok(Ok(stream)) = timeout(FALLBACK_DELAY, TcpStream::connect(addresses[0])).await {
+        queued.push(stream);
+    }
+    let stream =
+        timeout(Duration::from_secs(60), connect_with_happy_eyeballs(addresses.into())).await;
+    assert_eq!(stream.unwrap().unwrap().peer_addr().unwrap(), addresses[3]);
+}

@@ -27,6 +27,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::probe::ProbeResult;
 use crate::probe::connect::{ProbeConnector, ProbeStream};
 use crate::probe::http_request::ProbeRequest;
+use crate::probe::http_stream::make_tolerant;
 use crate::probe::output::OutputTail;
 
 /// The request of an HTTP check.
@@ -115,12 +116,19 @@ async fn fetch_following_redirects(
         let tls = request.is_https().then_some(&probe.tls);
         let stream =
             connector.connect(&address, tls, &[]).await.map_err(|error| error.to_string())?;
-        let handshake = builder.handshake(TokioIo::new(stream));
+        let handshake = builder.handshake(TokioIo::new(make_tolerant(stream)));
         let (mut sender, connection) =
             handshake.await.map_err(|error| root_cause_message(&error))?;
         let mut connection = connection.fuse();
         let response = poll_connection_during(&mut connection, sender.send_request(message)).await;
-        let response = response.map_err(|error| root_cause_message(&error))?;
+        let response = response.map_err(|error| {
+            let hint = if error.is_parse() {
+                "; correct the response, or use a `tcp` or script check"
+            } else {
+                ""
+            };
+            root_cause_message(&error) + hint
+        })?;
         if !request.try_rewrite_for_redirect(response.status(), response.headers(), probe.redirects)
         {
             return Ok((response, connection));

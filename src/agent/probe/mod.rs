@@ -9,6 +9,8 @@ mod http;
 
 mod http_request;
 
+mod http_stream;
+
 mod tcp;
 
 mod udp;

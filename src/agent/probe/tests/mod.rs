@@ -144,7 +144,9 @@ async fn http_codes_map_to_statuses_as_in_consul() {
         ),
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
-            expect![[r#"critical "HTTP GET http://TARGET/x: invalid HTTP version parsed""#]],
+            expect![[
+                r#"critical "HTTP GET http://TARGET/x: invalid HTTP version parsed; correct the response, or use a `tcp` or script check""#
+            ]],
         ),
         (
             b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\ncut",

@@ -75,7 +75,7 @@ async fn redirects_rewrite_method_and_confine_credentials() {
         POST /307//end
           200 OK Output: POST /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 0 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/307//end
         PUT /302//end
-          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 5 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/302//end | hello
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/302//end
         PUT /303//end
           200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/303//end
         PUT /308//end

@@ -279,7 +279,7 @@ pub const CHECK_BODY_READ_BYTES_MAX: usize = 64 * 1024;
 pub const CHECK_HEADERS_MAX: usize = 1_000;
 
 /// Maximum size of the response headers of a check over HTTP/2.
-pub const CHECK_HEADERS_BYTES_MAX: u32 = 16 * 1024;
+pub const CHECK_HEADERS_BYTES_MAX: u32 = 256 * 1024;
 
 /// Maximum size of a gRPC health response, which contains only one number.
 pub const GRPC_ANSWER_BYTES_MAX: usize = 4 * 1024;
