@@ -1,11 +1,12 @@
 //! Tests that a running agent keeps serving good data when zone files or recursors fail.
 
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hickory_proto::op::ResponseCode;
+use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA};
 use hickory_proto::rr::{LowerName, Name, RData, Record};
 use hickory_server::Server;
@@ -188,4 +189,36 @@ fn forwarding_loop_is_detected() {
     );
     assert!(is_node_answer(&query_udp_and_wait(other.dns, &node_query())));
     assert!(is_node_answer(&query_udp_and_wait(one.dns, &node_query())));
+}
+
+#[test]
+fn address_sets_rotate_in_the_cache_and_behind_a_cname() {
+    let recursor = FakeRecursor::start(|received| {
+        let (mut reply, name) =
+            (empty_reply(&received.query, ResponseCode::NoError), received.query.queries[0].name());
+        // This recursor is case-sensitive.
+        let hosts = (1..=3).filter(|_| name.to_ascii() == "a-long-name.example.org.");
+        reply.answers.extend(
+            hosts.map(|host| {
+                Record::from_rdata(name.clone(), 600, RData::A(A::new(10, 0, 0, host)))
+            }),
+        );
+        Some(reply)
+    });
+    let dir = tempfile::tempdir().unwrap();
+    write_zone(
+        dir.path(),
+        "out CNAME a-long-name.example.org.\nin CNAME pool\npool A 10.0.0.1\npool A 10.0.0.2\npool A 10.0.0.3\n",
+    );
+    let config = json!({"recursors": [recursor.address], "zones_dir": dir.path(), "dns_config": {"recursor_random_case": false}});
+    let agent = TestAgent::dev().args(["-hcl", &config.to_string()]).start();
+    for name in ["A-Long-Name.example.org", "out.example.test", "in.example.test"] {
+        let query = build_query(name, "A", &QueryOptions::default(), 9).unwrap();
+        let mut first = BTreeSet::new();
+        wait_until(&format!("each address of {name} has been the first"), || {
+            let reply = Message::from_vec(&query_udp_and_wait(agent.dns, &query)).unwrap();
+            first.insert(reply.answers.iter().find_map(|it| it.data.ip_addr()).unwrap());
+            first.len() == 3
+        });
+    }
 }
