@@ -292,6 +292,10 @@ fn service_syncs_with_its_token_without_agent_token() {
         assert_eq!(status, 200, "{method} {path}");
         String::from_utf8(body).unwrap()
     };
+    wait_until("the client agent knows the token", || {
+        http_exchange(client.http, "GET", &format!("/v1/agent/self?token={management}"), b"").0
+            == 200
+    });
     request("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
     wait_until("the service is in the catalog", || {
         request("GET", "/v1/catalog/service/web", "").contains(&client.name)
@@ -333,4 +337,19 @@ fn secure_cluster_rotates_gossip_key_and_requires_token() {
     assert_eq!(keys(), [new.trim()]);
     let (status, _, _) = http_exchange(agents[0].http, "GET", "/v1/kv/a", b"");
     assert_eq!(status, 403, "without a token");
+}
+
+#[test]
+fn leader_limits_the_writes_that_a_follower_forwards() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let limits = r#"limits { request_limits { mode = "enforcing" write_rate = 0 } }"#;
+    let leader = TestAgent::server(dirs[0].path()).args(["-hcl", limits]).start();
+    let follower = leader.peer_server("n2", dirs[1].path()).args(["-non-voting-server"]).start();
+    follower.http_ok("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
+    wait_until("the follower's own write is accepted", || {
+        leader.http_ok("GET", "/v1/catalog/services", "").contains("web")
+    });
+    wait_until("the leader refuses a client's write", || {
+        follower.http("PUT", "/v1/kv/a", b"1").0 == 503
+    });
 }

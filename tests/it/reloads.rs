@@ -59,6 +59,101 @@ fn reload_applies_settings_documented_as_reloadable() {
 }
 
 #[test]
+fn every_supported_key_that_consul_reloads_is_reloadable() {
+    let page = fs::read_to_string(repository_root().join("src/manual/configuration.md")).unwrap();
+    for prefix in RELOADED_BY_CONSUL.split_whitespace() {
+        let rows =
+            page.lines().filter_map(parse_settings_row).filter(|(key, _)| key.starts_with(prefix));
+        let columns: Vec<_> = rows.map(|(key, [.., reload])| (key, reload)).collect();
+        assert!(
+            !columns.is_empty() && columns.iter().all(|it| it.1 == "yes"),
+            "{prefix}: {columns:?}"
+        );
+    }
+}
+
+#[test]
+fn reloaded_settings_take_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = r#"acl { enabled = true default_policy = "deny" tokens { master = "root" } }
+        check { name = "c" ttl = "1h" }"#;
+    let agent = TestAgent::dev().args(["-hcl", settings, "-config-dir"]).args([dir.path()]).start();
+    let (checks, overview) = ("/v1/agent/checks?token=root", "/v1/internal/ui/overview?token=root");
+    // Each setting makes the text appear in the response, or disappear from it.
+    for (key, value, path, text) in [
+        ("node_meta.rack", r#""r7""#, "/v1/catalog/nodes?token=root", "r7"),
+        ("discard_check_output", "true", checks, "all is well"),
+        (
+            "telemetry.prefix_filter",
+            r#"["-consul.runtime"]"#,
+            "/v1/agent/metrics?token=root",
+            "consul.runtime",
+        ),
+        ("ui_config.dashboard_url_templates.service", r#""https://graphs.test""#, "/ui/", "graphs"),
+        ("acl.tokens.default", r#""root""#, "/v1/catalog/nodes", "n1"),
+        ("acl_token", r#""root""#, "/v1/catalog/nodes", "n1"),
+        ("acl.tokens.agent_recovery", r#""spare""#, "/v1/agent/self?token=spare", "NodeName"),
+        ("acl.tokens.dns", r#""revoked""#, overview, "`acl.tokens.dns` is unknown"),
+        ("acl.tokens.agent", r#""revoked""#, overview, "`acl.tokens.agent` is unknown"),
+    ] {
+        let has_text = || {
+            agent.http_ok("PUT", "/v1/agent/check/pass/c?token=root&note=all+is+well", "");
+            String::from_utf8_lossy(&agent.http("GET", path, b"").1).contains(text)
+        };
+        let before = has_text();
+        for (setting, expected) in
+            [(format_hcl_setting(key, value), !before), (String::new(), before)]
+        {
+            fs::write(dir.path().join("a.hcl"), &setting).unwrap();
+            agent.http_ok("PUT", "/v1/agent/reload?token=root", "");
+            wait_until(&format!("`{key}` follows `{setting}`"), || has_text() == expected);
+        }
+    }
+}
+
+#[test]
+fn token_from_the_api_stays_until_another_is_configured() {
+    let (dir, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let acl = r#"acl { enabled = true default_policy = "deny" enable_token_persistence = true tokens { master = "root" } }"#;
+    let configure = |token| {
+        fs::write(dir.path().join("a.hcl"), format!("acl_agent_master_token = {token:?}")).unwrap();
+    };
+    let start = || {
+        TestAgent::server(data.path()).args(["-hcl", acl, "-config-dir"]).args([dir.path()]).start()
+    };
+    configure("old");
+    let agent = start();
+    agent.http_ok("PUT", "/v1/agent/token/agent_recovery?token=root", r#"{"Token": "api"}"#);
+    for (configured, in_use) in [("old", "api"), ("", "api"), ("new", "new")] {
+        configure(configured);
+        agent.http_ok("PUT", "/v1/agent/reload?token=root", "");
+        agent.http_ok("GET", &format!("/v1/agent/self?token={in_use}"), "");
+    }
+    agent.kill();
+    start().http_ok("GET", "/v1/agent/self?token=new", "");
+}
+
+#[test]
+fn pending_restart_and_ignored_file_are_notices() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    for name in ["a.hcl", "web.yaml", "ca.pem"] {
+        fs::write(dir.path().join(name), "disable_coordinates = true").unwrap();
+    }
+    agent.http_ok("PUT", "/v1/agent/reload", "");
+    let mut status = Command::new(env!("CARGO_BIN_EXE_lictor"));
+    let output =
+        status.args(["status", "-check", "-http-addr", &agent.http.to_string()]).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    assert_eq!(
+        ["restart: disable_coordinates", "web.yaml", "ca.pem"].map(|it| text.contains(it)),
+        [true, true, false],
+        "{text}"
+    );
+}
+
+#[test]
 fn reload_reports_a_pending_restart_every_time() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
@@ -193,6 +288,15 @@ fn sample_value(key: &str, value_type: &str, default: &str) -> String {
         _ => "\"other\"".to_owned(),
     }
 }
+
+/// The prefixes of the supported keys that Consul reloads. Its manual also lists the HTTP address,
+/// but Consul keeps listening on the old one.
+const RELOADED_BY_CONSUL: &str = "
+    acl.tokens.agent acl.tokens.config_file acl.tokens.default acl.tokens.dns acl.tokens.replication
+    checks services watches node_meta discard_check_output log_level telemetry.prefix_filter
+    ca_file ca_path cert_file key_file verify_ tls_ dns_config. recursors
+    limits.http_max_conns_per_client limits.rpc_max_conns_per_client limits.request_limits.
+    performance.raft_multiplier ui_config.dashboard_url_templates";
 
 /// Settings that the test agent sets with flags, that it needs in order to run, or that have no
 /// effect on their own.

@@ -463,7 +463,7 @@ fn check_file(path: &Path) {
 
 mod files {
     each_file! { "tests/http", "http", super::check_file,
-        absent_indexes acl acl_disabled acl_habits acl_legacy acl_login acl_newer acl_replace
+        absent_indexes acl acl_disabled acl_habits acl_legacy acl_login acl_newer acl_replace acl_rotation
         address_spelling agent_check_kinds
         agent_check_numbers agent_checks agent_health agent_host agent_maintenance agent_members
         agent_metrics agent_monitor agent_register agent_self agent_service_hash agent_services
