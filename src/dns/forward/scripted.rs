@@ -65,6 +65,8 @@ pub(in crate::forward) struct RecordedQuery {
 /// Determines how the scripted recursor handles loop probes.
 #[derive(Clone, Default)]
 pub(in crate::forward) enum ProbeBehavior {
+    /// Does not respond, like a recursor whose upstream server is down.
+    Silence,
     #[default]
     NxDomain,
     /// Forwards the probe back to the forwarder under test.
@@ -163,6 +165,9 @@ impl ScriptedAnswers {
             return &[ScriptedAction::NxDomain];
         }
         if probe::nonce_from_probe_name(name).is_some() {
+            if matches!(self.probe_behavior, ProbeBehavior::Silence) {
+                return &[];
+            }
             if let ProbeBehavior::LoopBack(forwarder) = &self.probe_behavior
                 && let Some(forwarder) = lock(forwarder).as_ref()
             {

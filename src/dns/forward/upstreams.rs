@@ -4,13 +4,15 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::forward_config::ForwardConfig;
 use lictor_base::model::limits::FORWARD_TIME_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::time::Now;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls, clamp_ttls};
 use crate::forward::exchange::exchange_with_recursor;
@@ -182,22 +184,38 @@ async fn query_recursors_in_order(
     let now = || shared.clock.now();
     let candidates =
         lock(&upstreams.selector).candidates_in_query_order(now(), &mut lock(&shared.rng));
-    let mut failure = UpstreamError::Unreachable;
-    for candidate in candidates {
-        if deadline <= Instant::now() {
-            break;
-        }
-        match query_recursor(shared, upstreams, candidate, query, deadline).await {
-            Ok(answer) if candidate.is_fallback && is_negative_answer(&answer) => {
-                return prefer_stale_over_negative(upstreams, query, answer, now());
+    let (mut failure, mut negative) = (UpstreamError::Unreachable, None);
+    // A recursor without a working upstream gets only a head start, which suffices for its own names.
+    // Its answer is still awaited if no later recursor has a positive one.
+    let (mut untried, mut pending) = (candidates.into_iter(), FuturesUnordered::new());
+    loop {
+        let next = untried.next().filter(|_| negative.is_none() && Instant::now() < deadline);
+        pending.extend(next.map(|it| async move {
+            (it, query_recursor(shared, upstreams, it, query, deadline).await)
+        }));
+        let finished = match next.filter(|it| it.has_missed_probe) {
+            Some(impaired) => {
+                let Ok(finished) = timeout(HEAD_START, pending.next()).await else {
+                    confirm_failure(shared, upstreams, impaired.address);
+                    continue;
+                };
+                finished
             }
-            Ok(answer) if candidate.is_fallback => return Ok(cap_ttls(answer, FALLBACK_TTL_SECS)),
-            Ok(answer) => return Ok(answer),
+            None => pending.next().await,
+        };
+        let Some((candidate, result)) = finished else { break };
+        match result {
+            Ok(answer) if !candidate.is_fallback => return Ok(answer),
+            Ok(answer) if is_negative_answer(&answer) => negative = Some(answer),
+            Ok(answer) => return Ok(cap_ttls(answer, FALLBACK_TTL_SECS)),
             // Do not overwrite the error of an earlier recursor: an error response is more
             // informative than a timeout.
             Err(UpstreamError::Unreachable) => {}
             Err(other) => failure = other,
         }
+    }
+    if let Some(negative) = negative {
+        return prefer_stale_over_negative(upstreams, query, negative, now());
     }
     if lock(&upstreams.selector).are_all_recursors_looping() {
         Err(UpstreamError::Loop)
@@ -317,3 +335,6 @@ pub(in crate::forward) fn random_id_and_case_bits() -> QueryEntropy {
 // data for the name. They are not zero, so that the cache absorbs client retries.
 const FALLBACK_TTL_SECS: u32 = 5;
 const FALLBACK_NEGATIVE_TTL_SECS: u32 = 1;
+
+/// How long a recursor that does not resolve outside names is queried alone.
+const HEAD_START: Duration = Duration::from_millis(200);

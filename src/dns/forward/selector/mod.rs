@@ -37,6 +37,7 @@ struct RecursorState {
     /// recovery). It is `None` until the recursor has answered one, so that a recursor that always
     /// ignores probes is not considered down.
     answers_probes: Option<bool>,
+    has_missed_probe: bool,
     path: ForwardingPath,
     health: RecursorHealth,
 }
@@ -68,6 +69,8 @@ pub(in crate::forward) struct RecursorCandidate {
     /// sequential strategy, this holds for every recursor after the first one that does not loop.
     /// With the random strategy, it is always false.
     pub(in crate::forward) is_fallback: bool,
+    /// Whether its latest loop probe timed out, so that it probably resolves only its own names.
+    pub(in crate::forward) has_missed_probe: bool,
 }
 
 impl RecursorState {
@@ -87,6 +90,7 @@ impl RecursorSelector {
             failures: 0,
             lame_until: Now::default(),
             answers_probes: None,
+            has_missed_probe: false,
             path: ForwardingPath::Onward,
             health: RecursorHealth::new(),
         };
@@ -118,7 +122,12 @@ impl RecursorSelector {
         });
         let candidate = |recursor: &&RecursorState| {
             let is_fallback = first.is_some_and(|first| first != recursor.address);
-            RecursorCandidate { address: recursor.address, format: recursor.format, is_fallback }
+            RecursorCandidate {
+                address: recursor.address,
+                format: recursor.format,
+                is_fallback,
+                has_missed_probe: recursor.has_missed_probe,
+            }
         };
         recursors.iter().map(candidate).collect()
     }
@@ -139,6 +148,7 @@ impl RecursorSelector {
     pub(in crate::forward) fn record_missed_probe(&mut self, address: SocketAddr) {
         self.update_recursor(address, |recursor| {
             recursor.answers_probes = recursor.answers_probes.map(|_| false);
+            recursor.has_missed_probe = true;
         });
     }
 
@@ -155,6 +165,7 @@ impl RecursorSelector {
     ) -> bool {
         let mut was_down = false;
         self.update_recursor(address, |recursor| {
+            recursor.has_missed_probe = false;
             was_down = recursor.answers_probes.replace(true) == Some(false);
             if is_understood {
                 recursor.format = INITIAL_FORMAT;

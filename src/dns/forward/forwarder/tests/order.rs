@@ -248,3 +248,20 @@ async fn slow_name_does_not_demote_a_recursor() {
         assert_eq!(format_fetched(&fetched), format!("NoError, {name} {ttl} A"));
     }
 }
+
+#[tokio::test]
+async fn recursor_with_a_dead_upstream_does_not_delay_the_fallback() {
+    let recursors = [
+        ScriptedRecursor::start(&[&[Silence], &[Answer]], &[&[Silence]], ProbeBehavior::Silence)
+            .await,
+        ScriptedRecursor::start(&[&[Answer], &[NxDomain]], &[&[Silence]], ProbeBehavior::NxDomain)
+            .await,
+    ];
+    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
+    lock(&forwarder.shared.upstreams.load().selector).record_missed_probe(recursors[0].address);
+    // Waiting for the first recursor would retransmit the first query, and get its answer.
+    for (name, ttl) in [("outside.example.", 5), ("db.example.", 60)] {
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
+        assert_eq!(format_fetched(&fetched), format!("NoError, {name} {ttl} A"));
+    }
+}
