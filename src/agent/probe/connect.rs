@@ -1,11 +1,12 @@
 //! Opens the connections of HTTP, TCP, gRPC and H2PING checks, with or without TLS.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::select_ok;
 use lictor_base::model::definition::ProbeTls;
 use lictor_base::network::Network;
 use rustls::pki_types::ServerName;
@@ -58,6 +59,7 @@ impl ProbeConnector {
         let host = host.split('%').next().unwrap_or(host);
         let name = tls.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned())
+            .or_else(|error| if tls.skip_verify { Ok(first.ip().into()) } else { Err(error) })
             .map_err(|_| ConnectError::Handshake(format!("`{name}` is not a valid server name")))?;
         let config = self.agent_tls.health_check_config(tls.skip_verify).await;
         let mut config = config.map_err(|error| ConnectError::Handshake(error.to_string()))?;
@@ -101,42 +103,50 @@ fn explain_handshake_error(error: &io::Error) -> String {
     format!("{error}{hint}")
 }
 
-/// Opens a TCP connection. Whenever an attempt fails or is slow, starts the next one, alternating
-/// between IPv4 and IPv6 (Happy Eyeballs, RFC 8305).
+/// Opens a TCP connection, trying `addresses` in order. If the first address family (IPv4 or IPv6)
+/// is slow, tries the other one in parallel (Happy Eyeballs, RFC 6555).
 async fn connect_with_happy_eyeballs(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     let (preferred, fallback): (Vec<_>, Vec<_>) =
-        addresses.iter().copied().partition(|address| address.is_ipv4() == prefers_ipv4);
-    let mut untried = (0..addresses.len())
-        .flat_map(|at| [preferred.get(at), fallback.get(at)])
-        .flatten()
-        .copied()
-        .collect::<Vec<_>>()
-        .into_iter();
-    let (mut attempts, mut first_error) = (Vec::new(), None);
-    loop {
-        if let Some(address) = untried.next() {
-            // A check holds at most two sockets, so only the oldest attempt continues.
-            attempts.truncate(1);
-            attempts.push(Box::pin(TcpStream::connect(address)));
+        addresses.into_iter().partition(|address| address.is_ipv4() == prefers_ipv4);
+    let [mut first, second] =
+        [&preferred, &fallback].map(|family| Box::pin(connect_in_turn(family)));
+    let stream = if fallback.is_empty() {
+        first.await?
+    } else {
+        match timeout(FALLBACK_DELAY, &mut first).await {
+            Ok(Ok(stream)) => stream,
+            // If both address families fail, report the preferred family's error. The other one
+            // often fails only because this host does not support it.
+            Ok(Err(error)) => second.await.map_err(|_| error)?,
+            Err(_) => select_ok([first, second]).await?.0,
         }
-        if attempts.is_empty() {
-            // A later address often fails only because this host does not support its family.
-            return Err(first_error.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into()));
-        }
-        let Ok((result, index, _)) = timeout(FALLBACK_DELAY, select_all(&mut attempts)).await
-        else {
-            continue;
-        };
-        match result {
-            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
-            Err(error) => first_error = first_error.or(Some(error)),
-        }
-        drop(attempts.remove(index));
-    }
+    };
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
-/// How long a connection attempt runs before the next one starts.
+/// Tries each address in turn. A silent one is tried again after the others, for twice as long.
+async fn connect_in_turn(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut queue: VecDeque<_> =
+        addresses.iter().map(|address| (*address, FIRST_ATTEMPT_TIMEOUT)).collect();
+    while let Some((address, time_limit)) = queue.pop_front() {
+        if queue.is_empty() {
+            return TcpStream::connect(address).await;
+        }
+        match timeout(time_limit, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(_)) => {}
+            Err(_) => queue.push_back((address, 2 * time_limit)),
+        }
+    }
+    Err(io::ErrorKind::AddrNotAvailable.into())
+}
+
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a connection attempt to the preferred address family runs alone before the other family
+/// is tried too (RFC 6555).
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 
 const PARAMETERS_HINT: &str = "; the target may need a client certificate, or lack TLS 1.2 or 1.3 with \

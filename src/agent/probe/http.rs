@@ -121,20 +121,25 @@ async fn fetch_following_redirects(
             handshake.await.map_err(|error| root_cause_message(&error))?;
         let mut connection = connection.fuse();
         let response = poll_connection_during(&mut connection, sender.send_request(message)).await;
-        let response = response.map_err(|error| {
-            let hint = if error.is_parse() {
-                "; correct the response, or use a `tcp` or script check"
-            } else {
-                ""
-            };
-            root_cause_message(&error) + hint
-        })?;
+        let response =
+            response.map_err(|error| explain_request_error(&error, request.is_https()))?;
         if !request.try_rewrite_for_redirect(response.status(), response.headers(), probe.redirects)
         {
             return Ok((response, connection));
         }
     }
     Err("too many redirects".to_owned())
+}
+
+fn explain_request_error(error: &hyper::Error, is_https: bool) -> String {
+    let mut message = root_cause_message(error);
+    if error.is_parse() {
+        message += "; correct the response, or use a `tcp` or script check";
+    }
+    if is_https {
+        message += "; if the target requires HTTP/2, use an `h2ping` or script check";
+    }
+    message
 }
 
 type HttpConnection = Fuse<Connection<TokioIo<Box<dyn ProbeStream>>, String>>;

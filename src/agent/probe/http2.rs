@@ -108,6 +108,9 @@ async fn handshake(
 pub(super) fn describe_error(error: &h2::Error) -> String {
     match error.get_io() {
         Some(error) => error.to_string(),
+        None if error.is_library() && error.is_reset() => {
+            format!("{error}; correct the response's headers, or use an `h2ping` check")
+        }
         None => error.to_string(),
     }
 }

@@ -3,7 +3,7 @@
 use data_encoding::BASE64;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{CONTROLS, percent_decode_str, percent_encode};
 use reqwest::Url;
 
 use crate::probe::http::{HttpProbe, RedirectPolicy};
@@ -84,7 +84,8 @@ impl ProbeRequest {
             _ => return false,
         };
         let location = response.get(header::LOCATION).map(HeaderValue::as_bytes);
-        let next = location.and_then(|it| self.url.join(str::from_utf8(it).ok()?).ok());
+        let next =
+            location.and_then(|it| self.url.join(&percent_encode(it, CONTROLS).to_string()).ok());
         let is_allowed = |next: &Url| match policy {
             RedirectPolicy::Never => false,
             RedirectPolicy::SameOrigin => next.origin() == self.url.origin(),

@@ -126,6 +126,7 @@ impl ServerCertVerifier for SkipVerification {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
-        [algorithms.supported_schemes(), vec![SignatureScheme::ECDSA_NISTP521_SHA512]].concat()
+        let others = vec![SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::RSA_PKCS1_SHA1];
+        [algorithms.supported_schemes(), others].concat()
     }
 }

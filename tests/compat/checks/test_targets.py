@@ -42,6 +42,7 @@ def passing_http():
         "interim responses": http(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\n\r\n" + OK + BODY),
         "response before the request": targets.eager(),
         "relative redirect": expecting(b"GET /a%20b ", b"302 Found\r\nLocation: a b"),
+        "Latin-1 redirect": expecting(b"GET /%E9 ", b"302 Found\r\nLocation: /\xe9"),
         "redirect of a PUT": expecting(b"GET /a ", b"301 Moved\r\nLocation: /a", Method="PUT"),
         "space in the URL": expecting(b"GET /a%20b ", path="/a b"),
     }

@@ -303,8 +303,8 @@ async fn certificates_are_verified_unless_skipped() {
             assert!(skip_verify || result.output.contains("certificate"), "{result:?}");
         }
     }
-    // A syntactically invalid TLS server name fails the check.
-    let named = Some(ProbeTls { skip_verify: true, server_name: Some("a b".to_owned()) });
+    // No certificate can be verified against a syntactically invalid server name.
+    let named = Some(ProbeTls { skip_verify: false, server_name: Some("a b".to_owned()) });
     check(
         &run_probe(h2ping_probe(server.address, named), 4096).await,
         Some(server.address),
