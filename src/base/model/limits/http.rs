@@ -66,7 +66,7 @@ pub const HTTP_UNREAD_EXEMPT_BYTES: u64 = 64 * 1024;
 pub const HTTP2_STREAMS_MAX: u32 = 1_000;
 
 /// The flow control window for the body of one HTTP/2 request.
-pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
+pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 
 /// Maximum number of concurrent HTTP/2 requests of one client address, unless
 /// `limits.http_max_conns_per_client` allows more connections than that.

@@ -57,13 +57,13 @@ impl Exchange {
             (StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS).into_response()
         };
         // Dropping an unfinished upload resets its stream, and curl then discards the response. It
-        // also aborts an upload after an early response, so the body is read first if it keeps arriving.
+        // also aborts an upload after an early response, so a short one is read first.
         let mut upload = match unread {
-            Some(unread) => timeout(UPLOAD_PAUSE_MAX, unread.reclaim()).await.unwrap_or_default(),
+            Some(unread) => timeout(RESPONSE_DELAY_MAX, unread.reclaim()).await.unwrap_or_default(),
             None => Body::empty(),
         }
         .into_data_stream();
-        discard_upload(&mut upload, UPLOAD_PAUSE_MAX).await;
+        discard_upload(&mut upload, RESPONSE_DELAY_MAX).await;
         if let Some(bytes) = response.body().size_hint().exact()
             && !matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
         {
@@ -79,12 +79,11 @@ impl Exchange {
     }
 }
 
-/// Reads until the body ends, pauses for `pause_max`, or `HTTP_LINGER_TIMEOUT` has passed.
-async fn discard_upload(upload: &mut BodyDataStream, pause_max: Duration) {
+/// Reads until the body ends or `time_limit` has passed.
+async fn discard_upload(upload: &mut BodyDataStream, time_limit: Duration) {
     if !upload.is_end_stream() {
-        let reading =
-            async { while let Ok(Some(Ok(_))) = timeout(pause_max, upload.next()).await {} };
-        let _ = timeout(HTTP_LINGER_TIMEOUT, reading).await;
+        let reading = async { while let Some(Ok(_)) = upload.next().await {} };
+        let _ = timeout(time_limit, reading).await;
     }
 }
 
@@ -191,8 +190,8 @@ impl HttpBody for RequestBody {
     }
 }
 
-/// A client that sends nothing for this long may be waiting for the response.
-const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// How long a response waits for the rest of an upload.
+const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The headers that HTTP/2 forbids (RFC 9113 §8.2.2).
 const CONNECTION_HEADERS: [&str; 6] =

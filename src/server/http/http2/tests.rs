@@ -195,7 +195,7 @@ async fn connection_beyond_the_limit_gets_429() {
 
 #[tokio::test(start_paused = true)]
 async fn refused_upload_is_not_reset() {
-    for pause in [1, 4].map(Duration::from_secs) {
+    for pause in [500, 4_000].map(Duration::from_millis) {
         let connection = TestConnection::open(&test_server()).await;
         let (response, mut upload) = connection.put("/refuse", "a");
         sleep(pause).await;
