@@ -294,16 +294,16 @@ impl<'a> ResolutionTrace<'a> {
             }
             return ResolutionHop::broken(name, text, kind.setup_instructions(self.agent));
         }
-        if is_working {
-            return ResolutionHop::passed(name, text);
-        }
         if kind.is_none_or(|kind| matches!(kind, ResolverKind::Bind))
-            && self.exceeds_record_limit(server, found)
+            && self.exceeds_record_limit(server)
         {
             let text = format!("{text}: it refuses more than {BIND_RECORDS_MAX} records");
             let remedy =
                 format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", ResolverKind::Bind.restart_hint());
             return ResolutionHop::broken(name, text, remedy);
+        }
+        if is_working {
+            return ResolutionHop::passed(name, text);
         }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
@@ -330,10 +330,13 @@ impl<'a> ResolutionTrace<'a> {
         ResolutionHop::broken(name, text, kind.setup_instructions(self.agent))
     }
 
-    /// Returns whether a resolver that reaches the agent fails because of the number of addresses.
-    fn exceeds_record_limit(&self, server: SocketAddr, found: &AddressLookupResult) -> bool {
-        *found == AddressLookupResult::Empty(ResponseCode::ServFail)
-            && BIND_RECORDS_MAX < lookup::count_addresses(self.agent.address, &self.name)
+    /// Returns whether a resolver that reaches the agent fails because of the number of records.
+    fn exceeds_record_limit(&self, server: SocketAddr) -> bool {
+        let is_refused = |rtype| {
+            BIND_RECORDS_MAX < lookup::count_records(self.agent.address, &self.name, rtype)
+                && lookup::count_records(server, &self.name, rtype) == 0
+        };
+        ["A", "AAAA", "SRV"].into_iter().any(is_refused)
             && lookup::query_addresses(server, &format!("0a000001.addr.{}", self.agent.domain))
                 .is_found()
     }

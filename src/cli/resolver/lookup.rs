@@ -63,14 +63,11 @@ pub(super) fn query_addresses(server: SocketAddr, name: &str) -> AddressLookupRe
     query_with_options(server, name, &QueryOptions::default())
 }
 
-/// Returns how many addresses a resolver gets from `server`. It uses EDNS, so `udp_answer_limit` does
+/// Returns how many records a resolver gets from `server`. It uses EDNS, so `udp_answer_limit` does
 /// not apply.
-pub(super) fn count_addresses(server: SocketAddr, name: &str) -> usize {
+pub(super) fn count_records(server: SocketAddr, name: &str, rtype: &str) -> usize {
     let options = QueryOptions { edns: Some(EdnsOptions::for_tool()), ..QueryOptions::default() };
-    match query_with_options(server, name, &options) {
-        AddressLookupResult::Found(addresses) => addresses.len(),
-        AddressLookupResult::Empty(_) | AddressLookupResult::Failed(_) => 0,
-    }
+    send_dns_query(server, name, rtype, &options).map_or(0, |reply| reply.answers.len())
 }
 
 /// Queries a server like [`query_addresses`], with DNSSEC validation disabled (RFC 4035 §3.2.2).
