@@ -112,7 +112,9 @@ pub(crate) fn check_request_rate(
     }
 }
 
-pub(crate) fn is_exempt(path: &str) -> bool {
+/// Returns whether requests for `path` count toward no rate.
+#[must_use]
+pub fn is_exempt(path: &str) -> bool {
     EXEMPT_PREFIXES.iter().any(|prefix| path.trim_start_matches("/v1/").starts_with(prefix))
 }
 

@@ -12,6 +12,7 @@ use axum::http::{Method, Request, StatusCode, Uri};
 use axum::response::Response;
 use h2::Reason;
 use lictor_api::relay::{Relay, RelayBody, RelayError, RelayFuture};
+use lictor_api::request::rate;
 use lictor_base::model::time::parse_duration;
 use lictor_base::supervise::process::new_rng;
 use lictor_cluster::remote::ServerRoute;
@@ -93,7 +94,7 @@ impl<D: Dialer> ServerRelayInner<D> {
                 () = self.stop.cancelled(), if non_blocking_uri.is_some() => None,
             };
             let mut error = match sent {
-                Some(Ok(response)) if response.status() == StatusCode::TOO_MANY_REQUESTS => {
+                Some(Ok(response)) if is_overload(&response, &head.uri) => {
                     self.route.fail_over(server);
                     let may_retry =
                         started.elapsed() < self.hold_timeout && !self.stop.is_cancelled();
@@ -178,6 +179,11 @@ impl<D: Dialer> ServerRelayInner<D> {
         };
         timeout_at(deadline, acquire).await.unwrap_or(Err(RelayError::NoServers))
     }
+}
+
+/// The exempt `/v1/operator/autopilot/health` uses 429 for an unhealthy cluster.
+fn is_overload(response: &Response, uri: &Uri) -> bool {
+    response.status() == StatusCode::TOO_MANY_REQUESTS && !rate::is_exempt(uri.path())
 }
 
 /// Rebuilds a request that was first sent at `started`. A blocking query waits only for the rest of

@@ -442,6 +442,7 @@ async fn request_that_gets_429_is_repeated_until_the_hold_timeout() {
     assert!(put_key(&harness, 1).await.starts_with("200"));
     assert_eq!(started.elapsed().as_secs(), 0);
     let harness = RelayHarness::new(vec![Arc::new(OverloadedApi)]);
+    assert!(harness.request("GET /v1/operator/autopilot/health").await.starts_with("429"));
     assert!(put_key(&harness, 1).await.starts_with("429"));
     assert_eq!(started.elapsed().as_secs(), HOLD_TIMEOUT.as_secs());
 }
