@@ -241,6 +241,9 @@ fn bootstrap(flags: &BootstrapFlags, output: &mut Output) -> Result<(), CliError
 /// be the secret itself, passed by mistake.
 fn read_secret_file(path: &str) -> Result<String, CliError> {
     match file::read_text(OsStr::new(path)) {
+        Ok(text) if text.trim().is_empty() => Err(CliError::Message(format!(
+            "Error reading provided token: the token file {path} is empty"
+        ))),
         Ok(text) => Ok(text.trim().to_owned()),
         Err(CliError::File(error)) => Err(CliError::WithHint {
             message: format!("Error reading provided token: {}", error.kind()),

@@ -8,6 +8,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
+use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::tls::create::{self, CertificateAuthority, CertificateSubject};
 use uuid::Uuid;
 
@@ -114,7 +115,7 @@ impl ClusterSecurity {
         let ca = self.dir.join(CA_FILE);
         let mut lines = vec![
             format!("  export CONSUL_HTTP_TOKEN={}", self.token),
-            format!("  export CONSUL_CACERT={}", ca.display()),
+            format!("  export CONSUL_CACERT={}", quote_for_shell(&ca.to_string_lossy())),
         ];
         if let Some(port) = choose_https_port(http) {
             lines.push(format!("  export CONSUL_HTTP_ADDR=https://{address}:{port}"));
