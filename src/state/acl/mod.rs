@@ -186,6 +186,14 @@ impl Authorizer {
         }
     }
 
+    #[must_use]
+    pub fn can_write_any(&self, kind: NamedResource) -> bool {
+        match &self.0 {
+            AuthorizerKind::AllowAll => true,
+            AuthorizerKind::Rules(policy) => policy.allows_any_write(kind),
+        }
+    }
+
     /// Checks permission to read a service, its instances and their checks.
     #[must_use]
     pub fn can_read_service(&self, name: &ServiceName) -> bool {

@@ -314,6 +314,13 @@ impl RuleSet {
             )
     }
 
+    /// Returns whether a rule or the default policy grants write access to some resource of this kind.
+    pub(in crate::acl) fn allows_any_write(&self, kind: NamedResource) -> bool {
+        let rules = self.rules_for_resource(kind);
+        let mut levels = rules.access_levels_under(b"").chain(rules.longest_prefix_access(b""));
+        self.default == DefaultPolicy::Allow || levels.any(|access| access == AccessLevel::Write)
+    }
+
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`.
     pub(in crate::acl) fn allows_cluster_wide(
         &self,

@@ -29,7 +29,7 @@ use lictor_base::model::uuid_text::UuidText;
 
 pub use self::footprint::{Footprint, predict};
 use crate::acl::stored::SecretHash;
-use crate::acl::{Authorizer, Denial, TokenResolver};
+use crate::acl::{Authorizer, Denial, NamedResource, TokenResolver};
 use crate::catalog::command::{FailoverAction, KvDeleteTree, MaintenanceEnd};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::{Catalog, Command};
@@ -237,8 +237,10 @@ impl WriteAuthorizer {
             }
         };
         match effects::authorize_and_apply(self, draft, &command) {
-            // As in Consul, a transaction may delete what is already gone.
-            Err(Denial::UnknownTarget(_)) if matches!(command, Command::Deregister(_)) => {}
+            // As in Consul, a transaction may delete what is already gone. Its owner is unknown.
+            Err(Denial::UnknownTarget(_))
+                if matches!(command, Command::Deregister(_))
+                    && self.acl.can_write_any(NamedResource::Service) => {}
             result => *draft = result?,
         }
         Ok(())
