@@ -219,7 +219,7 @@ impl AgentBackend for StubBackend {
     fn debug_config(&self) -> serde_json::Value {
         serde_json::Value::Null
     }
-    fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>> {
+    fn stats(&self, _: &Authorizer) -> BTreeMap<String, BTreeMap<String, String>> {
         BTreeMap::new()
     }
     fn metrics(&self, _: MetricsWindow) -> MetricsSnapshot {

@@ -109,7 +109,7 @@ use lictor_agent::Agent;
 pub use self::router::Router;
 pub use self::routes::router;
 pub use self::serve::HttpRules;
-pub use self::summary::{AgentReport, ClusterSummary};
+pub use self::summary::{AgentReport, ClusterSummary, can_read_service_of};
 
 /// The result of an [`AgentBackend`] operation. The error is a human-readable message.
 pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
@@ -174,7 +174,7 @@ pub trait AgentBackend: Send + Sync + 'static {
         None
     }
     /// Returns `Stats` for `/v1/agent/self`, keyed by section and then by name.
-    fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
+    fn stats(&self, acl: &Authorizer) -> BTreeMap<String, BTreeMap<String, String>>;
     /// Returns the metrics collected in `window`.
     fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot;
     /// Returns a receiver that is notified at the end of each metrics interval.

@@ -182,7 +182,9 @@ fn describe_unconfirmed_primary(server: &NodeName, service: &ServiceName) -> Pro
     Problem::from_agent(server.as_str(), &problem)
 }
 
-fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {
+/// Returns `true` also for a problem that concerns no service.
+#[must_use]
+pub fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {
     let name = problem.service.as_deref().and_then(|name| ServiceName::new(name).ok());
     name.is_none_or(|name| acl.can_read_service(&name))
 }

@@ -278,13 +278,14 @@ impl AgentBackend for RunningAgentHandle {
             .map(Unavailability::summary)
     }
 
-    fn stats(&self) -> AgentStats {
+    fn stats(&self, acl: &Authorizer) -> AgentStats {
         let local = self.agent.local();
         let collector = StatsCollector {
             handle: self,
             cluster: &self.proposer.cluster_status(),
             view: &self.reader.load(),
             local: &local,
+            acl,
         };
         collector.collect()
     }

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 
 use lictor_agent::LocalView;
 use lictor_api::AgentBackend as _;
+use lictor_api::can_read_service_of;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::severity::DUPLICATE_CLUSTER_NOTICE;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_cluster::remote::PrefetchState;
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterStatus;
 
@@ -30,6 +32,7 @@ pub(crate) struct StatsCollector<'a> {
     pub(crate) view: &'a View,
     /// The services and checks registered with this agent.
     pub(crate) local: &'a LocalView,
+    pub(crate) acl: &'a Authorizer,
 }
 
 impl StatsCollector<'_> {
@@ -83,7 +86,10 @@ impl StatsCollector<'_> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (source, problem) in problems.own.all() {
             let count = counts.entry(source.as_str()).or_default();
-            if *count < NOTICES_PER_SOURCE_MAX && cluster.iter().all(|(it, _)| *it != source) {
+            if *count < NOTICES_PER_SOURCE_MAX
+                && can_read_service_of(&problem, self.acl)
+                && cluster.iter().all(|(it, _)| *it != source)
+            {
                 notices.insert(format!("{}_{count}", source.as_str()), problem.to_string());
                 *count += 1;
             }

@@ -84,7 +84,7 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             .coordinates_enabled
             .then(|| CoordinateJson::new(&own_coordinate(&api, &view))),
         member: member.map(MemberJson::new),
-        stats: backend.stats(),
+        stats: backend.stats(&call.acl),
         xds: XdsJson::default(),
         meta: view.node(options.node.folded()).map_or(&no_meta, |entry| &entry.node.meta),
     };
