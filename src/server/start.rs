@@ -49,6 +49,7 @@ use crate::telemetry::catalog_log::CatalogChangeLogger;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::{gauges, statsd};
+use crate::tokens::reloader::TokenReloader;
 use crate::tokens::validity::report_invalid_tokens;
 use crate::watches::WatchSet;
 use crate::{ServerError, certificates, debug_config, identity};
@@ -152,7 +153,7 @@ async fn start_components(
         requests,
         log_level,
         metrics: handle.metrics.clone(),
-        tokens: catalog.tokens,
+        tokens: TokenReloader::new(catalog.tokens, catalog.resolver),
         rules,
         http_limiter,
         dns,

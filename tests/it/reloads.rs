@@ -134,6 +134,26 @@ fn token_from_the_api_stays_until_another_is_configured() {
 }
 
 #[test]
+fn client_agent_keeps_its_token_until_a_server_resolves_the_new_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let acl = r#"acl { enabled = true default_policy = "deny" tokens { master = "root" agent = "root" } }"#;
+    let configure =
+        |token| fs::write(dir.path().join("a.hcl"), format!("acl_token = {token:?}")).unwrap();
+    configure("root");
+    let server = TestAgent::dev().args(["-hcl", acl, "-config-dir"]).args([dir.path()]).start();
+    let client =
+        server.client_agent("c1").args(["-hcl", acl, "-config-dir"]).args([dir.path()]).start();
+    let status = || client.http("GET", "/v1/agent/self", b"").0;
+    wait_until("the first token is cached", || status() == 200);
+    server.suspend();
+    configure("other");
+    client.http_ok("PUT", "/v1/agent/reload", "");
+    assert_eq!(status(), 200);
+    server.signal(Signal::SIGCONT);
+    wait_until("the second token is in use", || status() == 403);
+}
+
+#[test]
 fn pending_restart_and_ignored_file_are_notices() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();

@@ -88,7 +88,7 @@ settings! {
         /// name of `read_replica` before Consul 1.9
         "non_voting_server": Bool, "`false`", Restart;
         /// multiplier, from 1 to 10, for the heartbeat timeout that triggers an election; slow
-        /// networks and disks are tolerated at any value
+        /// networks and disks are tolerated at any value; a reload may cause an election
         "performance.raft_multiplier": Integer, "1", Reload;
         /// how long reads and writes wait for a leader; client agents measure it from the loss of
         /// their last server

@@ -32,7 +32,7 @@ use crate::settings::AgentIdentity;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::statistics::StatsSection;
-use crate::tokens::AgentTokenStore;
+use crate::tokens::reloader::TokenReloader;
 use crate::watches::WatchSet;
 
 /// The state of a started agent: all components that must be reloaded or shut down.
@@ -48,7 +48,7 @@ pub(crate) struct RunningAgent {
     pub(crate) requests: mpsc::Receiver<MainLoopRequest>,
     pub(crate) log_level: LogHandle,
     pub(crate) metrics: MetricsRecorder,
-    pub(crate) tokens: AgentTokenStore,
+    pub(crate) tokens: TokenReloader,
     /// Operator-configured rules for the HTTP API, such as blocked endpoints.
     pub(crate) rules: Arc<ArcSwap<HttpRules>>,
     pub(crate) http_limiter: Arc<ConnectionLimiter>,

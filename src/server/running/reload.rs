@@ -61,7 +61,7 @@ impl RunningAgent {
         self.dns.reload_forwarder(&loaded.config).await.map_err(|error| error.to_string())?;
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|error| error.to_string())?;
-        self.tokens.reload(self.config.acl.tokens.clone(), loaded.config.acl.tokens.clone());
+        self.tokens.reload(loaded.config.acl.tokens.clone()).await;
         self.metrics.reload_filters(&loaded.config.metric_names);
         self.cluster.reload(&loaded.config);
         self.dns.reload(&loaded.config, &self.identity.node).await;

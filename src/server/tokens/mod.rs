@@ -15,6 +15,8 @@ mod watch;
 
 pub(crate) mod validity;
 
+pub(crate) mod reloader;
+
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};

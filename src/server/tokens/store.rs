@@ -7,11 +7,12 @@ use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::lock::lock;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_config::{AgentTokens, Config};
-use lictor_state::acl::AgentTokenKind;
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
+use lictor_state::acl::{AgentTokenKind, TokenError, TokenResolver};
 use tokio::sync::watch;
 
 use crate::tokens::file;
+use crate::tokens::validity::resolve_token;
 
 /// This agent's own tokens. Clones share the same state.
 #[derive(Clone)]
@@ -21,6 +22,8 @@ struct AgentTokenStoreInner {
     current: ArcSwap<AgentTokens>,
     /// The tokens that were set through the API. The lock also orders the changes of `current`.
     from_api: Mutex<AgentTokens>,
+    /// The configured tokens as of the last reload that applied each.
+    configured: Mutex<AgentTokens>,
     changes: watch::Sender<()>,
     /// The file that persists the tokens, or `None` if persistence is disabled.
     file_path: Option<PathBuf>,
@@ -44,6 +47,7 @@ impl AgentTokenStore {
         Self(Arc::new(AgentTokenStoreInner {
             current,
             from_api: Mutex::new(from_api),
+            configured: Mutex::new(config.acl.tokens.clone()),
             changes: watch::Sender::new(()),
             file_path,
             is_acl_enabled: config.acl.enabled,
@@ -89,7 +93,29 @@ impl AgentTokenStore {
     }
 
     /// Applies the tokens whose configured value has changed. The others keep any value from the API.
-    pub(crate) fn reload(&self, mut before: AgentTokens, mut after: AgentTokens) {
+    ///
+    /// DNS would fail with a token that no server has resolved yet, so such a token is left out.
+    /// Returns `false` in that case.
+    pub(crate) async fn reload(
+        &self,
+        mut after: AgentTokens,
+        resolver: &dyn TokenResolver,
+    ) -> bool {
+        let (before, mut is_complete) = (lock(&self.0.configured).clone(), true);
+        for (old, new) in [(before.default, &mut after.default), (before.dns, &mut after.dns)] {
+            if let Some(secret) = new.clone().filter(|_| old != *new)
+                && resolve_token(resolver, &Principal::Token(secret)).await
+                    == Err(TokenError::Denied)
+            {
+                (*new, is_complete) = (old, false);
+            }
+        }
+        self.apply_configured(after);
+        is_complete
+    }
+
+    fn apply_configured(&self, mut after: AgentTokens) {
+        let mut before = std::mem::replace(&mut *lock(&self.0.configured), after.clone());
         let mut from_api = lock(&self.0.from_api);
         for kind in KINDS {
             let mut tokens = AgentTokens::clone(&self.load());

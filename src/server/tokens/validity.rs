@@ -6,7 +6,7 @@ use futures_util::future::select_all;
 use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::problems::ProblemSource;
-use lictor_state::acl::{TokenChangeFuture, TokenError};
+use lictor_state::acl::{TokenChangeFuture, TokenError, TokenResolver};
 use lictor_state::cluster::ReadConsistency;
 use tokio::time::sleep;
 
@@ -20,7 +20,7 @@ pub(crate) async fn report_invalid_tokens(catalog: CatalogAccess) {
         let mut problems = Vec::new();
         for (principal, problem) in list_own_tokens(&catalog) {
             changes.extend(catalog.resolver.watch_token(&principal));
-            if is_unknown(&catalog, &principal).await {
+            if resolve_token(&*catalog.resolver, &principal).await == Err(TokenError::Unknown) {
                 problems.push(problem);
             }
         }
@@ -56,12 +56,15 @@ fn list_own_tokens(catalog: &CatalogAccess) -> Vec<(Principal, AgentProblem)> {
     dns.into_iter().chain(agent).collect()
 }
 
-async fn is_unknown(CatalogAccess { resolver, .. }: &CatalogAccess, principal: &Principal) -> bool {
-    let fetched = match resolver.fetch_token(principal) {
-        Some(lookup) => lookup.await,
-        None => Ok(()),
-    };
-    matches!(fetched.and_then(|()| resolver.authorizer(principal)), Err(TokenError::Unknown))
+/// Resolves a token, with the help of a server if necessary.
+pub(super) async fn resolve_token(
+    resolver: &dyn TokenResolver,
+    principal: &Principal,
+) -> Result<(), TokenError> {
+    if let Some(lookup) = resolver.fetch_token(principal) {
+        lookup.await?;
+    }
+    resolver.authorizer(principal).map(drop)
 }
 
 const NEXT_STEP: &str =

@@ -1,0 +1,39 @@
+//! Applies the tokens of a reloaded configuration, if necessary after the servers have returned.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::supervise::in_current_sim_process;
+use lictor_config::AgentTokens;
+use lictor_state::acl::TokenResolver;
+use tokio::task::JoinSet;
+
+use crate::tokens::AgentTokenStore;
+
+pub(crate) struct TokenReloader {
+    store: AgentTokenStore,
+    resolver: Arc<dyn TokenResolver>,
+    retry: JoinSet<()>,
+}
+
+impl TokenReloader {
+    pub(crate) fn new(store: AgentTokenStore, resolver: Arc<dyn TokenResolver>) -> Self {
+        Self { store, resolver, retry: JoinSet::new() }
+    }
+
+    pub(crate) async fn reload(&mut self, tokens: AgentTokens) {
+        self.retry.shutdown().await;
+        if self.store.reload(tokens.clone(), &*self.resolver).await {
+            return;
+        }
+        tracing::warn!("a changed token takes effect as soon as a server can resolve it");
+        let (store, resolver) = (self.store.clone(), Arc::clone(&self.resolver));
+        self.retry.spawn(in_current_sim_process(async move {
+            while !store.reload(tokens.clone(), &*resolver).await {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }));
+    }
+}
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
