@@ -49,8 +49,8 @@
 //! | recovery from a backup | `cli/snapshot/backup.rs` saves it; `server/recovery.rs` creates the data directory; `cluster/raft/node/succession.rs` supersedes old servers that return |
 //! | `failback = false` | `state/catalog/apply/failover` decides; `server/deadlines.rs` proposes its deadlines; `agent/sync/startup.rs` recognizes a primary that is still starting |
 //! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |
-//! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `api/summary.rs` collects them; `base/model/severity.rs` ranks them |
-//! | remote execution | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
+//! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `api/summary.rs` collects them; `base/model/report/severity.rs` ranks them |
+//! | remote execution | `base/model/cluster/remote_job`, `cli/exec`, `agent/remote_job` |
 //! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` a data dir, and `cli/migration` a running cluster |
 //! | session expiry | `cluster/leader/sessions`, `server/leading.rs` |
 //! | Kubernetes Services | `server/kubernetes` |
@@ -62,7 +62,8 @@
 //!
 //! | crate | module | responsibility |
 //! |---|---|---|
-//! | [base](lictor_base) | `model` | shared types: names, numbers, time, limits, nodes, services, checks |
+//! | [base](lictor_base) | `util` | utilities for text, errors, backoff and rate limits |
+//! | | `model` | shared types: names, numbers, time, limits, nodes, services, checks |
 //! | | `supervise` | catches panics and restarts the task that panicked |
 //! | | `problems` | the agent's current problems, which components raise and end |
 //! | | `accept` | accepts connections and limits them per client |

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use lictor_base::model::failover::describe_lost_failovers;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::terminal::quote_for_shell;
+use lictor_base::util::terminal::quote_for_shell;
 use lictor_cli::{CliError, Output, RecoverFlags, read_snapshot, render_with_header, row};
 use lictor_cluster::raft::{LostEntry, StoppedServer};
 use lictor_server::{RecoveredMachine, ServerError, recover_from_snapshot};

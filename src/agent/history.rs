@@ -6,8 +6,8 @@
 use imbl::ordmap::DiffItem;
 use lictor_base::model::check::{CONTAINER_CHECK_PREFIX, redacted_first_line};
 use lictor_base::model::definition::Probe;
-use lictor_base::model::history::{HistoryEntry, HistoryKind};
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::history::{HistoryEntry, HistoryKind};
 use lictor_base::model::time::Now;
 
 use crate::LocalView;

@@ -13,18 +13,20 @@ use arc_swap::ArcSwap;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use lictor_base::model::address::Address;
-use lictor_base::model::consumers::ConsumerRecords;
-use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
-use lictor_base::model::dns_config::DnsSettings;
-use lictor_base::model::event::UserEvent;
-use lictor_base::model::explanation::ExplainRequest;
-use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
-use lictor_base::model::history::{HistoryEntry, HistoryLog};
+use lictor_base::model::cluster::coordinate::{Coordinate, CoordinateValues};
+use lictor_base::model::cluster::event::UserEvent;
+use lictor_base::model::cluster::gossip_key::{
+    KeyringOperation, KeyringReport, MemberKeyringReport,
+};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::limits::{CERTIFICATE_TTL_DEFAULT, SESSION_TTL_MIN};
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::consumers::ConsumerRecords;
+use lictor_base::model::report::explanation::ExplainRequest;
+use lictor_base::model::report::history::{HistoryEntry, HistoryLog};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel};

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::agent_problem::{AgentProblem, ProblemReport};
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::history::{HistoryEntry, HistoryKind, summarize_history};
 use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::severity::{AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind};
-use lictor_base::model::terminal::format_flag;
+use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::report::history::{HistoryEntry, HistoryKind, summarize_history};
+use lictor_base::model::report::severity::{
+    AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind,
+};
+use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::{Authorizer, NamedResource};
 use lictor_state::catalog::View;
 use lictor_state::catalog::severity::{LostInstance, LostInstances};

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use axum::http::{Method, StatusCode};
 use lictor_base::model::limits::{METRIC_LABEL_VALUES_MAX, NAME_BYTES_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::redact::redact;
+use lictor_base::util::lock::lock;
+use lictor_base::util::redact::redact;
 use lictor_state::catalog::state::ServiceEntry;
 use metrics::{Histogram, Label};
 use tokio::time::{Duration, Instant};

@@ -3,6 +3,8 @@
 //!
 //! See `src/lib.rs` for a map of all crates and modules.
 
+pub mod util;
+
 pub mod model;
 
 pub mod supervise;

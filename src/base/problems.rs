@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use tokio::sync::watch;
 
-use crate::model::agent_problem::{AgentProblem, ProblemReport, ProblemSeverity, to_safe_line};
+use crate::model::report::agent_problem::{
+    AgentProblem, ProblemReport, ProblemSeverity, to_safe_line,
+};
 use crate::supervise::process::wall_time;
 
 /// The problems of one agent. Clones share the list.

@@ -1,7 +1,7 @@
 //! Implements `lictor catalog consumers`, and shows consumers in other commands.
 
 use clap::Args;
-use lictor_base::model::consumers::{ConsumerReport, LookupProtocol, ReportedConsumer};
+use lictor_base::model::report::consumers::{ConsumerReport, LookupProtocol, ReportedConsumer};
 
 use crate::client::{AgentClient, ApiRequest};
 use crate::error::CliError;

@@ -7,7 +7,7 @@ use std::path::Path;
 use fs_err::OpenOptions;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
-use lictor_base::model::text;
+use lictor_base::util::text;
 
 use crate::error::CliError;
 

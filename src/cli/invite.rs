@@ -3,8 +3,8 @@
 //! The command generates the secret itself, and sends only its hash to the agent.
 
 use clap::Args;
-use lictor_base::model::enrolment::join_token_id;
-use lictor_base::model::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, JoinSecret};
+use lictor_base::model::cluster::enrolment::join_token_id;
+use lictor_base::model::cluster::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, JoinSecret};
 use lictor_base::model::name::NodeName;
 
 use crate::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};

@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
 
-use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::util::terminal::escape_for_terminal;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::PrettyFormatter;

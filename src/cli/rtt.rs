@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{Coordinate, CoordinateValues};
 
 use crate::api::agent::{AgentConfig, AgentSelf};
 use crate::api::coordinate::{CoordinateDatacenterMap, CoordinateEntry, NetworkCoordinate};

@@ -1,6 +1,6 @@
 //! Detects the terminal width, and escapes JSON values for display on a terminal.
 
-use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::util::terminal::escape_for_terminal;
 use serde_json::Value;
 
 /// Returns the width from `COLUMNS`, or else of the terminal on stdout. `None` means that line

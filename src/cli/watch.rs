@@ -7,7 +7,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::watch::{KV_ROUTE, WatchProgress, WatchQuery};
+use lictor_base::model::config::watch::{KV_ROUTE, WatchProgress, WatchQuery};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;

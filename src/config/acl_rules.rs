@@ -197,7 +197,7 @@ mod tests {
                 let rule = AclRule { subject, access: AccessLevel::Read };
                 let text = rule.to_string();
                 assert!(
-                    !text.contains(lictor_base::model::terminal::is_terminal_control),
+                    !text.contains(lictor_base::util::terminal::is_terminal_control),
                     "{text:?}"
                 );
                 assert_eq!(parse_acl_rules(&text), Ok(vec![rule]), "{text}");

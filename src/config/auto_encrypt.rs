@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use lictor_base::model::tls_config::Issuance;
+use lictor_base::model::config::tls::Issuance;
 
 use crate::config::Config;
 use crate::enrolment::LoadPurpose;

@@ -6,11 +6,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::autopilot::AutopilotConfig;
-use lictor_base::model::container_config::ContainerConfig;
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
+use lictor_base::model::config::containers::ContainerConfig;
+use lictor_base::model::config::dns::{DnsAccessList, DnsConfig, DnsSettings, SelectionPolicy};
+use lictor_base::model::config::forward::ForwardConfig;
+use lictor_base::model::config::primary::PrimaryConfig;
+use lictor_base::model::config::request_rates::RequestRates;
+use lictor_base::model::config::telemetry::TelemetryConfig;
+use lictor_base::model::config::tls::TlsConfig;
+use lictor_base::model::config::watch::WatchDefinition;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::dns_config::{DnsAccessList, DnsConfig, DnsSettings, SelectionPolicy};
-use lictor_base::model::forward_config::ForwardConfig;
 use lictor_base::model::limits::{
     BLOCKING_WAIT_DEFAULT_MS, BLOCKING_WAIT_MAX_MS, CHECK_OUTPUT_BYTES_MAX, KV_VALUE_BYTES_MAX,
     RPC_CONNECTIONS_PER_CLIENT_MAX, SESSION_TTL_MIN,
@@ -18,11 +23,6 @@ use lictor_base::model::limits::{
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
-use lictor_base::model::primary_config::PrimaryConfig;
-use lictor_base::model::rate_limit::RequestRates;
-use lictor_base::model::telemetry_config::TelemetryConfig;
-use lictor_base::model::tls_config::TlsConfig;
-use lictor_base::model::watch::WatchDefinition;
 
 use crate::acl::AclConfig;
 use crate::dns_signing::SigningConfig;

@@ -1,6 +1,6 @@
 //! Reads the `containers` block.
 
-use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
+use lictor_base::model::config::containers::{ContainerAddress, ContainerConfig};
 use lictor_base::model::service::parse_tags;
 
 use crate::build::report_error_at_key;

@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
-use lictor_base::model::dns_config::TruncationPolicy;
+use lictor_base::model::config::containers::{ContainerAddress, ContainerConfig};
+use lictor_base::model::config::dns::TruncationPolicy;
+use lictor_base::model::config::request_rates::RequestRate;
+use lictor_base::model::config::tls::{Issuance, TlsConfig};
 use lictor_base::model::name::NodeName;
-use lictor_base::model::rate_limit::RequestRate;
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::tls_config::{Issuance, TlsConfig};
 use lictor_state::acl::DefaultPolicy;
 use serde_json::{Map, Value, json};
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use lictor_base::model::primary_config::{
+use lictor_base::model::config::primary::{
     PrimaryConfig, TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
 use lictor_dns::zone::{folded_name, parse_type_mnemonic, parse_zone_name};

@@ -1,6 +1,6 @@
 //! Reads the gossip encryption settings (`encrypt` and related keys).
 
-use lictor_base::model::gossip_key::GossipKey;
+use lictor_base::model::cluster::gossip_key::GossipKey;
 
 use crate::build::{report_error_at_key, set_if_some};
 use crate::keys::UNPROTECTED_KEY;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use std::{env, fmt, io};
 
 use fs_err as fs;
-use lictor_base::model::enrolment::{AgentCredentials, CREDENTIALS_FILE};
-use lictor_base::model::invitation::Invitation;
+use lictor_base::model::cluster::enrolment::{AgentCredentials, CREDENTIALS_FILE};
+use lictor_base::model::cluster::invitation::Invitation;
 use lictor_base::model::limits::{
     CERTIFICATE_TTL_DEFAULT, CERTIFICATE_TTL_MAX, CERTIFICATE_TTL_MIN, CONFIG_FILE_BYTES_MAX,
 };
-use lictor_base::model::redact::redact;
-use lictor_base::model::text;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::redact::redact;
+use lictor_base::util::text;
 
 use crate::build::report_error_at_key;
 use crate::error::ConfigError;

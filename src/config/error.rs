@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-pub use lictor_base::model::config_error::{ConfigError, SourceLocation};
 use lictor_base::model::limits::ERRORS_PRINTED_MAX;
+pub use lictor_base::util::config_error::{ConfigError, SourceLocation};
 
 /// All errors found in a configuration. `Display` prints one per line, up to
 /// [`ERRORS_PRINTED_MAX`].

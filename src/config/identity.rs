@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use lictor_base::model::enrolment::Membership;
+use lictor_base::model::cluster::enrolment::Membership;
 
 use crate::error::{ConfigError, SourceLocation};
 use crate::keys::UNPROTECTED_KEY;

@@ -153,9 +153,9 @@ pub use self::unicode::replace_invalid_unicode;
 pub use self::web_ui::UiSettings;
 pub use self::zones::{LoadedZones, RejectedZone, load_zone, load_zones};
 
+use lictor_base::model::cluster::enrolment::AgentCredentials;
 use lictor_base::model::definition::ServiceDefinition;
-use lictor_base::model::enrolment::AgentCredentials;
-use lictor_base::model::redact::redact;
+use lictor_base::util::redact::redact;
 use lictor_state::catalog::archive::AclRuleParser;
 
 use self::enrolment::LoadPurpose;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use lictor_base::model::secret_name::is_secret_name;
+use lictor_base::util::secret_name::is_secret_name;
 use lictor_dns::signer::SignedZone;
 use lictor_dns::zone::{StaticZone, format_name};
 use serde::{Deserialize, Serialize};

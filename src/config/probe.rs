@@ -8,8 +8,8 @@ use lictor_base::model::limits::{
     CHECK_INTERVAL_MIN_MS, KEY_PRINTED_CHARS_MAX, UNIT_NAME_BYTES_MAX,
 };
 use lictor_base::model::name::{NodeName, ServiceId};
-use lictor_base::model::redact::HIDDEN;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::redact::HIDDEN;
 use serde_json::{Value as Json, json};
 
 use crate::error::ConfigError;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use lictor_base::model::limits::{
     CONFIG_FILE_BYTES_MAX, CONFIG_FILES_MAX, KEY_PRINTED_CHARS_MAX, MAP_ENTRIES_MAX,
 };
-use lictor_base::model::text;
+use lictor_base::util::text;
 
 use crate::duplicates::{self, DuplicateKey};
 use crate::error::{ConfigError, SourceLocation};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::telemetry_config::TelemetryConfig;
+use lictor_base::model::config::telemetry::TelemetryConfig;
 use lictor_base::model::time::parse_duration;
 
 use crate::build::{report_error_at_key, set_if_some};

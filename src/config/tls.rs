@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use lictor_base::model::tls_config::{
+use lictor_base::model::config::tls::{
     CIPHER_SUITES, Issuance, KEY_EXCHANGE_GROUPS, TlsConfig, TlsFiles,
 };
 

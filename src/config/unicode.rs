@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use lictor_base::model::text::decode_lossy;
+use lictor_base::util::text::decode_lossy;
 
 /// Decodes `body` as UTF-8, replacing each invalid byte and each escaped lone surrogate with
 /// U+FFFD.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::watch::{WatchDefinition, WatchHandler, WatchQuery};
+use lictor_base::model::config::watch::{WatchDefinition, WatchHandler, WatchQuery};
 use lictor_base::platform::process::shell;
 
 use crate::ignore_reason as reason;

@@ -11,16 +11,16 @@ use lictor_api::{
     AgentBackend, AgentReport, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
     KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
 };
-use lictor_base::model::consumers::ConsumerRecords;
-use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::dns_config::DnsSettings;
-use lictor_base::model::event::UserEvent;
-use lictor_base::model::explanation::ExplainRequest;
-use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
-use lictor_base::model::history::HistoryLog;
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::coordinate::Coordinate;
+use lictor_base::model::cluster::event::UserEvent;
+use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::cluster::member::Member;
+use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::consumers::ConsumerRecords;
+use lictor_base::model::report::explanation::ExplainRequest;
+use lictor_base::model::report::history::HistoryLog;
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
 use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};

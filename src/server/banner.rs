@@ -6,7 +6,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::util::terminal::escape_for_terminal;
 use lictor_config::UiSettings;
 
 use crate::notify;

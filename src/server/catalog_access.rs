@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::member::{ClusterTag, Member};
+use lictor_base::model::cluster::member::{ClusterTag, Member};
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemList;
 use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::ClusterBinding;

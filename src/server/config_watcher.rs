@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fs_err as fs;
+use lictor_base::model::config::tls::TlsConfig;
 use lictor_base::model::limits::CONFIG_FILES_MAX;
-use lictor_base::model::tls_config::TlsConfig;
 use lictor_config::ConfigSources;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
@@ -144,7 +144,7 @@ const SHIFT_MIN: f64 = 1e-5;
 
 #[cfg(test)]
 mod tests {
-    use lictor_base::model::coordinate::CoordinateValues;
+    use lictor_base::model::cluster::coordinate::CoordinateValues;
 
     use super::*;
 

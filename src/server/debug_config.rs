@@ -6,8 +6,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::name::{ServiceId, Tag};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};

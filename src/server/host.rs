@@ -5,9 +5,9 @@
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
-use lictor_base::model::lock::lock;
 use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
+use lictor_base::util::lock::lock;
 use lictor_cluster::raft::{self, RaftNode, RaftNodeError, RaftOptions};
 use lictor_config::Config;
 use lictor_state::publish::ViewPublisher;

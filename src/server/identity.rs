@@ -6,7 +6,7 @@ use std::path::Path;
 use fs_err as fs;
 use lictor_base::durable;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::text;
+use lictor_base::util::text;
 use uuid::Uuid;
 
 use crate::ServerError;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};

@@ -107,8 +107,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lictor_agent::AgentError;
-use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::tls::TlsError;
+use lictor_base::util::terminal::quote_for_shell;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
 use lictor_config::{ConfigLoadError, ConfigSources, LoadedConfig};

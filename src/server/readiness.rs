@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lictor_agent::Agent;
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::problems::ProblemSource;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use fs_err as fs;
 use lictor_base::durable;
-use lictor_base::model::enrolment::CREDENTIALS_FILE;
+use lictor_base::model::cluster::enrolment::CREDENTIALS_FILE;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::service::CONSUL_SERVICE;

@@ -10,11 +10,11 @@ use lictor_agent::{AgentOptions, CheckConcurrency, ContainerFeed, FileDefinition
 use lictor_api::request::rate::RequestLimiter;
 use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
-use lictor_base::model::agent_problem::ProblemReport;
-use lictor_base::model::member::{Member, MemberStatus, MemberTags};
+use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::{SEGMENT_META_KEY, VERSION_META_KEY};
 use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::ServerCertNames;
 use lictor_cluster::raft::{DataDir, RaftOptions};

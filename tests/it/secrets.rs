@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
 
 use fs_err as fs;
-use lictor_base::model::terminal::is_terminal_control;
+use lictor_base::util::terminal::is_terminal_control;
 
 use crate::harness::TestAgent;
 

@@ -15,9 +15,10 @@ const MULTI_MODULE_CRATES: &[&str] = &["base", "state", "dns", "cluster"];
 /// The crates that the import rules treat as a single module.
 const SINGLE_MODULE_CRATES: &[&str] = &["config", "agent", "api", "server", "cli"];
 
-/// Each module and the other modules that it may import. These boundaries are finer than those
-/// between crates.
+/// Each module and the modules that it may import in addition to `util`. These boundaries are finer
+/// than those between crates.
 const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
+    ("util", &[]),
     ("model", &[]),
     ("supervise", &["model"]),
     ("problems", &["model", "supervise"]),
@@ -142,6 +143,7 @@ const RESTRICTED_IMPORTS: &[(&str, &str)] = &[
 
 /// The crates and paths that each module must not use.
 const FORBIDDEN_CRATES: &[(&str, &[&str])] = &[
+    ("util", &["tokio", "std::fs", "fs_err", "std::time::Instant"]),
     ("model", &["tokio", "hickory_proto", "hickory_server", "openraft", "fjall", "axum"]),
     ("supervise", &["tokio::net", "hickory_proto", "axum", "openraft", "fjall"]),
     ("accept", &["hickory_proto", "axum", "openraft", "fjall"]),
@@ -379,7 +381,7 @@ fn forbidden_imports(source: &Source) -> Vec<String> {
     for (number, path) in crate_paths(&as_one_crate(module, &source.text)) {
         let word = identifier(path);
         let is_module = ALLOWED_IMPORTS.iter().any(|(name, _)| *name == word);
-        if is_module && word != module && !allowed.contains(&word) {
+        if is_module && ![module, "util"].contains(&word) && !allowed.contains(&word) {
             violations.push((number, format!("`{module}` may not import `{word}`")));
         }
         let part = RESTRICTED_IMPORTS.iter().find(|(name, part)| {

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use fs_err as fs;
+use lictor_base::model::config::tls::TlsConfig;
 use lictor_base::model::name::Datacenter;
-use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::tls::{
     AgentConnection, AgentTls, ServerCertNames, TrustRoots, client_config, diagnose,
     read_certificate_and_key,

@@ -12,8 +12,8 @@ use lictor_base::model::check::{maintenance_reason, redacted_first_line};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::model::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 
 use crate::change_log::diff::{DefinitionChange, diff_definitions};
 pub use crate::change_log::status::CheckStatusChange;

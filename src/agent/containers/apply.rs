@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::address::Address;
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::definition::{Probe, ServiceDefinition};
-use lictor_base::model::history::requested_container_state;
 use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::history::requested_container_state;
 
 use crate::containers::{ContainerList, ContainerRegistration, SkipReason};
 use crate::local::{self, ExistingChecks};

@@ -1,7 +1,7 @@
 //! Decides whether a container that is not running has crashed, and describes the crash.
 
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::terminal::quote_for_shell;
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::util::terminal::quote_for_shell;
 
 use crate::containers::details::ContainerDetails;
 use crate::containers::labels::{LabelContext, build_services};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::history::requested_container_state;
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::history::requested_container_state;
 use lictor_base::model::time::Now;
 
 use crate::containers::details::{

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::check::CONTAINER_CHECK_PREFIX;
-use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
+use lictor_base::model::config::containers::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::limits::{CONTAINER_CHECK_TIMEOUT_MAX, CONTAINER_SERVICES_MAX};
 use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::number::{Priority, Weights};
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use serde_json::{Value, json};

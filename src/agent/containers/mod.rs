@@ -32,9 +32,9 @@ mod apply;
 
 use std::sync::Arc;
 
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

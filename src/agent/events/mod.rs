@@ -8,11 +8,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use lictor_base::model::event::UserEvent;
+use lictor_base::model::cluster::event::UserEvent;
+use lictor_base::model::cluster::remote_job::REMOTE_JOB_EVENT;
 use lictor_base::model::limits::EVENTS_RETAINED_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, Tag};
-use lictor_base::model::remote_job::REMOTE_JOB_EVENT;
+use lictor_base::util::lock::lock;
 use tokio::sync::watch;
 
 use crate::LocalView;

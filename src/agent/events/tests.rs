@@ -1,4 +1,4 @@
-use lictor_base::model::event::{EventFilter, UserEvent};
+use lictor_base::model::cluster::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::EVENTS_RETAINED_MAX;
 use lictor_base::model::name::NodeName;
 

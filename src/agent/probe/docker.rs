@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::CheckId;
+use lictor_base::util::lock::lock;
 use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde_json::json;

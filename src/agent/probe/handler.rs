@@ -4,11 +4,11 @@
 use std::io;
 use std::process::Stdio;
 
+use lictor_base::model::config::watch::{WatchDefinition, WatchHandler};
 use lictor_base::model::definition::ProbeTls;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::watch::{WatchDefinition, WatchHandler};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 

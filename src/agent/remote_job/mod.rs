@@ -18,9 +18,9 @@ mod report;
 
 use std::sync::Arc;
 
-use lictor_base::model::event::UserEvent;
+use lictor_base::model::cluster::event::UserEvent;
+use lictor_base::model::cluster::remote_job::{RemoteJob, RemoteJobEvent};
 use lictor_base::model::limits::REMOTE_JOBS_RUNNING_MAX;
-use lictor_base::model::remote_job::{RemoteJob, RemoteJobEvent};
 use lictor_base::supervise::in_current_sim_process;
 use lictor_state::cluster::Proposer;
 use tokio::sync::Semaphore;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use lictor_base::model::cluster::remote_job::{RemoteJobEvent, RemoteJobKeys, RemoteJobUpdate};
 use lictor_base::model::name::{KvKey, NameError, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_base::model::remote_job::{RemoteJobEvent, RemoteJobKeys, RemoteJobUpdate};
 use lictor_base::model::session::SessionId;
 use lictor_state::catalog::command::{KvLock, Transaction};
 use lictor_state::catalog::operation::{TxnOperation, TxnOutcome};

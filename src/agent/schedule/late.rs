@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::name::CheckId;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 
 use crate::DefinitionSource;

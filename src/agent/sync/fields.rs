@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::fields::{FieldFallback, VersionedField, VersionedRow};
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{ProposeError, Proposer};

@@ -2,8 +2,8 @@
 
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::principal::Principal;
-use lictor_base::model::repeats::RepeatSuppressor;
 use lictor_base::model::time::Now;
+use lictor_base::supervise::repeats::RepeatSuppressor;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{DeregistrationTarget, Registration};
 

@@ -1,6 +1,6 @@
 //! Reports the registrations that the servers refused as problems of the agent.
 
-use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::{ProblemList, ProblemSource};
 
 /// The registrations that the sync in progress could not write.

@@ -1,7 +1,7 @@
 //! Keeps the services of containers in the `LocalView`, and reports their problems.
 
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::definition::Probe;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemSource;
 
 use crate::change_log::ChangeSource;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
-use lictor_base::model::consumers::{
+use lictor_base::model::cluster::member::MemberStatus;
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::report::consumers::{
     Consumer, ConsumerOrigin, ConsumerRecord, ConsumerReport, LookupName, LookupProtocol,
     ReportedConsumer,
 };
-use lictor_base::model::member::MemberStatus;
-use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::version::has_cluster_maintenance_and_consumers;
 use lictor_state::acl::NamedResource;
 use lictor_state::catalog::View;

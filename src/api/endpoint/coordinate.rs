@@ -4,7 +4,7 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
-use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::coordinates::NodeCoordinates;
 use lictor_state::catalog::reply::Topic;

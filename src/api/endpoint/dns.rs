@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::response::Response;
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::dns_config::{DnsSettings, SelectionPolicy};
-use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
+use lictor_base::model::config::dns::{DnsSettings, SelectionPolicy};
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
 
 use crate::Api;

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use lictor_base::model::dns_config::DnsSettings;
-use lictor_base::model::drain::DrainReport;
+use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::maintenance::MaintenanceTarget;
+use lictor_base::model::report::drain::DrainReport;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::{InstanceCriteria, Selection};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use lictor_base::model::event::{EventError, EventFilter, UserEvent};
+use lictor_base::model::cluster::event::{EventError, EventFilter, UserEvent};
 use uuid::Uuid;
 
 use crate::Api;

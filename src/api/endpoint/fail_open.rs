@@ -2,7 +2,7 @@
 //! instances. Consul has no such endpoint.
 
 use axum::response::Response;
-use lictor_base::model::dns_config::FailOpenReport;
+use lictor_base::model::config::dns::FailOpenReport;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::{FailOpenCounts, InstanceCriteria, NameFilters, Selection};

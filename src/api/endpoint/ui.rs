@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use lictor_base::model::dns_config::DnsSettings;
+use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::name::ServiceName;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::member::{Member, MemberTags};
+use lictor_base::model::cluster::member::{Member, MemberTags};
 use lictor_base::model::node::Meta;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use serde::Serialize;

@@ -1,7 +1,9 @@
 //! Serializes and parses network coordinates, for `/v1/coordinate/*` and the `Coord` field of
 //! `/v1/agent/self`.
 
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{
+    COORDINATE_DIMENSIONS, Coordinate, CoordinateValues,
+};
 use lictor_base::model::limits::NAME_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::command::CoordinateUpdate;

@@ -4,7 +4,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::enrolment::{Authority, Digest, JoinToken, Machine, join_token_id};
+use lictor_base::model::cluster::enrolment::{
+    Authority, Digest, JoinToken, Machine, join_token_id,
+};
 use lictor_base::model::limits::{
     JOIN_TOKEN_SERVICES_MAX, JOIN_TOKEN_TTL_DEFAULT, JOIN_TOKEN_TTL_MIN,
 };

@@ -1,6 +1,6 @@
 //! Serializes user events for `/v1/event/*`.
 
-use lictor_base::model::event::UserEvent;
+use lictor_base::model::cluster::event::UserEvent;
 use serde::Serialize;
 use uuid::Uuid;
 

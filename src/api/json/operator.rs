@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::autopilot::AutopilotEntry;
+use lictor_base::model::cluster::autopilot::AutopilotEntry;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_base::model::time::GoDuration;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::severity::{
+use lictor_base::model::report::severity::{
     FailingCheck, InstanceStates, Problem, ProblemKind, ServiceHealth, ServiceState, rank_problems,
 };
 use lictor_base::model::time::Now;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use lictor_base::model::dns_config::SelectionPolicy;
+use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::limits::SMALL_READ_ROWS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_state::acl::Authorizer;

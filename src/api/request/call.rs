@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, header};
-use lictor_base::model::consumers::TOOL_HEADER;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::model::time::{DurationError, parse_duration};
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::cluster::ReadConsistency;

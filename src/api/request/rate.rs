@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use axum::http::Method;
-use lictor_base::model::rate_limit::{RateLimitMode, RequestRate, RequestRates};
+use lictor_base::model::config::request_rates::{RateLimitMode, RequestRate, RequestRates};
 use lictor_base::supervise::{LogThrottle, Throttle};
 use lictor_state::cluster::ProposeError;
 

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::{Method, Uri};
 use axum::response::Response;
-use lictor_base::model::redact::HIDDEN;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::redact::HIDDEN;
 use tokio::time::Instant;
 use tracing::Level;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Request;
-use lictor_base::model::enrolment::Digest;
+use lictor_base::model::cluster::enrolment::Digest;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::body::to_bytes;
 use futures_util::future::join_all;
 use futures_util::poll;
+use lictor_base::model::config::request_rates::{RateLimitMode, RequestRate, RequestRates};
 use lictor_base::model::limits::{CLIENT_LARGE_READS_QUEUED_MAX, SMALL_READ_ROWS_MAX};
-use lictor_base::model::rate_limit::{RateLimitMode, RequestRate, RequestRates};
 use lictor_state::acl::DefaultPolicy;
 use tokio::time::timeout;
 

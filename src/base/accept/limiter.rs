@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::model::limits::CONNECTIONS_REFUSED_MAX;
-use crate::model::lock::lock;
 use crate::supervise::LogThrottle;
+use crate::util::lock::lock;
 
 /// Counts and limits the open connections across all listeners of one protocol.
 pub struct ConnectionLimiter {

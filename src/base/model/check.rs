@@ -10,8 +10,8 @@ use crate::model::health::{HealthSeverity, HealthStatus};
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
-use crate::model::redact::redact;
 use crate::model::time::Now;
+use crate::util::redact::redact;
 
 /// A health check of a node or of one of its services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::model::name::{NodeName, ServiceId, ServiceName};
-use crate::model::terminal::format_flag;
 use crate::model::time::Now;
 use crate::model::uuid_text::UuidText;
+use crate::util::terminal::format_flag;
 
 /// What a maintenance takes out of DNS. It need not be registered any more.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

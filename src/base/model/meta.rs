@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::model::limits::{META_ENTRIES_MAX, META_KEY_BYTES_MAX, META_VALUE_BYTES_MAX};
 use crate::model::node::{Meta, SEGMENT_META_KEY, VERSION_META_KEY};
-use crate::model::redact::{HIDDEN, redact};
-use crate::model::secret_name::is_secret_name;
+use crate::util::redact::{HIDDEN, redact};
+use crate::util::secret_name::is_secret_name;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetaError {

@@ -12,15 +12,7 @@ pub mod field_size;
 
 pub mod version;
 
-pub mod lock;
-
-pub mod config_error;
-
-pub mod text;
-
 pub mod uuid_text;
-
-pub mod terminal;
 
 pub mod name;
 
@@ -32,11 +24,9 @@ pub mod address;
 
 pub mod health;
 
-pub mod severity;
+pub mod report;
 
-pub mod agent_problem;
-
-pub mod container_config;
+pub mod config;
 
 pub mod locality;
 
@@ -58,62 +48,20 @@ pub mod kv;
 
 pub mod session;
 
-pub mod coordinate;
-
-pub mod gossip_key;
-
-pub mod enrolment;
-
-pub mod event;
-
-pub mod remote_job;
-
 pub mod prepared_query;
 
 pub mod definition;
 
-pub mod dns_config;
-
-pub mod forward_config;
-
-pub mod tls_config;
-
-pub mod telemetry_config;
-
-pub mod member;
+pub mod cluster;
 
 pub mod principal;
-
-pub mod autopilot;
 
 pub mod transport;
 
 pub mod http;
 
-pub mod repeats;
-
-pub mod explanation;
-
-pub mod drain;
-
-pub mod history;
-
-pub mod watch;
-
 pub mod zone_update;
-
-pub mod primary_config;
-
-pub mod secret_name;
-
-pub mod invitation;
-
-pub mod redact;
-
-pub mod rate_limit;
 
 pub mod maintenance;
 
 pub mod failover;
-
-pub mod consumers;

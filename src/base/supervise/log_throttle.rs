@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::model::lock::lock;
+use crate::util::lock::lock;
 
 /// Allows at most one log line per interval.
 #[derive(Debug, Default)]

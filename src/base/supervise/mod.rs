@@ -10,6 +10,8 @@
 //! while supervisor.run_and_back_off_on_panic(log.run(&stop)).await {}
 //! ```
 
+pub mod repeats;
+
 mod panic;
 
 pub mod process;
@@ -26,8 +28,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::lock::lock;
 use crate::model::time::GoDuration;
+use crate::util::lock::lock;
 
 pub use self::log_throttle::LogThrottle;
 pub use self::panic::{CaughtPanic, catch_panic, catch_panic_async, intercept_panic};

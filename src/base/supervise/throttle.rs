@@ -4,8 +4,8 @@ use std::sync::Mutex;
 
 use tokio::time::Instant;
 
-use crate::model::lock::lock;
-use crate::model::rate_limit::TokenBucket;
+use crate::model::config::request_rates::TokenBucket;
+use crate::util::lock::lock;
 
 /// A [`TokenBucket`] on the runtime's clock.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, DnsName};
 
-use crate::model::enrolment::{
+use crate::model::cluster::enrolment::{
     Authority, Digest, ENROLMENT_SERVER_NAME, IssuedCertificate, PrivateKeyPem, RetiredAuthority,
     TrustedRoot,
 };

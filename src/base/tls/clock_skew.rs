@@ -10,8 +10,8 @@ use std::time::Duration;
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 
-use crate::model::lock::lock;
 use crate::model::time::Now;
+use crate::util::lock::lock;
 
 /// The servers for which a wrong clock was logged, and with which no handshake has succeeded since.
 #[derive(Default)]

@@ -13,7 +13,7 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-use crate::model::enrolment::{Digest, TrustedRoot};
+use crate::model::cluster::enrolment::{Digest, TrustedRoot};
 use crate::model::time::Now;
 use crate::tls::TlsError;
 

@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::model::enrolment::{Digest, ENROLMENT_SERVER_NAME};
-use crate::model::tls_config::{Issuance, TlsFiles};
+use crate::model::cluster::enrolment::{Digest, ENROLMENT_SERVER_NAME};
+use crate::model::config::tls::{Issuance, TlsFiles};
 use crate::network::TcpConnection;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::TlsContexts;

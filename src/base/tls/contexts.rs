@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::NoClientAuth;
 use rustls::{ALL_VERSIONS, ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 
-use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
+use crate::model::config::tls::{Issuance, TlsConfig, TlsFiles};
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::expiry::{self, CertificateExpiry};
 use crate::tls::health_checks::CheckTlsContext;

@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-use crate::model::tls_config::TlsFiles;
+use crate::model::config::tls::TlsFiles;
 use crate::tls::names::AnyNameVerifier;
 use crate::tls::{AnyCertVerifier, TlsError, files, trust};
 

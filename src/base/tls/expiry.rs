@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use x509_parser::time::ASN1Time;
 
-use crate::model::agent_problem::AgentProblem;
+use crate::model::config::tls::{TlsConfig, TlsFiles};
+use crate::model::report::agent_problem::AgentProblem;
 use crate::model::time::Now;
-use crate::model::tls_config::{TlsConfig, TlsFiles};
 use crate::tls::{AgentTls, TlsError, files};
 
 /// The expiry time of the certificates in one file.

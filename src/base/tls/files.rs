@@ -7,9 +7,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::X509Version;
 
-use crate::model::text;
-use crate::model::tls_config::TlsFiles;
+use crate::model::config::tls::TlsFiles;
 use crate::tls::TlsError;
+use crate::util::text;
 
 /// A certificate chain and its private key.
 pub type TlsIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);

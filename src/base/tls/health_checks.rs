@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::sync::OnceCell;
 
-use crate::model::tls_config::{TlsConfig, TlsFiles};
+use crate::model::config::tls::{TlsConfig, TlsFiles};
 use crate::tls::{AgentTls, TlsError, TlsIdentity, contexts, files, trust};
 
 impl AgentTls {

@@ -23,14 +23,14 @@ use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 
-use crate::model::enrolment::{Digest, IssuedCertificate, PrivateKeyPem, TrustedRoot};
-use crate::model::lock::lock;
+use crate::model::cluster::enrolment::{Digest, IssuedCertificate, PrivateKeyPem, TrustedRoot};
+use crate::model::config::tls::{Issuance, TlsConfig, TlsFiles};
 use crate::model::time::Now;
-use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
 use crate::supervise::process::wall_time;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::{self, TlsContexts, crypto_provider, protocol_versions};
 use crate::tls::{AgentTls, TlsError, files, trust};
+use crate::util::lock::lock;
 
 impl AgentTls {
     /// Uses an issued certificate for new connections. An enrolled agent also trusts its roots,

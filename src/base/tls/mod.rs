@@ -62,10 +62,10 @@ pub use self::error::TlsError;
 pub use self::files::{TlsIdentity, read_ca_certificates, read_certificate_and_key};
 use self::issued::IssuedState;
 pub use self::names::{AnyCertVerifier, ServerCertNames};
-use crate::model::enrolment::Digest;
-use crate::model::lock::lock;
+use crate::model::cluster::enrolment::Digest;
+use crate::model::config::tls::TlsConfig;
 use crate::model::name::Datacenter;
-use crate::model::tls_config::TlsConfig;
+use crate::util::lock::lock;
 
 /// The reloadable TLS state of an agent. The default encrypts nothing. Clones share the same state.
 #[derive(Clone, Default)]

@@ -10,8 +10,8 @@ use rustls::crypto::{
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::model::lock::lock;
 use crate::model::name::Datacenter;
+use crate::util::lock::lock;
 
 /// The components of the name in a server's certificate, `server.DATACENTER.DOMAIN`.
 #[derive(Clone, Debug)]

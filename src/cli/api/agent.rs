@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::history::HistoryLine;
+use lictor_base::model::report::history::HistoryLine;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 

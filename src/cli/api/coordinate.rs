@@ -1,6 +1,6 @@
 //! Defines the responses of `/v1/coordinate/*`.
 
-use lictor_base::model::coordinate::COORDINATE_DIMENSIONS;
+use lictor_base::model::cluster::coordinate::COORDINATE_DIMENSIONS;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use lictor_base::model::enrolment::Digest;
+use lictor_base::model::cluster::enrolment::Digest;
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize, Serialize)]

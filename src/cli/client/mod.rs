@@ -5,10 +5,10 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::consumers::TOOL_HEADER;
 use lictor_base::model::http::{HINT_HEADER, UNKNOWN_PATH_MESSAGE};
 use lictor_base::model::limits;
-use lictor_base::model::redact::redact;
+use lictor_base::model::report::consumers::TOOL_HEADER;
+use lictor_base::util::redact::redact;
 use reqwest::Method;
 
 use crate::error::CliError;

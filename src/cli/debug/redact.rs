@@ -6,9 +6,9 @@
 
 use std::sync::LazyLock;
 
-use lictor_base::model::redact::{HIDDEN, redact};
-use lictor_base::model::secret_name::{SECRET_NAME_SUFFIXES, is_secret_name};
-use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::util::redact::{HIDDEN, redact};
+use lictor_base::util::secret_name::{SECRET_NAME_SUFFIXES, is_secret_name};
+use lictor_base::util::terminal::escape_for_terminal;
 use regex::Regex;
 use serde_json::Value;
 

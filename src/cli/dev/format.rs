@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use lictor_base::model::terminal::quote_for_shell;
+use lictor_base::util::terminal::quote_for_shell;
 
 use crate::dev::cluster_dir::ClusterDir;
 use crate::dev::secure::ClusterSecurity;

@@ -8,8 +8,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
-use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::tls::create::{self, CertificateAuthority, CertificateSubject};
+use lictor_base::util::terminal::quote_for_shell;
 use uuid::Uuid;
 
 use crate::dev::addresses::{DEFAULT_HTTP_PORT, ListenAddresses};

@@ -1,7 +1,7 @@
 //! Implements `lictor dig -explain`, which fetches the explanation of a DNS answer from the agent's
 //! HTTP API.
 
-use lictor_base::model::explanation::DnsExplanation;
+use lictor_base::model::report::explanation::DnsExplanation;
 use lictor_base::model::transport::DnsTransport;
 use lictor_dns::responder::explain::render_explanation;
 use serde_json::Value;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
-use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::util::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
 
 use crate::arguments::ArgumentError;

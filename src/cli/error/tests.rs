@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 use expect_test::{Expect, expect};
-use lictor_base::model::config_error::SourceLocation;
+use lictor_base::util::config_error::SourceLocation;
 use lictor_config::ConfigLoadError;
 
 use crate::error::{CliError, print_error};
@@ -37,7 +37,7 @@ fn silent_error_only_sets_exit_code() {
 fn file_names_are_escaped_on_a_terminal() {
     let source = "a\nFORGED \u{1b}[31m.json".into();
     let location = Some(SourceLocation { source, line: 1, column: 2 });
-    let config_error = lictor_base::model::config_error::ConfigError {
+    let config_error = lictor_base::util::config_error::ConfigError {
         location,
         message: "wrong".to_owned(),
         hint: None,

@@ -11,8 +11,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use lictor_base::model::event::EventFilter;
-use lictor_base::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobEvent, RemoteJobKeys};
+use lictor_base::model::cluster::event::EventFilter;
+use lictor_base::model::cluster::remote_job::{
+    REMOTE_JOB_EVENT, RemoteJob, RemoteJobEvent, RemoteJobKeys,
+};
 use lictor_base::model::session::{SessionBehavior, SessionId};
 use lictor_base::model::time::parse_duration;
 

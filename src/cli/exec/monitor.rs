@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use lictor_base::model::remote_job::{RemoteJobKeys, RemoteJobUpdate};
+use lictor_base::model::cluster::remote_job::{RemoteJobKeys, RemoteJobUpdate};
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::{AgentClient, ApiRequest, decode_json};

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use lictor_base::model::text;
+use lictor_base::util::text;
 
 use crate::arguments::FLAGS_FIRST_HINT;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceReport};
-use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::has_cluster_maintenance_and_consumers;
+use lictor_base::util::terminal::quote_for_shell;
 use serde_json::Value;
 
 use crate::api::agent::AgentMember;

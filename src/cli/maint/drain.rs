@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::drain::DrainReport;
+use lictor_base::model::report::drain::DrainReport;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::client::{AgentClient, ApiRequest};

@@ -13,8 +13,8 @@ use std::time::Duration;
 use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::maintenance::MaintenanceKind;
-use lictor_base::model::terminal::quote_for_shell;
 use lictor_base::model::time::parse_duration;
+use lictor_base::util::terminal::quote_for_shell;
 use serde_json::Value;
 
 pub(crate) use self::cluster::explain_missing_endpoint;

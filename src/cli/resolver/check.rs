@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::forward_config::DNS_PORT;
-use lictor_base::model::terminal::quote_for_shell;
+use lictor_base::model::config::forward::DNS_PORT;
+use lictor_base::util::terminal::quote_for_shell;
 
 use crate::error::CliError;
 use crate::output::Output;

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use lictor_base::model::forward_config::DNS_PORT;
+use lictor_base::model::config::forward::DNS_PORT;
 use nix::ifaddrs::getifaddrs;
 use serde_json::{Map, Value, json};
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::{fmt, io};
 
 use hickory_proto::op::{Message, ResponseCode};
-use lictor_base::model::forward_config::DNS_PORT;
+use lictor_base::model::config::forward::DNS_PORT;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
 
 use crate::dig;

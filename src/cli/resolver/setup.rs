@@ -3,7 +3,7 @@
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
-use lictor_base::model::forward_config::DNS_PORT;
+use lictor_base::model::config::forward::DNS_PORT;
 
 use crate::resolver::AgentDns;
 

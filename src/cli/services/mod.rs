@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lictor_base::model::definition::ServiceDefinition;
-use lictor_base::model::terminal::quote_for_shell;
+use lictor_base::util::terminal::quote_for_shell;
 use lictor_config::ConfigSources;
 use serde_json::{Map, Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use lictor_base::model::dns_config::FailOpenReport;
-use lictor_base::model::member::Member;
-use lictor_base::model::severity::{
+use lictor_base::model::cluster::member::Member;
+use lictor_base::model::config::dns::FailOpenReport;
+use lictor_base::model::report::severity::{
     DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind, describe_overdue_renewal,
 };
 use serde::de::DeserializeOwned;

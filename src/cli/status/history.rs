@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::history::{HistoryKind, HistoryLine};
+use lictor_base::model::report::history::{HistoryKind, HistoryLine};
 use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
 
 use crate::api::agent::AgentHistory;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::severity::ProblemKind;
+use lictor_base::model::report::severity::ProblemKind;
 use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;

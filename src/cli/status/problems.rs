@@ -1,7 +1,7 @@
 //! Renders the ranked problems, and derives the result of `status -check` from them.
 
-use lictor_base::model::agent_problem::ProblemSeverity;
-use lictor_base::model::severity::{Problem, ProblemKind, ServiceState};
+use lictor_base::model::report::agent_problem::ProblemSeverity;
+use lictor_base::model::report::severity::{Problem, ProblemKind, ServiceState};
 
 use crate::color::Palette;
 use crate::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};

@@ -3,9 +3,9 @@
 
 use std::fmt::Write;
 
-use lictor_base::model::dns_config::FailOpenReport;
+use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::severity::InstanceStates;
+use lictor_base::model::report::severity::InstanceStates;
 
 use crate::api::catalog::HealthCheck;
 use crate::color::Palette;

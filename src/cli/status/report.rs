@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 
 use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
-use lictor_base::model::dns_config::FailOpenReport;
+use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::severity::AWAITED_AGENT_WARNING;
-use lictor_base::model::severity::{
+use lictor_base::model::report::severity::AWAITED_AGENT_WARNING;
+use lictor_base::model::report::severity::{
     ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState, rank_problems,
 };
 use lictor_base::model::time::Now;

@@ -1,9 +1,9 @@
 //! Defines the bounded summary of a cluster, which a server computes. For Consul and older servers,
 //! it is derived from the detailed report.
 
-use lictor_base::model::dns_config::FailOpenReport;
+use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::severity::{
+use lictor_base::model::report::severity::{
     DUPLICATE_CLUSTER_NOTICE, InstanceStates, Problem, ServiceState,
 };
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
 use clap::Args;
-use lictor_base::model::tls_config::TlsFiles;
+use lictor_base::model::config::tls::TlsFiles;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::diagnose::{self, TlsFinding};
 use lictor_config::ConfigSources;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use lictor_base::model::cluster::member::{Member, MemberTags};
 use lictor_base::model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_STREAM_TIMEOUT};
-use lictor_base::model::member::{Member, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::supervise::{self, in_current_sim_process};
 use tokio::sync::mpsc::error::TrySendError;

@@ -9,12 +9,12 @@ use lictor_base::accept::{
     ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
     shutdown_and_discard_input,
 };
-use lictor_base::model::agent_problem::ProblemReport;
+use lictor_base::model::cluster::member::Member;
 use lictor_base::model::limits::{
     GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
 };
-use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
+use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::in_current_sim_process;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use fs_err as fs;
 use lictor_base::durable;
-use lictor_base::model::gossip_key::GossipKey;
+use lictor_base::model::cluster::gossip_key::GossipKey;
 
 /// Loads the keys, primary key first. Returns an empty list if the file is missing or invalid.
 pub(super) fn load_keys(path: &Path) -> Vec<GossipKey> {

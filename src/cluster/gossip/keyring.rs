@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use lictor_base::model::gossip_key::{GossipKey, KeyringOperation, KeyringReport};
-use lictor_base::model::lock::lock;
+use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation, KeyringReport};
+use lictor_base::util::lock::lock;
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 

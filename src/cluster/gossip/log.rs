@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::repeats::RepeatSuppressor;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::time::Now;
+use lictor_base::supervise::repeats::RepeatSuppressor;
 
 use crate::gossip::membership::{Claimant, ConflictKind, IdentityConflict};
 

@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use ipnet::IpNet;
-use lictor_base::model::agent_problem::ProblemReport;
-use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::event::UserEvent;
-use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
+use lictor_base::model::cluster::coordinate::Coordinate;
+use lictor_base::model::cluster::event::UserEvent;
+use lictor_base::model::cluster::gossip_key::{
+    KeyringOperation, KeyringReport, MemberKeyringReport,
+};
+use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags, PingOutcome};
 use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
-use lictor_base::model::member::{Member, MemberStatus, MemberTags, PingOutcome};
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! Initializes the autopilot configuration in the catalog.
 
-use lictor_base::model::autopilot::AutopilotConfig;
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::catalog::{Command, View};

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::member::Member;
 use lictor_state::catalog::View;
 
 /// Returns the members that have the name and node ID of a machine. A member keeps the server role
@@ -29,7 +29,7 @@ pub fn admitted_members<'a>(view: &View, members: &'a [Member]) -> Cow<'a, [Memb
 
 #[cfg(test)]
 mod tests {
-    use lictor_base::model::member::MemberStatus;
+    use lictor_base::model::cluster::member::MemberStatus;
     use lictor_base::model::name::{Datacenter, NodeName};
     use lictor_base::model::number::Revision;
     use lictor_base::model::time::Now;

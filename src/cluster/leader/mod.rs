@@ -31,7 +31,7 @@ mod replication;
 
 mod machines;
 
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::member::Member;
 use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{plan_expired_token_deletion, plan_initial_management_token};

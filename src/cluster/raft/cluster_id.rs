@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use fs_err as fs;
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 
 use crate::raft::data_dir::{random_node_id, write_file_atomic};
 use crate::raft::lineage::LineageStore;

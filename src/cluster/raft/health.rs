@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use fs_err::{self as fs, File};
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::platform::files::disk_usage;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::ProposeError;
 use tokio::sync::watch;
 use tokio::time::Instant;

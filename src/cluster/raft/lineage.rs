@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
 use fs_err as fs;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::LineageReport;
 use serde::{Deserialize, Serialize};
 

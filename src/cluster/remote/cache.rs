@@ -16,10 +16,10 @@ use lictor_base::model::limits::{
     ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
     PREFETCH_FALLBACK_AFTER,
 };
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
+use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Excerpt, ExcerptKey};

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::session::SessionId;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::command::{FailoverAction, FailoverUpdate};
 use lictor_state::catalog::{Command, CommandLevel, ExcerptKey, Reply};
 use lictor_state::cluster::{

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::dns_config::SelectionPolicy;
+use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_state::acl::DnsPermissions;
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};

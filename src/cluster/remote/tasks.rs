@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use lictor_base::model::limits::{EXCERPT_IDLE_MAX, SUBSCRIPTION_WAIT_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 

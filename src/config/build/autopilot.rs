@@ -1,6 +1,6 @@
 //! Reads the `autopilot` block, which holds a new cluster's initial autopilot settings.
 
-use lictor_base::model::autopilot::AutopilotConfig;
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
 
 use crate::build::set_if_some;
 use crate::read::{self, Diagnostics};

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use lictor_base::model::dns_config::{
+use lictor_base::model::config::dns::{
     DnsAccessList, DnsSettings, PerService, Proximity, STALE_AGE_MIN, SelectionPolicy,
     TruncationPolicy,
 };

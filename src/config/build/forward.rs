@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
-use lictor_base::model::forward_config::{
+use lictor_base::model::config::forward::{
     DNS_PORT, DOCKER_RESOLVER, ForwardConfig, Recursor, RecursorStrategy, SYSTEM_RECURSOR,
 };
 use lictor_base::model::limits::{RECURSOR_TIMEOUT_MAX_MS, RECURSORS_MAX};

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lictor_base::model::config::request_rates::{RateLimitMode, RequestRate, RequestRates};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::limits::{CHECK_OUTPUT_SETTING_MAX, KV_VALUE_SETTING_MAX, TXN_SETTING_MAX};
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
-use lictor_base::model::rate_limit::{RateLimitMode, RequestRate, RequestRates};
 
 use crate::acl;
 use crate::auto_encrypt;

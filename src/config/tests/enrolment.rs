@@ -5,15 +5,15 @@ use std::path::Path;
 
 use expect_test::expect;
 use fs_err as fs;
-use lictor_base::model::enrolment::{
+use lictor_base::model::cluster::enrolment::{
     AgentCredentials, Authority, CREDENTIALS_FILE, Founding, Membership, PrivateKeyPem,
     ServerAddress,
 };
-use lictor_base::model::gossip_key::GossipKey;
+use lictor_base::model::cluster::gossip_key::GossipKey;
+use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
-use lictor_base::model::tls_config::Issuance;
 use lictor_state::acl::DefaultPolicy;
 
 use crate::{ConfigSources, JoinTokenSource, load, validate};

@@ -6,8 +6,8 @@
 
 use std::net::SocketAddr;
 
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::forward_config::Recursor;
+use lictor_base::model::config::forward::Recursor;
+use lictor_base::model::report::agent_problem::AgentProblem;
 
 /// The recent probes of one recursor.
 #[derive(Clone, Copy, Debug)]

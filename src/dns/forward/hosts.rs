@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lictor_base::model::forward_config::Recursor;
+use lictor_base::model::config::forward::Recursor;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hickory_proto::rr::{Name, RecordType};
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::time::sleep;
 
 use crate::forward::exchange::exchange_with_recursor;

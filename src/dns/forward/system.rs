@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use fs_err::File;
-use lictor_base::model::forward_config::{ForwardConfig, Recursor};
-use lictor_base::model::text;
+use lictor_base::model::config::forward::{ForwardConfig, Recursor};
+use lictor_base::util::text;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
 

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::forward_config::ForwardConfig;
+use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::FORWARD_TIME_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::model::time::Now;
+use lictor_base::util::lock::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

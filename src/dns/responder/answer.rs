@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::{NS, SOA};
 use hickory_proto::rr::{Name, RData, RecordType};
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
 use smallvec::smallvec;

@@ -13,10 +13,10 @@ use std::sync::{Arc, Weak};
 
 use foldhash::fast::FixedState;
 use hickory_proto::rr::RecordType;
-use lictor_base::model::consumers::LookupName;
 use lictor_base::model::limits::{DNS_CACHE_BYTES_MAX, DNS_SAMPLE_AGE_MAX};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
+use lictor_base::model::report::consumers::LookupName;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Deref;
 
 use hickory_proto::rr::Name;
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 
 use crate::responder::qname::QName;
 use crate::responder::record::{parse_host_name, prepend_label};

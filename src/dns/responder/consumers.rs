@@ -1,7 +1,7 @@
 //! Reports the services and prepared queries that a DNS query looks up, including through CNAMEs.
 
-use lictor_base::model::consumers::{LookupName, LookupRecorder};
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::consumers::{LookupName, LookupRecorder};
 
 use crate::responder::answer::AnswerContext;
 use crate::responder::chain::LookupObserver;

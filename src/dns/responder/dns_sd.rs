@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use hickory_proto::rr::rdata::{PTR, TXT};
 use hickory_proto::rr::{RData, RecordType};
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::limits::TCP_ANSWER_RECORDS_MAX;
 use lictor_base::model::number::Ttl;
 use lictor_state::catalog::Instance;

@@ -12,7 +12,7 @@
 //! Assembly only copies bytes, and does not allocate once the [`ScratchBuffers`] have grown.
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::dns_config::TruncationPolicy;
+use lictor_base::model::config::dns::TruncationPolicy;
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
 use crate::responder::answer::AnswerOrder;

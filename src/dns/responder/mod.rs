@@ -38,8 +38,8 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
-use lictor_base::model::consumers::LookupRecorder;
-use lictor_base::model::dns_config::{STALE_AGE_MIN, SelectionPolicy};
+use lictor_base::model::config::dns::{STALE_AGE_MIN, SelectionPolicy};
+use lictor_base::model::report::consumers::LookupRecorder;
 use lictor_base::model::time::Now;
 pub use lictor_base::model::transport::DnsTransport;
 use lictor_state::acl::{Authorizer, TokenResolver};

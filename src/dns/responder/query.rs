@@ -3,8 +3,8 @@
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
-use lictor_base::model::consumers::TOOL_EDNS_OPTION;
 use lictor_base::model::limits::EDNS_UDP_SIZE;
+use lictor_base::model::report::consumers::TOOL_EDNS_OPTION;
 
 use crate::zone;
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
-use lictor_base::model::consumers::TOOL_EDNS_OPTION;
+use lictor_base::model::report::consumers::TOOL_EDNS_OPTION;
 
 use crate::responder::cookie;
 use crate::responder::cursor::MessageCursor;

@@ -5,7 +5,7 @@
 //! NXDOMAIN just because a name is missing from its cache.
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::catalog::ExcerptKey;

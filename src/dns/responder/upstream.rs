@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
-use lictor_base::model::dns_config::SelectionPolicy;
+use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::{PreparedQuery, QueryFailover};
 use lictor_state::catalog::ExcerptKey;

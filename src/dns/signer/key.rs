@@ -9,7 +9,7 @@ use data_encoding::HEXUPPER;
 use hickory_proto::dnssec::crypto::{EcdsaSigningKey, Ed25519SigningKey};
 use hickory_proto::dnssec::rdata::DNSKEY;
 use hickory_proto::dnssec::{Algorithm, DigestType, DnsSecResult, PublicKeyBuf, SigningKey, TBS};
-use lictor_base::model::text;
+use lictor_base::util::text;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::signature::Ed25519KeyPair;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::config_error::ConfigError;
 use lictor_base::model::limits::WARNING_RECORDS_LISTED_MAX;
+use lictor_base::util::config_error::ConfigError;
 
 use crate::zone::source::{Diagnostic, DiagnosticList, SourceMap, SourceMark};
 

@@ -119,7 +119,7 @@ pub use self::zones::{ApexIndex, ZoneSet};
 pub mod fixture;
 
 use hickory_proto::rr::Name;
-use lictor_base::model::config_error::ConfigError;
+use lictor_base::util::config_error::ConfigError;
 
 use self::lexer::ZoneToken;
 use self::reader::ZoneReader;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use lictor_base::model::config_error::{ConfigError, SourceLocation};
 use lictor_base::model::limits::{ERRORS_COLLECTED_MAX, ZONE_BYTES_MAX, ZONE_FILES_MAX};
-use lictor_base::model::text::{self, TextDecodeError, TextErrorKind};
+use lictor_base::util::config_error::{ConfigError, SourceLocation};
+use lictor_base::util::text::{self, TextDecodeError, TextErrorKind};
 
 /// A file loaded by `$INCLUDE`.
 #[derive(Clone, Debug)]

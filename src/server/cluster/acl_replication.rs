@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::leader;
 use lictor_cluster::remote::{ReplicationClient, ServerRoute};

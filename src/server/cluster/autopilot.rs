@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::member::ClusterTag;
+use lictor_base::model::cluster::member::ClusterTag;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_cluster::leader::{AutopilotPlanner, admitted_members, alive_servers};

@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::lock::lock;
-use lictor_base::model::member::{ClusterTag, Member, MemberStatus, MemberTags};
+use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::lock::lock;
 use lictor_cluster::leader::{
     BootstrapReadiness, MissingCluster, alive_servers, check_bootstrap_readiness, is_foreign_server,
 };

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::model::limits::{MEMBERS_MAX, SUBSCRIPTION_WAIT_MAX};
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

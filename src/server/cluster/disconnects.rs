@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::member::Member;
 pub(super) use lictor_cluster::rpc::DisconnectCallback;
 use lictor_state::cluster::Proposer as _;
 use tokio::sync::{Mutex, mpsc};

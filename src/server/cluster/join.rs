@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_config::{JoinSettings, SeedAddress};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};

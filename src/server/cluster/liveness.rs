@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::member::PingOutcome;
+use lictor_base::model::cluster::member::PingOutcome;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::leader::{

@@ -41,9 +41,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use lictor_base::accept::ConnectionLimiter;
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::member::ClusterTag;
+use lictor_base::model::cluster::member::ClusterTag;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{

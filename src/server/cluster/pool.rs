@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use lictor_agent::Agent;
-use lictor_base::model::agent_problem::ProblemReport;
-use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::event::UserEvent;
-use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
-use lictor_base::model::lock::lock;
-use lictor_base::model::member::{Member, MemberStatus, MemberTags, PingOutcome};
+use lictor_base::model::cluster::coordinate::Coordinate;
+use lictor_base::model::cluster::event::UserEvent;
+use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags, PingOutcome};
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::report::agent_problem::ProblemReport;
+use lictor_base::util::lock::lock;
 use lictor_cluster::gossip::{
     BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
     PoolSockets,

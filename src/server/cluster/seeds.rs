@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::member::Member;
 use lictor_cluster::gossip::GossipPool;
 use lictor_config::SeedAddress;
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use lictor_base::model::enrolment::EnrolmentError;
-use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
+use lictor_base::model::cluster::enrolment::EnrolmentError;
+use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus};
 
 use crate::catalog_access::RemoteCatalog;
 use crate::cluster::pool::PoolHandle;

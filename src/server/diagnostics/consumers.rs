@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::consumers::{
-    Consumer, ConsumerOrigin, ConsumerRecord, ConsumerRecords, LookupName, LookupProtocol,
-};
 use lictor_base::model::limits::SERVICE_CONSUMERS_MAX;
 use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::report::consumers::{
+    Consumer, ConsumerOrigin, ConsumerRecord, ConsumerRecords, LookupName, LookupProtocol,
+};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::block_in_place;
 use lictor_state::catalog::View;

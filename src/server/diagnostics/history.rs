@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::history::{ChangeHistory, HistoryEntry, HistoryKind, HistoryLog};
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::history::{ChangeHistory, HistoryEntry, HistoryKind, HistoryLog};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 

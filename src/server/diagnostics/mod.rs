@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use lictor_base::model::consumers::{ConsumerLog, ConsumerRecord};
-use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::RemotePrincipal;
+use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecord};
+use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::Config;

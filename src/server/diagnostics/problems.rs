@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::AgentReport;
-use lictor_base::model::agent_problem::{AgentProblem, ProblemReport};
-use lictor_base::model::lock::lock;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
-use lictor_base::model::severity::describe_overdue_renewal;
+use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::report::severity::describe_overdue_renewal;
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{sleep, timeout};

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lictor_api::AgentReport;
-use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_state::cluster::Proposer;
 
 /// Describes the running agents, if any, whose gossip addresses this agent cannot reach.
@@ -65,7 +65,7 @@ const LISTED_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests {
-    use lictor_base::model::agent_problem::ProblemReport;
+    use lictor_base::model::report::agent_problem::ProblemReport;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lictor_base::model::dns_config::SelectionPolicy;
+use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_cluster::remote::{CrossDcQuery, ResolveRequest};
 use lictor_dns::responder::upstream::RemoteCaller;
 use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};

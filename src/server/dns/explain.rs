@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, QuestionReport};
 use lictor_base::model::limits::DNS_CNAME_CHAIN_MAX;
+use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, QuestionReport};
 use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::upstream::PendingLookup;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use lictor_base::model::dns_config::SelectionPolicy;
+use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::QueryFailover;
 use lictor_dns::forward::Forwarder;

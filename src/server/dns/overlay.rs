@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use lictor_agent::{Agent, LocalView};
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::supervise::catch_panic;
+use lictor_base::util::lock::lock;
 use lictor_cluster::remote::CatalogCache;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::apply::{OutageBaseline, overlay_node_health, overlay_own_commands};

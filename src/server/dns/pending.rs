@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::catch_panic_async;
+use lictor_base::util::lock::lock;
 use lictor_dns::responder::upstream::PendingLookup;
 use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery, QueryDisposition};
 use tokio::sync::Semaphore;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
 use lictor_base::model::limits::{DNS_TCP_WRITE_TIMEOUT, TRANSFERS_MAX, TRANSFERS_PER_CLIENT_MAX};
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 

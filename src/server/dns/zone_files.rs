@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
 use lictor_config::{Config, ConfigChange, ConfigOutline, LoadedZones, SignedZones, SigningConfig};

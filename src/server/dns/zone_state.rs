@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 use lictor_dns::responder::ResponderConfig;
 use lictor_dns::responder::primary::{ServedZones, ServedZonesChange};
 use lictor_dns::zone::{StaticZone, ZoneSet};

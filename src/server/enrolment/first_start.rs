@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use lictor_base::model::enrolment::{AgentCredentials, Founding, Membership, ServerAddress};
-use lictor_base::model::gossip_key::GossipKey;
-use lictor_base::model::invitation::Invitation;
+use lictor_base::model::cluster::enrolment::{
+    AgentCredentials, Founding, Membership, ServerAddress,
+};
+use lictor_base::model::cluster::gossip_key::GossipKey;
+use lictor_base::model::cluster::invitation::Invitation;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::network::Network;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::enrolment::{EnrolmentError, IssuedCertificate, Membership};
-use lictor_base::model::gossip_key::KeyringOperation;
+use lictor_base::model::cluster::enrolment::{EnrolmentError, IssuedCertificate, Membership};
+use lictor_base::model::cluster::gossip_key::KeyringOperation;
+use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_base::model::tls_config::Issuance;
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};

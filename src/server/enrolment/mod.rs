@@ -33,13 +33,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use lictor_base::durable;
-use lictor_base::model::enrolment::{
+use lictor_base::model::cluster::enrolment::{
     AgentCredentials, Authority, CREDENTIALS_FILE, EnrolmentError, IssuedCertificate, Membership,
     PrivateKeyPem, ServerAddress,
 };
-use lictor_base::model::gossip_key::GossipKey;
-use lictor_base::model::invitation::JoinSecret;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::gossip_key::GossipKey;
+use lictor_base::model::cluster::invitation::JoinSecret;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use lictor_base::durable;
-use lictor_base::model::enrolment::{AgentCredentials, Machine, Membership};
+use lictor_base::model::cluster::enrolment::{AgentCredentials, Machine, Membership};
 use lictor_base::model::limits::CERTIFICATE_TTL_DEFAULT;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::TokenSecret;

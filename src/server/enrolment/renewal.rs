@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::durable;
-use lictor_base::model::enrolment::{AgentCredentials, IssuedCertificate};
-use lictor_base::model::gossip_key::KeyringOperation;
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::enrolment::{AgentCredentials, IssuedCertificate};
+use lictor_base::model::cluster::gossip_key::KeyringOperation;
+use lictor_base::model::cluster::member::Member;
+use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
-use lictor_base::model::tls_config::Issuance;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::supervise::{LogThrottle, TaskSupervisor};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_api::fixture::{TestApi, test_api};
-use lictor_base::model::enrolment::{CREDENTIALS_FILE, EnrolmentError, PrivateKeyPem};
-use lictor_base::model::invitation::JoinSecret;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::enrolment::{CREDENTIALS_FILE, EnrolmentError, PrivateKeyPem};
+use lictor_base::model::cluster::invitation::JoinSecret;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::supervise::LogThrottle;

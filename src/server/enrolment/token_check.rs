@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::enrolment::{AgentCredentials, Digest, IssuedCertificate};
-use lictor_base::model::invitation::Invitation;
+use lictor_base::model::cluster::enrolment::{AgentCredentials, Digest, IssuedCertificate};
+use lictor_base::model::cluster::invitation::Invitation;
 use lictor_base::tls::authority;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use rustls::pki_types::CertificateDer;

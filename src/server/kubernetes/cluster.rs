@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use lictor_base::model::address::Address;
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::PROBLEMS_REPORTED_MAX;
 use lictor_base::model::name::{ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::supervise::process::block_in_place;
 use lictor_config::KubernetesConfig;
 use lictor_state::acl::TokenWatch;

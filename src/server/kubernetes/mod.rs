@@ -24,10 +24,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_base::util::lock::lock;
 use lictor_config::KubernetesConfig;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::reply::Topic;

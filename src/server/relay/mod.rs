@@ -28,8 +28,8 @@ mod shared_stream;
 use std::sync::{Arc, Mutex, Weak};
 
 use hyper::rt::Executor;
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::in_current_sim_process;
+use lictor_base::util::lock::lock;
 use tokio::task::JoinSet;
 
 pub(crate) use self::forward::ServerRelay;

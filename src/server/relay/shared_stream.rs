@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use lictor_base::accept::ByteStream;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A cloneable handle to a stream. Only one clone may be in use at a time.

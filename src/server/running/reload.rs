@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
 use lictor_api::{OutlineSource, ReloadReport};
-use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::supervise::catch_panic_async;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::tls::AgentTls;

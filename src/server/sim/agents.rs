@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{CatalogCache, ServerRoute};
 use lictor_state::cluster::Proposer;
 use tempfile::TempDir;

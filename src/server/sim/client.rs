@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply, View};
 use lictor_state::cluster::{ProposeError, Proposer as _, ReadConsistency};

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use fs_err as fs;
 use lictor_base::fixture::scaled;
-use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::catch_panic;
 use lictor_base::supervise::process::{SIM_START_TIME, SimProcess};
+use lictor_base::util::lock::lock;
 use tokio::time::Instant;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;

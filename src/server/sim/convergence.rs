@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::time::GoDuration;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;

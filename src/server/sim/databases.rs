@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

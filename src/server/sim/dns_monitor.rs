@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
-use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::lock::lock;
 use lictor_cluster::remote::PrefetchState;
 use serde_json::json;
 use tokio::task::JoinSet;

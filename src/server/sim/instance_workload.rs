@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
+use lictor_base::util::lock::lock;
 use lictor_cluster::remote::SubscribeOutcome;
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::state::Instance;

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::limits::PRIMARY_RETURN_TIME;
-use lictor_base::model::lock::lock;
-use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer as _;
 use serde_json::json;

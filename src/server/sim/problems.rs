@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemSource;
 use tokio::time::{Instant, sleep};
 

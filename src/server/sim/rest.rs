@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::telemetry_config::TelemetryConfig;
+use lictor_base::model::config::telemetry::TelemetryConfig;
 use lictor_base::model::time::Now;
 use tokio::time::sleep;
 

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::{KvKey, NodeName};
 use lictor_base::model::principal::Principal;
+use lictor_base::util::lock::lock;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::SimDisk;
 use lictor_state::catalog::command::KvSet;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::process::SIM_START_TIME;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer as _;
 use tokio::runtime::Builder;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use lictor_base::model::invitation::{Invitation, JoinSecret};
+use lictor_base::model::cluster::invitation::{Invitation, JoinSecret};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -14,11 +14,11 @@ use data_encoding::BASE64;
 use fastrand::Rng;
 use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use lictor_base::model::lock::lock;
-use lictor_base::model::primary_config::{
+use lictor_base::model::config::primary::{
     TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
 use lictor_base::supervise::process::SIM_START_TIME;
+use lictor_base::util::lock::lock;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lictor_agent::DefinitionSource;
 use lictor_api::{MetricsSnapshot, MetricsWindow};
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::version::CONSUL_VERSION;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::ClusterStatus;

@@ -2,8 +2,8 @@
 //! and never stored, so that a deleted service leaves no series behind.
 
 use lictor_api::{AgentBackend as _, ClusterSummary, Metric};
-use lictor_base::model::agent_problem::ProblemSeverity;
-use lictor_base::model::severity::{ServiceHealth, ServiceState, rank_problems};
+use lictor_base::model::report::agent_problem::ProblemSeverity;
+use lictor_base::model::report::severity::{ServiceHealth, ServiceState, rank_problems};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::severity::HealthEvaluator;
 use lictor_state::cluster::ClusterStatus;

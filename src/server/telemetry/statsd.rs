@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use lictor_api::{MetricSample, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::address::wildcard_bind_address;
-use lictor_base::model::terminal::is_terminal_control;
 use lictor_base::supervise::block_in_place;
+use lictor_base::util::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use tokio::task::JoinSet;

@@ -22,12 +22,12 @@ use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
 use lictor_base::model::limits::TOKENS_CACHED_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
 use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};

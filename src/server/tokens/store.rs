@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use lictor_base::model::lock::lock;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::util::lock::lock;
 use lictor_config::{AgentTokens, Config};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{AgentTokenKind, TokenError, TokenResolver};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use lictor_base::model::agent_problem::AgentProblem;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemSource;
 use lictor_state::acl::{TokenChangeFuture, TokenError, TokenResolver};
 use lictor_state::cluster::ReadConsistency;

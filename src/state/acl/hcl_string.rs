@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use lictor_base::model::terminal::is_terminal_control;
+use lictor_base::util::terminal::is_terminal_control;
 
 /// Quotes `text` as an HCL string literal. `$` is escaped too, because the parser would read `${`
 /// as the start of an expression and stop processing backslash escapes.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use lictor_base::model::limits::{MISSING_NAMES_MAX, MISSING_RULES_MAX, NAME_BYTES_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::util::lock::lock;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{AccessLevel, AclRule, NamedResource, RuleSubject};

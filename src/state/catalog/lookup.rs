@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use lictor_base::model::autopilot::AutopilotConfig;
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use lictor_base::model::enrolment::{Authority, Digest, EnrolmentError, JoinToken, Machine};
+use lictor_base::model::cluster::enrolment::{
+    Authority, Digest, EnrolmentError, JoinToken, Machine,
+};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;

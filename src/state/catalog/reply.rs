@@ -6,13 +6,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use imbl::OrdSet;
-use lictor_base::model::enrolment::EnrolmentError;
-use lictor_base::model::history::HistoryEntry;
+use lictor_base::model::cluster::enrolment::EnrolmentError;
 use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, MAINTENANCE_RECORDS_MAX};
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
+use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::zone_update::UpdateOutcome;
 use serde::{Deserialize, Serialize};

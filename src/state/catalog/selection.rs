@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::dns_config::{Proximity, SelectionPolicy};
+use lictor_base::model::config::dns::{Proximity, SelectionPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Priority;

@@ -1,13 +1,13 @@
-//! Converts catalog entries to the inputs of [`lictor_base::model::severity`].
+//! Converts catalog entries to the inputs of [`lictor_base::model::report::severity`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::dns_config::SelectionPolicy;
+use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::health::{HealthSeverity, HealthStatus};
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::severity::{FailingCheck, ServiceHealth};
+use lictor_base::model::report::severity::{FailingCheck, ServiceHealth};
 use lictor_base::model::time::Now;
 
 use crate::acl::Authorizer;

@@ -1,8 +1,8 @@
 //! Computes each server's autopilot health, and the server ID that the HTTP API shows, from the
 //! Raft cluster's status.
 
-use lictor_base::model::autopilot::AutopilotConfig;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 
 use crate::catalog::View;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use lictor_base::model::lock::lock;
 use lictor_base::model::session::SessionId;
+use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 
 /// The set of sessions that clients have renewed but whose TTL timers the leader has not restarted

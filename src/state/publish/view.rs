@@ -7,9 +7,9 @@ use crate::catalog::View;
 use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
-use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
-use lictor_base::model::lock::lock;
+use lictor_base::model::report::history::ChangeHistory;
+use lictor_base::util::lock::lock;
 
 /// Creates the writing and reading ends through which catalog views are shared. Until the first
 /// view is published, readers get an empty one whose `is_ready` is `false`.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_base::model::address::Address;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::maintenance::Failback;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Revision, Weights};

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
-use lictor_base::model::dns_config::{DnsConfig, TruncationPolicy};
+use lictor_base::model::config::dns::{DnsConfig, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};

@@ -8,8 +8,8 @@ use std::fmt::Write;
 
 use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
-use lictor_base::model::config_error::ConfigError;
 use lictor_base::model::limits::ZONE_CNAME_CHAIN_MAX;
+use lictor_base::util::config_error::ConfigError;
 use lictor_dns::zone::{
     NoIncludes, Rrset, StaticZone, ZoneAnswer, ZoneOutcome, format_name, parse_zone_file,
     parse_zone_name,

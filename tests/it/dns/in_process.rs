@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::Address;
-use lictor_base::model::dns_config::{DnsConfig, Proximity, STALE_AGE_MIN, TruncationPolicy};
+use lictor_base::model::config::dns::{DnsConfig, Proximity, STALE_AGE_MIN, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{

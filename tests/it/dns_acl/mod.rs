@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use hickory_proto::op::{Message, OpCode, Query};
 use hickory_proto::rr::rdata::{CNAME, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use lictor_base::model::primary_config::{TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret};
+use lictor_base::model::config::primary::{TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret};
 use lictor_base::model::time::Now;
 use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::{QueryOptions, build_query, text};

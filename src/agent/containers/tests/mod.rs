@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::expect;
-use lictor_base::model::agent_problem::AgentProblem;
-use lictor_base::model::container_config::{ContainerAddress, ContainerConfig};
+use lictor_base::model::config::containers::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::history::HistoryKind;
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::history::HistoryKind;
 use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@
 
 use axum::response::Response;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::history::{HistoryEntry, summarize_history};
+use lictor_base::model::report::history::{HistoryEntry, summarize_history};
 use lictor_base::model::time::parse_duration;
 use serde_json::{Value, json};
 

@@ -13,10 +13,10 @@ mod history;
 mod tasks;
 
 use axum::response::Response;
-use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::node::Meta;
-use lictor_base::model::redact::redact;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
+use lictor_base::util::redact::redact;
 use lictor_state::catalog::View;
 
 use crate::error::ApiError;

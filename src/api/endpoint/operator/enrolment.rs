@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use lictor_base::model::enrolment::{Authority, Digest, JoinToken, Machine};
-use lictor_base::model::invitation::INVITATION_SERVERS_MAX;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::enrolment::{Authority, Digest, JoinToken, Machine};
+use lictor_base::model::cluster::invitation::INVITATION_SERVERS_MAX;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::tls::authority::{authority_hash, rotate_authority};
 use lictor_state::catalog::command::{JoinTokenRevoke, MachineRemove};

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::response::Response;
-use lictor_base::model::gossip_key::{GossipKey, KeyringOperation, MemberKeyringReport};
+use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation, MemberKeyringReport};
 use serde_json::Value;
 
 use crate::Api;

@@ -14,8 +14,8 @@ use std::num::NonZero;
 use std::sync::{Arc, Mutex, Weak};
 
 use lictor_base::model::limits::{CLIENT_LARGE_READS_QUEUED_MAX, LARGE_READS_QUEUED_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::{LogThrottle, block_in_place};
+use lictor_base::util::lock::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, SetOnce};
 
 use crate::error::ApiError;

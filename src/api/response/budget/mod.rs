@@ -12,7 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use lictor_base::model::limits::{
     HTTP_CLIENT_UNREAD_BYTES_MAX, HTTP_UNREAD_BYTES_MAX, HTTP_UNREAD_EXEMPT_BYTES,
 };
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 
 use crate::error::ApiError;
 use crate::response::guarded_body::hold_guard_until_sent;

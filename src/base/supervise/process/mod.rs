@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::Span;
 
-use crate::model::lock::lock;
 use crate::model::time::Now;
 use crate::supervise::process::schedule::{WakeScheduler, WakeSlot};
+use crate::util::lock::lock;
 
 /// A simulated process. Clones refer to the same process.
 #[derive(Clone)]

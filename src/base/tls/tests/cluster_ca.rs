@@ -12,10 +12,10 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer, UnixTime};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{CertFixture, describe_handshake, server_names};
-use crate::model::enrolment::{Authority, IssuedCertificate, PrivateKeyPem};
+use crate::model::cluster::enrolment::{Authority, IssuedCertificate, PrivateKeyPem};
+use crate::model::config::tls::{Issuance, TlsConfig, TlsFiles};
 use crate::model::name::NodeName;
 use crate::model::time::Now;
-use crate::model::tls_config::{Issuance, TlsConfig, TlsFiles};
 use crate::tls::authority::{
     AgentRole, CertificateOrder, RequestedKey, authority_hash, certificate_expiry,
     check_client_name, create_authority, generate_key, issue_certificate, key_digest,

@@ -17,7 +17,7 @@ use super::create::{
 };
 use super::diagnose::{self, TlsFinding};
 use super::*;
-use crate::model::tls_config::{KEY_EXCHANGE_GROUPS, TlsFiles};
+use crate::model::config::tls::{KEY_EXCHANGE_GROUPS, TlsFiles};
 
 /// A temporary directory with two CAs, `ca` and `other-ca`, and certificates issued by them.
 struct CertFixture(tempfile::TempDir);

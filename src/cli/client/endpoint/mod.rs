@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use lictor_base::model::redact::redact;
-use lictor_base::model::text;
+use lictor_base::util::redact::redact;
+use lictor_base::util::text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::arguments::parse_go_bool;

@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use foca::ProbeNumber;
-use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::member::Member;
+use lictor_base::model::cluster::coordinate::Coordinate;
+use lictor_base::model::cluster::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 
 use self::vivaldi::Vivaldi;

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::name::NodeName;
 
 use crate::gossip::coordinates::vivaldi::Vivaldi;

@@ -8,7 +8,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{
+    COORDINATE_DIMENSIONS, Coordinate, CoordinateValues,
+};
 use lictor_base::model::name::NodeName;
 
 /// Estimates this agent's network coordinate from round-trip samples.

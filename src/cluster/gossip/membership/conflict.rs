@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use foca::{Identity, State};
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 

@@ -15,10 +15,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use foca::ProbeNumber;
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::limits::{
     GOSSIP_FALLBACK_STREAMS_MAX, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
 };
-use lictor_base::model::member::MemberStatus;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;

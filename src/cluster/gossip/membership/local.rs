@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use foca::{Codec as _, Header, Message, Notification, Runtime, State, Timer};
-use lictor_base::model::member::{Member, MemberStatus, MemberTags};
+use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 

@@ -45,8 +45,8 @@ use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
 use foca::{Foca, Message, PeriodicParams, State, Timer};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::{GOSSIP_FALLBACK_REPLIES_MAX, MEMBERS_MAX};
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use rand::SeedableRng;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::limits::MEMBERS_PERSISTED_MAX;
-use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::State;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
-use lictor_base::model::member::MemberStatus;
 
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};

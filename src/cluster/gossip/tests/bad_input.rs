@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::cluster::member::MemberStatus;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 

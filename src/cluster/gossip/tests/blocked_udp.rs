@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::fixture::scaled;
-use lictor_base::model::event::{EventFilter, UserEvent};
+use lictor_base::model::cluster::event::{EventFilter, UserEvent};
+use lictor_base::model::cluster::member::{MemberStatus, MemberTags};
 use lictor_base::model::limits::{
     GOSSIP_FALLBACK_STREAMS_MAX, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
 };
-use lictor_base::model::member::{MemberStatus, MemberTags};
 use lictor_base::model::name::Datacenter;
 
 use crate::gossip::membership::Membership;

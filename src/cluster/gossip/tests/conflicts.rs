@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::member::MemberStatus;
+use lictor_base::model::cluster::member::MemberStatus;
 
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::tests::{converged_pool, observed_failures};

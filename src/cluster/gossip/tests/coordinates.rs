@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::cluster::coordinate::Coordinate;
 
 use crate::gossip::tests::converged_pool;
 use crate::gossip::wire::{MemberBroadcast, WireCoordinate, WireUserEvent};

@@ -1,6 +1,6 @@
 //! Tests keyring operations sent by agents with and without a key.
 
-use lictor_base::model::gossip_key::{GossipKey, KeyringOperation};
+use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation};
 use lictor_base::model::name::{Datacenter, NodeName};
 
 use crate::gossip::identity::MemberIdentity;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lictor_base::fixture::scaled;
-use lictor_base::model::member::MemberTags;
+use lictor_base::model::cluster::member::MemberTags;
 
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::wire::{MemberFilter, MemberRecord};

@@ -26,7 +26,7 @@ mod coordinates;
 
 use std::time::Duration;
 
-use lictor_base::model::member::{MemberStatus, MemberTags};
+use lictor_base::model::cluster::member::{MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 
 use crate::gossip::membership::Membership;

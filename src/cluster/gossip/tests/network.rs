@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::State;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 

@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_base::accept::TcpListeners;
-use lictor_base::model::event::{EventFilter, UserEvent};
-use lictor_base::model::gossip_key::{GossipKey, KeyringOperation};
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::event::{EventFilter, UserEvent};
+use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use foca::{Codec as _, Header, Message};
 use lictor_base::fixture::scaled;
-use lictor_base::model::event::{EventFilter, UserEvent};
+use lictor_base::model::cluster::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::{EVENT_BROADCASTS_MAX, EVENTS_SEEN_MAX};
 use lictor_base::model::name::Datacenter;
 

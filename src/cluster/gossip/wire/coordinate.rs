@@ -1,6 +1,8 @@
 //! Encodes the network coordinates that are appended to probe acks.
 
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{
+    COORDINATE_DIMENSIONS, Coordinate, CoordinateValues,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::wire::datagram::DATAGRAM_BYTES_MAX;

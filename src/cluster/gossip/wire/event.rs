@@ -1,7 +1,7 @@
 //! Encodes user events so that they can be piggybacked on gossip datagrams.
 
 use bytes::Bytes;
-use lictor_base::model::event::{EventError, EventFilter, UserEvent};
+use lictor_base::model::cluster::event::{EventError, EventFilter, UserEvent};
 use serde::{Deserialize, Serialize};
 
 /// The wire format of a `UserEvent`. Filters remain strings, so that agents can forward an event

@@ -4,12 +4,12 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use lictor_base::model::agent_problem::ProblemReport;
-use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport};
+use lictor_base::model::cluster::gossip_key::{KeyringOperation, KeyringReport};
 use lictor_base::model::limits::{
     GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_FALLBACK_REPLIES_MAX, GOSSIP_FRAME_BYTES_MAX,
 };
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::report::agent_problem::ProblemReport;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

@@ -27,7 +27,7 @@ mod coordinate;
 use std::sync::Arc;
 
 use foca::{Incarnation, State};
-use lictor_base::model::member::MemberTags;
+use lictor_base::model::cluster::member::MemberTags;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::identity::MemberIdentity;

@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lictor_base::model::cluster::member::PingOutcome;
 use lictor_base::model::limits::{
     CLOSED_PORT_EXTRA_TIME, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME,
 };
-use lictor_base::model::member::PingOutcome;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::View;
 use lictor_state::catalog::state::NodeEntry;

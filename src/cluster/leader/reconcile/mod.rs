@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::Failback;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName};
 use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::number::{Priority, Revision, Weights};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::model::check::format_awaiting_agent_output;
+use lictor_base::model::cluster::member::Member;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::RESTORED_NODE_GRACE;
-use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};

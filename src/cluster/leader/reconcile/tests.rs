@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::RESTORED_NODE_GRACE;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;

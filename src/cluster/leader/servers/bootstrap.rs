@@ -1,6 +1,6 @@
 //! Selects the initial servers of a cluster from the members that use `bootstrap_expect`.
 
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_state::cluster::RaftPeer;
 

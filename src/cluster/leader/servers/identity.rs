@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
+use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterIdentity, RaftPeer};

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::autopilot::AutopilotConfig;
-use lictor_base::model::member::{ClusterTag, Member, MemberStatus};
+use lictor_base::model::cluster::autopilot::AutopilotConfig;
+use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer};

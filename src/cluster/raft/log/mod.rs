@@ -32,9 +32,9 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use lictor_base::model::limits::{PROPOSED_BYTES_MAX, RAFT_APPEND_BYTES_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use tokio::sync::{Semaphore, oneshot};

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

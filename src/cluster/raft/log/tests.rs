@@ -7,9 +7,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, mpsc};
 
 use lictor_base::model::limits::RAFT_APPEND_BYTES_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::KvKey;
 use lictor_base::model::time::Now;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::publish::view_channel;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::{Catalog, CommandLevel};
 use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{

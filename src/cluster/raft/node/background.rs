@@ -6,8 +6,8 @@ use std::io::ErrorKind::StorageFull;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
+use lictor_base::util::lock::lock;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::{ProposeError, RaftPeer, RpcError, RpcMethod};
 use openraft::errors::{InitializeError, RaftError};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::in_current_sim_process;
+use lictor_base::util::lock::lock;
 use lictor_state::publish::ViewPublisher;
 use openraft::StorageHelper;
 use openraft::async_runtime::watch::WatchReceiver as _;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::principal::Principal;
 use lictor_state::cluster::Proposer as _;
 use lictor_state::publish::ViewReader;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_state::cluster::LeaderContact;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::ProposeError;
 

@@ -55,11 +55,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
+use lictor_base::util::lock::lock;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{

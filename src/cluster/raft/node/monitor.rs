@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use openraft::async_runtime::watch::WatchReceiver as _;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver as _;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::RpcError;
 
 use crate::raft::network::message::SnapshotChunk;

@@ -11,8 +11,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::{LineageReport, PeerReport, ProposeError, RaftPeer};
 use tokio::time::Instant;
 

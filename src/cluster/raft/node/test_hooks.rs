@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::Proposer as _;
 
 use crate::raft::node::RaftNode;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 
 use crate::raft::config::RaftTiming;
 use crate::raft::node::RaftNode;

@@ -9,8 +9,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::reply::Changes;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};

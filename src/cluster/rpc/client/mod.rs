@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::{LogThrottle, TaskSupervisor, in_current_sim_process};
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;

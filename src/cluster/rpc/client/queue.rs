@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;

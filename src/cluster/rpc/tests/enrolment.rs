@@ -8,11 +8,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use lictor_base::accept::{ByteStream, ConnectionLimiter};
-use lictor_base::model::enrolment::{Authority, Digest};
+use lictor_base::model::cluster::enrolment::{Authority, Digest};
+use lictor_base::model::config::tls::{Issuance, TlsConfig};
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
-use lictor_base::model::tls_config::{Issuance, TlsConfig};
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_base::tls::{AgentTls, ServerCertNames};
 use lictor_state::cluster::RpcLane;

@@ -7,7 +7,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
-use lictor_base::model::forward_config::{DNS_PORT, DOCKER_RESOLVER, Recursor};
+use lictor_base::model::config::forward::{DNS_PORT, DOCKER_RESOLVER, Recursor};
 use lictor_base::model::limits::RECURSORS_MAX;
 
 use crate::forward::error::ForwardError;

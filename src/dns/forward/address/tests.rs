@@ -1,6 +1,6 @@
 use std::net::{IpAddr, SocketAddr};
 
-use lictor_base::model::forward_config::Recursor;
+use lictor_base::model::config::forward::Recursor;
 
 use super::{ResolverContext, parse_name_servers, resolve_recursors};
 use crate::forward::error::ForwardError;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hickory_proto::rr::Name;
-use lictor_base::model::forward_config::{ForwardConfig, Recursor};
+use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::model::limits::FORWARD_CACHE_BYTES_MAX;
-use lictor_base::model::lock::lock;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::TaskSupervisor;
+use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::forward_config::RecursorStrategy;
+use lictor_base::model::config::forward::RecursorStrategy;
 use lictor_base::model::time::Now;
 
 use crate::forward::health::{RecursorDefect, RecursorHealth};

@@ -1,7 +1,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::forward_config::RecursorStrategy;
+use lictor_base::model::config::forward::RecursorStrategy;
 use lictor_base::model::time::Now;
 
 use super::{ForwardingPath, RecursorSelector, RecursorStatus};

@@ -1,8 +1,8 @@
 //! Describes targets, lookup outcomes and cache dependencies in human-readable text.
 
-use lictor_base::model::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
 use lictor_base::model::limits::DNS_SAMPLE_AGE_MAX;
 use lictor_base::model::name::Datacenter;
+use lictor_base::model::report::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
 use lictor_state::acl::Authorizer;
 
 use crate::responder::cache::CacheDependency;

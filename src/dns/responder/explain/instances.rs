@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
-use lictor_base::model::dns_config::Proximity;
-use lictor_base::model::explanation::{InstanceReport, InstanceVerdict};
+use lictor_base::model::config::dns::Proximity;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::imported_node::IMPORTED_CHECK_ID;
 use lictor_base::model::name::Tag;
 use lictor_base::model::number::Priority;
+use lictor_base::model::report::explanation::{InstanceReport, InstanceVerdict};
 use lictor_base::model::service::KUBERNETES_NAMESPACE_META_KEY;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;

@@ -21,7 +21,7 @@ mod render;
 
 pub use self::render::render_explanation;
 
-use lictor_base::model::explanation::{
+use lictor_base::model::report::explanation::{
     AnswerReport, DnsExplanation, EdnsReport, ExtendedErrorReport, MessageReport, QuestionReport,
 };
 use lictor_state::acl::Authorizer;

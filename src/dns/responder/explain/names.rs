@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lictor_base::model::explanation::{InstanceVerdict, NameReport};
+use lictor_base::model::report::explanation::{InstanceVerdict, NameReport};
 use lictor_state::acl::Authorizer;
 
 use crate::responder::answer::AnswerContext;

@@ -15,7 +15,7 @@
 
 use std::fmt::Write;
 
-use lictor_base::model::explanation::{
+use lictor_base::model::report::explanation::{
     AnswerReport, DnsExplanation, ExtendedErrorReport, InstanceReport, MessageReport, NameReport,
     QuestionReport, ZoneKind,
 };

@@ -2,7 +2,7 @@ use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
-use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::time::Now;

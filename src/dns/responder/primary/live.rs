@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use hickory_proto::rr::rdata::NS;
 use hickory_proto::rr::{RData, RecordType};
-use lictor_base::model::dns_config::{PerService, SelectionPolicy};
+use lictor_base::model::config::dns::{PerService, SelectionPolicy};
 use lictor_base::model::limits::TRANSFER_RRSET_BYTES_MAX;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::node::Node;

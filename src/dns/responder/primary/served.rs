@@ -13,7 +13,7 @@ use std::sync::Arc;
 use hickory_proto::rr::RecordType;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use lictor_base::model::dns_config::SoaTimers;
+use lictor_base::model::config::dns::SoaTimers;
 use lictor_base::model::zone_update::ZoneRecord;
 use lictor_state::catalog::View;
 use lictor_state::catalog::zones::DynamicZone;

@@ -5,8 +5,8 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
+use lictor_base::model::config::primary::TsigKeyConfig;
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
-use lictor_base::model::primary_config::TsigKeyConfig;
 use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::UpdateReceipt;
 use ring::hmac;

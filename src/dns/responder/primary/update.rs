@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
+use lictor_base::model::config::primary::UpdatePermission;
 use lictor_base::model::limits::{
     DYNAMIC_NAME_BYTES_MAX, DYNAMIC_NAME_RECORDS_MAX, DYNAMIC_ZONE_BYTES_MAX,
     DYNAMIC_ZONE_RECORDS_MAX,
 };
-use lictor_base::model::primary_config::UpdatePermission;
 use lictor_base::model::zone_update::{
     UpdateOutcome, UpdatePrerequisite, ZoneChange, ZoneRecord, ZoneUpdate,
 };

@@ -17,7 +17,7 @@ use std::net::IpAddr;
 
 use hickory_proto::rr::RecordType;
 use ipnet::IpNet;
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_state::catalog::selection::InstanceCriteria;
 
 use crate::responder::QueryContext;

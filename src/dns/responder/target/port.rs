@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 
 use crate::responder::target::{
     InvalidNameReason, NameKind, ServiceLookup, classify_without_port, is_lookup_keyword,

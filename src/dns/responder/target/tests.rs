@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::rr::RecordType;
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 use lictor_state::acl::{AclsDisabled, Authorizer};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use expect_test::expect;
-use lictor_base::model::coordinate::CoordinateValues;
+use lictor_base::model::cluster::coordinate::CoordinateValues;
 use lictor_state::cluster::NullTransport;
 
 use super::*;

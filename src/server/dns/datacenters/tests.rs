@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use expect_test::expect;
-use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::dns_config::DnsConfig;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::coordinate::Coordinate;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;

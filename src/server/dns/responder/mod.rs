@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::consumers::{ConsumerLog, LookupRecorder};
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::consumers::{ConsumerLog, LookupRecorder};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{CaughtPanic, catch_panic};
 use lictor_cluster::remote::PrefetchState;

@@ -1,6 +1,6 @@
 use std::net::{SocketAddr, UdpSocket};
 
-use lictor_base::model::forward_config::{ForwardConfig, Recursor};
+use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::principal::Principal;
 use lictor_dns::responder::QueryOptions;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Record;
-use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
 use lictor_cluster::remote::{CatalogCache, ResolveRequest, SubscribeOutcome, encode_message};

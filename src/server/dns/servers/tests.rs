@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use futures_util::FutureExt as _;
-use lictor_base::model::dns_config::DnsConfig;
-use lictor_base::model::forward_config::ForwardConfig;
+use lictor_base::model::config::dns::DnsConfig;
+use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::EXCERPT_INSTANCES_MAX;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::number::Revision;

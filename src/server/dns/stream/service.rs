@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::{BoxFuture, Either};
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery};
 use tokio_util::sync::CancellationToken;
 

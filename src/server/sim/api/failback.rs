@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use serde_json::json;
 
 use crate::sim::api::{Shared, sleep_randomly};

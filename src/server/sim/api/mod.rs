@@ -23,8 +23,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::Value;
 use tokio::task::JoinSet;

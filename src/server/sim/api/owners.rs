@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

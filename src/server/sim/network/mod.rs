@@ -18,7 +18,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};

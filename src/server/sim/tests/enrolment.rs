@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lictor_base::model::enrolment::{Digest, EnrolmentError};
+use lictor_base::model::cluster::enrolment::{Digest, EnrolmentError};
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::command::Enrolment;
 use lictor_state::catalog::fixture::enrolment::{agent_token, enrolment, join_token};

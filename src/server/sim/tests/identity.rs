@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lictor_base::fixture::scaled;
-use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::cluster::Proposer as _;

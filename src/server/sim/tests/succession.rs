@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
-use lictor_base::model::agent_problem::ProblemSeverity;
+use lictor_base::model::report::agent_problem::ProblemSeverity;
 use lictor_cluster::raft::StoppedServer;
 use serde_json::Value;
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 use std::sync::Mutex;
 
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
-use lictor_base::model::terminal::is_terminal_control;
+use lictor_base::util::terminal::is_terminal_control;
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 use lictor_api::MetricsSnapshot;
-use lictor_base::model::terminal::escape_for_terminal;
+use lictor_base::util::terminal::escape_for_terminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 

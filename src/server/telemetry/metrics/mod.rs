@@ -13,9 +13,9 @@ use std::time::Duration;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use lictor_api::{Metric, MetricSample, MetricsSnapshot};
-use lictor_base::model::lock::lock;
-use lictor_base::model::telemetry_config::TelemetryConfig;
+use lictor_base::model::config::telemetry::TelemetryConfig;
 use lictor_base::model::time::Now;
+use lictor_base::util::lock::lock;
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };

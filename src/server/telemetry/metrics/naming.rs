@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use lictor_api::{Metric, MetricsSnapshot};
-use lictor_base::model::telemetry_config::TelemetryConfig;
+use lictor_base::model::config::telemetry::TelemetryConfig;
 
 pub(crate) struct MetricNaming {
     config: Arc<ArcSwap<TelemetryConfig>>,

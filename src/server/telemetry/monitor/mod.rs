@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use lictor_api::LogSubscription;
 use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use lictor_config::LogLevel;
 use serde_json::json;
 use tokio::sync::mpsc;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::autopilot::{AutopilotConfig, AutopilotEntry};
+use lictor_base::model::cluster::autopilot::{AutopilotConfig, AutopilotEntry};
 use lictor_base::model::number::Revision;
 use serde::{Deserialize, Serialize};
 

@@ -38,7 +38,7 @@ mod serial;
 
 mod zones;
 
-use lictor_base::model::enrolment::{Authority, JoinToken};
+use lictor_base::model::cluster::enrolment::{Authority, JoinToken};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::session::Session;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use lictor_base::model::check::{CONTAINER_CHECK_PREFIX, Check, CheckedService, SERF_HEALTH};
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
+use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::service::Service;
 
 use crate::catalog::apply::coordinates;

@@ -30,7 +30,7 @@ mod stats;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use lictor_base::model::gossip_key::GossipKey;
+use lictor_base::model::cluster::gossip_key::GossipKey;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};

@@ -19,7 +19,7 @@ mod effects;
 
 mod footprint;
 
-use lictor_base::model::enrolment::Machine;
+use lictor_base::model::cluster::enrolment::Machine;
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{KvKey, NodeName, ServiceName};
 use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};

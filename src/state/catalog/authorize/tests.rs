@@ -1,6 +1,6 @@
 //! Tests the authorization of commands against a catalog with several owners.
 
-use lictor_base::model::enrolment::JoinToken;
+use lictor_base::model::cluster::enrolment::JoinToken;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use serde::{Deserialize, Serialize};

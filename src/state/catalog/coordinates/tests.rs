@@ -1,5 +1,5 @@
 use lictor_base::model::address::Address;
-use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
+use lictor_base::model::cluster::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;

@@ -1,6 +1,6 @@
 //! Encodes row keys as the bytes by which rows are stored and sorted.
 
-use lictor_base::model::enrolment::Digest;
+use lictor_base::model::cluster::enrolment::Digest;
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::prepared_query::PreparedQueryId;

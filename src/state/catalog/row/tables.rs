@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::enrolment::Digest;
+use lictor_base::model::cluster::enrolment::Digest;
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;

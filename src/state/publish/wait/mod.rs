@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use lictor_base::model::lock::lock;
 use lictor_base::model::name::{KvKey, KvPrefix};
+use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 
 use crate::catalog::reply::Topic;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::check::{Check, CheckSettings, CheckedService};
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
 use lictor_base::model::maintenance::Failback;
-use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Node;

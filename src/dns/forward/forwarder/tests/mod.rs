@@ -9,9 +9,9 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use lictor_base::model::forward_config::{ForwardConfig, Recursor};
+use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::model::limits::MISMATCHED_REPLIES_MAX;
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 

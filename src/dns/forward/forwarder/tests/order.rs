@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use expect_test::expect;
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::forward_config::{ForwardConfig, Recursor, RecursorStrategy};
-use lictor_base::model::lock::lock;
+use lictor_base::model::config::forward::{ForwardConfig, Recursor, RecursorStrategy};
+use lictor_base::util::lock::lock;
 
 use super::{
     LONG_TIMEOUT, RecursorScript, SHORT_TIMEOUT, a_query, advance_clock, check, config,

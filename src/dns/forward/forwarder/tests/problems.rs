@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::forward_config::{ForwardConfig, Recursor};
-use lictor_base::model::lock::lock;
+use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_base::util::lock::lock;
 
 use super::{LONG_TIMEOUT, a_query, config, forwarder, start_recursors, test_options};
 use crate::forward::forwarder::{Forwarder, ForwarderOptions};

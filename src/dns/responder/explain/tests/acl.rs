@@ -1,8 +1,8 @@
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
-use lictor_base::model::explanation::DnsExplanation;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::explanation::DnsExplanation;
 use lictor_state::acl::{
     AccessLevel, DefaultPolicy, NamedResource, RuleSet, TokenError, TokenResolver,
 };

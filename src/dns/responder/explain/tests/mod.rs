@@ -8,7 +8,7 @@ use std::time::Duration;
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
 use lictor_base::model::check::{SERF_HEALTH, format_awaiting_agent_output};
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::Revision;

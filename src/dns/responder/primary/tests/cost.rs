@@ -1,6 +1,6 @@
 //! Tests the cost of updates and queries, measured in allocations and hash probes.
 
-use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{DNSClass, Record, RecordType};
 use lictor_base::fixture::scaled;
-use lictor_base::model::number::Revision;
-use lictor_base::model::primary_config::{
+use lictor_base::model::config::primary::{
     TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
+use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::UpdateOutcome;
 use lictor_state::catalog::apply::apply;

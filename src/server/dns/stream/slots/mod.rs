@@ -25,7 +25,7 @@ use lictor_base::model::limits::{
     DNS_TCP_BUFFER_EXEMPT_BYTES, DNS_TCP_BUFFERED_BYTES_MAX, DNS_TCP_BUSY_IDLE_TIMEOUT,
     DNS_TCP_EVICTING_MAX, DNS_TCP_IDLE_TIMEOUT,
 };
-use lictor_base::model::lock::lock;
+use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 
 pub(super) struct ConnectionSlots {

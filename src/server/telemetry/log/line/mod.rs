@@ -13,8 +13,8 @@ use std::borrow::Cow;
 use std::fmt::{self, Write};
 
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
-use lictor_base::model::redact::redact;
-use lictor_base::model::terminal::{escape_for_terminal, is_terminal_control};
+use lictor_base::util::redact::redact;
+use lictor_base::util::terminal::{escape_for_terminal, is_terminal_control};
 use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};

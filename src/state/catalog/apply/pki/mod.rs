@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::enrolment::{Authority, Digest, EnrolmentError, JoinToken, Machine};
+use lictor_base::model::cluster::enrolment::{
+    Authority, Digest, EnrolmentError, JoinToken, Machine,
+};
 use lictor_base::model::limits::{CERTIFICATE_TTL_MAX, JOIN_TOKEN_RETENTION, JOIN_TOKENS_MAX};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;

@@ -1,6 +1,6 @@
 //! Tests enrolment, its refusals, the removal of machines and restores.
 
-use lictor_base::model::enrolment::{
+use lictor_base::model::cluster::enrolment::{
     Authority, Digest, EnrolmentError, JoinToken, RetiredAuthority,
 };
 use lictor_base::model::limits::{CERTIFICATE_TTL_MAX, JOIN_TOKEN_RETENTION, JOIN_TOKENS_MAX};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
+use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::session::Session;
 
 use crate::catalog::apply::registration::store_check_without_invalidation;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::check::Check;
-use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, SNAPSHOT_RECORD_BYTES_MAX};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::Node;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use lictor_base::model::autopilot::{AutopilotConfig, AutopilotEntry};
-use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
+use lictor_base::model::cluster::autopilot::{AutopilotConfig, AutopilotEntry};
+use lictor_base::model::cluster::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::prepared_query::{
     FailoverTarget, PreparedQuery, QueryFailover, QueryTemplate, ServiceQuery, TemplateKind,

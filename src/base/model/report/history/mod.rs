@@ -1,0 +1,171 @@
+//! Keeps an in-memory history of recent changes to checks, services, nodes and members.
+
+mod summary;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::summary::{HistoryLine, summarize_history};
+use crate::model::check::{Check, maintenance_reason, redacted_first_line};
+use crate::model::health::HealthStatus;
+use crate::model::limits::HISTORY_ENTRIES_MAX;
+use crate::model::name::{NodeName, ServiceName};
+use crate::model::number::Revision;
+use crate::model::service::Service;
+use crate::model::time::Now;
+use crate::util::lock::lock;
+
+/// The most recent [`HISTORY_ENTRIES_MAX`] changes. Clones share the same log.
+#[derive(Clone, Debug, Default)]
+pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
+
+/// A list of changes, oldest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HistoryLog {
+    /// The time from which the history is complete. Earlier changes were evicted or happened before
+    /// the agent started.
+    pub since: Now,
+    pub entries: VecDeque<HistoryEntry>,
+}
+
+/// One recorded change to a check, service, node or the leadership. All servers record an identical
+/// entry for the same catalog change.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HistoryEntry {
+    /// The catalog revision of the change; 0 if this is not a catalog change.
+    pub revision: Revision,
+    pub time: Now,
+    pub kind: HistoryKind,
+    pub node: NodeName,
+    pub service: Option<ServiceName>,
+    /// ID of the check or instance; empty for other kinds of entry.
+    pub id: String,
+    /// The new state, such as `critical`, `registered` or `failed`.
+    pub state: String,
+    /// The first line of a check's output, or the reason for a maintenance.
+    pub output: String,
+}
+
+/// The kind of item that a history entry is about. The variants are ordered from most to least
+/// urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HistoryKind {
+    Leader,
+    Check,
+    /// A catalog node or its agent.
+    Node,
+    Service,
+}
+
+impl ChangeHistory {
+    /// Appends changes, evicting the oldest entries if the log is full.
+    pub fn extend(&self, entries: impl IntoIterator<Item = HistoryEntry>) {
+        for entry in entries {
+            let mut log = lock(&self.0);
+            if log.entries.len() == HISTORY_ENTRIES_MAX
+                && let Some(oldest) = log.entries.pop_front()
+            {
+                log.since = oldest.time;
+            }
+            log.entries.push_back(entry);
+        }
+    }
+
+    /// Returns a copy of the recorded changes. The history is not persisted, so the copy's `since`
+    /// is raised to at least `started_at`, the agent's start time.
+    #[must_use]
+    pub fn snapshot(&self, started_at: Now) -> HistoryLog {
+        let log = lock(&self.0).clone();
+        HistoryLog { since: log.since.max(started_at), ..log }
+    }
+}
+
+impl HistoryEntry {
+    /// Creates an entry for a node. The caller fills in the time and revision.
+    #[must_use]
+    pub fn for_node(node: &NodeName, state: &str) -> Self {
+        Self {
+            revision: Revision(0),
+            time: Now(0),
+            kind: HistoryKind::Node,
+            node: node.clone(),
+            service: None,
+            id: String::new(),
+            state: state.to_owned(),
+            output: String::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn for_service(node: &NodeName, service: &Service, state: &str) -> Self {
+        let (id, service) = (service.id.to_string(), Some(service.name.clone()));
+        Self { kind: HistoryKind::Service, id, service, ..Self::for_node(node, state) }
+    }
+
+    /// Creates an entry for a check whose status has changed.
+    #[must_use]
+    pub fn for_check(check: &Check) -> Self {
+        Self {
+            kind: HistoryKind::Check,
+            service: check.service.as_ref().map(|service| service.name.clone()),
+            id: check.id.to_string(),
+            output: redacted_first_line(&check.output),
+            ..Self::for_node(&check.node, check.status.as_str())
+        }
+    }
+
+    /// Records why a check of a container's service became critical if it has not failed, so that
+    /// deployments do not count as flapping. `container_output` is the output of the container's
+    /// own check. A check that has never passed was reset by a restart.
+    #[must_use]
+    pub fn in_container(mut self, container_output: &str, has_passed: bool) -> Self {
+        let state =
+            requested_container_state(container_output).or((!has_passed).then_some("starting"));
+        if let Some(state) = state.filter(|_| self.is_check_turning_critical()) {
+            state.clone_into(&mut self.state);
+        }
+        self
+    }
+
+    /// Creates an entry for the start or end of maintenance, attributed to the affected node or
+    /// instance.
+    #[must_use]
+    pub fn for_maintenance(check: &Check, state: &str) -> Self {
+        let output = redacted_first_line(maintenance_reason(&check.notes).unwrap_or_default());
+        let entry = Self { output, ..Self::for_node(&check.node, state) };
+        let Some(checked) = &check.service else { return entry };
+        let (id, service) = (checked.id.to_string(), Some(checked.name.clone()));
+        Self { kind: HistoryKind::Service, id, service, ..entry }
+    }
+
+    /// Returns whether the entry records a check becoming critical.
+    #[must_use]
+    pub fn is_check_turning_critical(&self) -> bool {
+        self.state == HealthStatus::Critical.as_str()
+    }
+}
+
+/// Returns `stopping` or `paused` if the output of a container's own check reports that state.
+#[must_use]
+pub fn requested_container_state(output: &str) -> Option<&str> {
+    output.split_once(" is ").map(|(_, it)| it).filter(|it| matches!(*it, "stopping" | "paused"))
+}
+
+/// Returns whether a check is flapping, given the times at which it became critical, oldest first.
+#[must_use]
+pub fn is_flapping(failures: &[Now]) -> bool {
+    let mut pairs = failures.iter().zip(failures.iter().skip(FLAP_FAILURES - 1));
+    pairs.any(|(first, last)| last.since(*first) <= FLAP_WINDOW)
+}
+
+/// A check is flapping if it becomes critical this many times within an hour.
+pub const FLAP_FAILURES: usize = 3;
+
+const FLAP_WINDOW: Duration = Duration::from_secs(3_600);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! Summarizes the change history as one line per check, node and service.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::health::HealthStatus;
+use crate::model::name::ServiceName;
+use crate::model::report::history::{HistoryEntry, HistoryKind, is_flapping};
+use crate::model::service::CONSUL_SERVICE;
+use crate::model::time::Now;
+
+/// A summary of all changes to one check, node or service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HistoryLine {
+    /// Time of the first change, in RFC 3339 format like `last`.
+    pub first: String,
+    pub last: String,
+    pub kind: HistoryKind,
+    pub flaps: bool,
+    /// Human-readable description.
+    pub text: String,
+}
+
+/// Summarizes `entries`, which must be in chronological order. The lines are sorted by their first
+/// change.
+#[must_use]
+pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
+    let mut groups: BTreeMap<_, Vec<&HistoryEntry>> = BTreeMap::new();
+    let mut registered = BTreeSet::new();
+    for entry in entries {
+        let service = entry.service.as_ref().map_or("", ServiceName::folded);
+        let key = match entry.kind {
+            HistoryKind::Leader => (entry.kind, "", ""),
+            // Skip the `consul` service: it changes only when a server joins or leaves, which the
+            // summary line for that server's node already reports.
+            HistoryKind::Service if service == CONSUL_SERVICE => continue,
+            HistoryKind::Service => (entry.kind, "", service),
+            HistoryKind::Check | HistoryKind::Node => {
+                (entry.kind, entry.node.folded(), entry.id.as_str())
+            }
+        };
+        if entry.state == "registered" {
+            registered.insert((&entry.node, service));
+        }
+        // A newly registered check starts out critical. Its first change to passing is therefore
+        // expected, and is not reported.
+        let is_new = registered.contains(&(&entry.node, service)) && !groups.contains_key(&key);
+        if !(is_new && entry.state == HealthStatus::Passing.as_str()) {
+            groups.entry(key).or_default().push(entry);
+        }
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|group| group.first().map(|entry| entry.time));
+    groups.iter().filter_map(|group| summarize_entry_group(group)).collect()
+}
+
+fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
+    let (first, last) = (group.first()?, group.last()?);
+    let failures: Vec<Now> =
+        group.iter().filter(|it| it.is_check_turning_critical()).map(|it| it.time).collect();
+    let (node, kind, flaps) = (&first.node, first.kind, is_flapping(&failures));
+    let states = format_value_sequence(group.iter().map(|entry| entry.state.as_str()));
+    let text = match kind {
+        HistoryKind::Leader => {
+            format!(
+                "leader: {}",
+                format_value_sequence(group.iter().map(|entry| entry.node.as_str()))
+            )
+        }
+        HistoryKind::Node => format!("node {node}: {states}"),
+        HistoryKind::Service => {
+            let (name, nodes): (_, BTreeSet<_>) =
+                (first.service.as_ref()?, group.iter().map(|it| &it.node).collect());
+            match nodes.len() {
+                1 => format!("service `{name}` on {node}: {states}"),
+                count => format!("service `{name}` on {count} nodes: {states}"),
+            }
+        }
+        HistoryKind::Check => {
+            let last_failure = group
+                .iter()
+                .rfind(|it| it.state != HealthStatus::Passing.as_str() && !it.output.is_empty());
+            let output =
+                last_failure.map(|entry| format!(" ({})", entry.output)).unwrap_or_default();
+            let (id, count, now) = (&first.id, failures.len(), &last.state);
+            if flaps {
+                format!("check `{id}` on {node} flaps: critical {count} times, now {now}{output}")
+            } else {
+                format!("check `{id}` on {node}: {states}{output}")
+            }
+        }
+    };
+    Some(HistoryLine {
+        first: first.time.to_string(),
+        last: last.time.to_string(),
+        kind,
+        flaps,
+        text,
+    })
+}
+
+/// Joins the values with commas, omitting consecutive duplicates. More than `VALUES_LISTED_MAX` are
+/// abbreviated to counts, as in `4 × critical, 3 × passing; last critical`.
+fn format_value_sequence<'a>(values: impl Iterator<Item = &'a str>) -> String {
+    let values: Vec<&str> = values.collect();
+    let mut changes = values.clone();
+    changes.dedup();
+    if changes.len() <= VALUES_LISTED_MAX {
+        return changes.join(", ");
+    }
+    let counted = values.iter().collect::<BTreeSet<_>>().into_iter().map(|value| {
+        format!("{} × {value}", values.iter().filter(|other| *other == value).count())
+    });
+    format!("{}; last {}", counted.collect::<Vec<_>>().join(", "), values.last().unwrap_or(&""))
+}
+
+const VALUES_LISTED_MAX: usize = 6;

@@ -1,0 +1,8 @@
+//! Defines the diagnostic reports that agents produce and the CLI displays.
+
+pub mod agent_problem;
+pub mod consumers;
+pub mod drain;
+pub mod explanation;
+pub mod history;
+pub mod severity;

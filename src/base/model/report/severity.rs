@@ -1,0 +1,454 @@
+//! Ranks the problems of a cluster for `lictor status`, the web UI and the metrics.
+//!
+//! The inputs are plain values, so that a server can take them from its catalog and the CLI from
+//! API responses. Healthy instances cause no allocation.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::check::redacted_first_line;
+use crate::model::health::HealthSeverity;
+use crate::model::report::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
+use crate::model::time::Now;
+
+/// Returns all problems, most severe first. `nodes` has the most severe node check of each node
+/// that has a failing one.
+#[must_use]
+pub fn rank_problems(
+    cluster: &ClusterFacts,
+    nodes: &[FailingCheck<'_>],
+    services: &[ServiceHealth<'_>],
+) -> Vec<Problem> {
+    let mut services: Vec<_> =
+        services.iter().filter(|it| it.state() != ServiceState::Healthy).collect();
+    services.sort_by_key(|service| (service.rank(), service.name));
+    let mut affected: BTreeMap<&str, Vec<&ServiceHealth<'_>>> = BTreeMap::new();
+    for &service in &services {
+        for &node in &service.failed_nodes {
+            let list = affected.entry(node).or_default();
+            if list.last().is_none_or(|last| last.name != service.name) {
+                list.push(service);
+            }
+        }
+    }
+    let mut problems = cluster.problems();
+    problems.extend(services.iter().filter_map(|service| service.problem()));
+    let mut node_problems: Vec<_> = nodes
+        .iter()
+        .map(|check| {
+            let mut problem = Problem::from_check(check.node_problem_kind(), check);
+            if problem.kind == ProblemKind::FailedNode {
+                let list = affected.remove(check.node).unwrap_or_default();
+                problem.affected_count = Some(list.len());
+                let listed = list.iter().take(AFFECTED_MAX).map(|service| AffectedService {
+                    service: service.name.to_owned(),
+                    in_dns: service.in_dns,
+                    instances: service.instances(),
+                });
+                problem.affected = Some(listed.collect());
+            }
+            problem
+        })
+        .collect();
+    node_problems.sort_by_key(|problem| Reverse(problem.affected_count));
+    problems.append(&mut node_problems);
+    // The sort is stable, so the order within each kind remains.
+    problems.sort_by_key(|problem| problem.kind);
+    problems
+}
+
+/// The kinds of problem, most severe first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemKind {
+    #[default]
+    NoLeader,
+    /// `init` has created this cluster, although an earlier one still has members.
+    DuplicateCluster,
+    /// One more server failure would stop writes.
+    NoTolerance,
+    Down,
+    /// An agent reports a critical problem.
+    Critical,
+    FailedNode,
+    Degraded,
+    Flapping,
+    Warning,
+    Maintenance,
+}
+
+impl ProblemKind {
+    /// Returns `None` for a kind that needs no attention.
+    #[must_use]
+    pub fn severity(self) -> Option<ProblemSeverity> {
+        match self {
+            Self::NoLeader | Self::DuplicateCluster | Self::Down | Self::Critical => {
+                Some(ProblemSeverity::Critical)
+            }
+            Self::NoTolerance
+            | Self::FailedNode
+            | Self::Degraded
+            | Self::Flapping
+            | Self::Warning => Some(ProblemSeverity::Warning),
+            Self::Maintenance => None,
+        }
+    }
+}
+
+/// One entry of the ranking. The fields that do not apply to its kind are omitted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Problem {
+    pub kind: ProblemKind,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub servers: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthy_servers: Option<usize>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub service: String,
+    #[serde(rename = "InDNS", skip_serializing_if = "Option::is_none")]
+    pub in_dns: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instances: Option<usize>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    #[serde(rename = "ServiceID", skip_serializing_if = "String::is_empty")]
+    pub service_id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub check: String,
+    /// The first line of the check's output or of the maintenance reason, or the cause of an agent's
+    /// own problem.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub output: String,
+    /// What an agent's own problem affects, such as `zone example.test`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subject: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub next_step: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failing_open: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affected_count: Option<usize>,
+    /// The most severely affected services of a failed node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affected: Option<Vec<AffectedService>>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AffectedService {
+    pub service: String,
+    #[serde(rename = "InDNS")]
+    pub in_dns: usize,
+    pub instances: usize,
+}
+
+/// The inputs of the ranking that do not come from the catalog.
+#[derive(Debug, Default)]
+pub struct ClusterFacts {
+    pub has_leader: bool,
+    pub is_duplicate: bool,
+    /// The number of voting servers; 0 if it is unknown.
+    pub voters: usize,
+    pub healthy_voters: usize,
+    /// The problems that no check's status shows, such as those that agents report.
+    pub others: Vec<Problem>,
+}
+
+/// A check that is not passing.
+#[derive(Clone, Copy, Debug)]
+pub struct FailingCheck<'a> {
+    pub node: &'a str,
+    pub id: &'a str,
+    pub is_node_check: bool,
+    pub severity: HealthSeverity,
+    /// The check's output, or the maintenance reason.
+    pub output: &'a str,
+    /// When the check entered its status; `Now(0)` if that is unknown.
+    pub since: Now,
+}
+
+/// The states of a service, most severe first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceState {
+    /// No instance is in DNS, and not all are in maintenance.
+    Down,
+    /// Some instances have failed.
+    Degraded,
+    Warning,
+    Maintenance,
+    Healthy,
+}
+
+/// The health of a service, accumulated over its instances.
+#[derive(Debug, Default)]
+pub struct ServiceHealth<'a> {
+    pub name: &'a str,
+    pub is_failing_open: bool,
+    /// The number of instances that SRV answers include.
+    pub in_dns: usize,
+    pub states: InstanceStates,
+    /// The number of instances outside maintenance that are critical or excluded from DNS.
+    lost: usize,
+    /// The node of each instance that was lost with its node.
+    failed_nodes: Vec<&'a str>,
+    /// The most severe cause, preferring those that no node problem reports.
+    cause: Option<Cause<'a>>,
+    /// The most severe of all causes, which explains an outage.
+    outage_cause: Option<Cause<'a>>,
+}
+
+/// The number of instances in each state. Maintenance takes precedence over failing checks.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct InstanceStates {
+    pub passing: usize,
+    pub warning: usize,
+    pub critical: usize,
+    pub maintenance: usize,
+}
+
+/// The instance and the check that best explain the state of a service.
+#[derive(Clone, Copy, Debug)]
+struct Cause<'a> {
+    /// Whether the problem of the instance's node already reports the check.
+    is_folded: bool,
+    instance: &'a str,
+    check: FailingCheck<'a>,
+}
+
+impl<'a> ServiceHealth<'a> {
+    #[must_use]
+    pub fn new(name: &'a str, is_failing_open: bool) -> Self {
+        Self { name, is_failing_open, ..Self::default() }
+    }
+
+    /// Adds an instance, given its own and its node's failing checks.
+    pub fn add_instance(
+        &mut self,
+        id: &'a str,
+        is_in_dns: bool,
+        checks: impl Iterator<Item = FailingCheck<'a>>,
+    ) {
+        self.in_dns += usize::from(is_in_dns);
+        let Some(check) = checks.min_by_key(FailingCheck::precedence) else {
+            self.states.passing += 1;
+            return;
+        };
+        let is_critical = check.severity == HealthSeverity::Critical;
+        let is_excluded_warning = check.severity == HealthSeverity::Warning && !is_in_dns;
+        self.states.add(check.severity, 1);
+        self.lost += usize::from(is_critical || is_excluded_warning);
+        if is_critical && check.is_node_check {
+            self.failed_nodes.push(check.node);
+        }
+        let is_folded = check.is_node_check && !is_excluded_warning;
+        let cause = Cause { is_folded, instance: id, check };
+        let key = |it: &Cause<'_>| (it.is_folded, it.check.severity);
+        if self.cause.is_none_or(|best| key(&cause) < key(&best)) {
+            self.cause = Some(cause);
+        }
+        let key = |it: &Cause<'_>| (it.check.severity, it.is_folded);
+        if self.outage_cause.is_none_or(|best| key(&cause) < key(&best)) {
+            self.outage_cause = Some(cause);
+        }
+    }
+
+    #[must_use]
+    pub fn instances(&self) -> usize {
+        self.states.total()
+    }
+
+    /// Returns the number of instances that are in DNS because of their health.
+    #[must_use]
+    pub fn healthy_instances(&self) -> usize {
+        self.instances() - self.lost - self.states.maintenance
+    }
+
+    #[must_use]
+    pub fn state(&self) -> ServiceState {
+        if 0 < self.lost && self.in_dns == 0 {
+            ServiceState::Down
+        } else if 0 < self.lost || self.is_failing_open {
+            ServiceState::Degraded
+        } else if 0 < self.states.warning {
+            ServiceState::Warning
+        } else if 0 < self.states.maintenance {
+            ServiceState::Maintenance
+        } else {
+            ServiceState::Healthy
+        }
+    }
+
+    /// Returns a sort key, most severe first: the kind of problem, then the share of the instances
+    /// that remains, in millionths. A healthy service sorts last.
+    #[must_use]
+    pub fn rank(&self) -> (ProblemKind, usize) {
+        let remaining = (self.instances() - self.lost).saturating_mul(1_000_000);
+        let share = remaining / self.instances().max(1);
+        match self.state() {
+            ServiceState::Down => (ProblemKind::Down, 0),
+            ServiceState::Degraded => (ProblemKind::Degraded, share),
+            ServiceState::Warning => (ProblemKind::Warning, 0),
+            ServiceState::Maintenance => (ProblemKind::Maintenance, 0),
+            ServiceState::Healthy => (ProblemKind::Maintenance, usize::MAX),
+        }
+    }
+
+    /// Returns the service's own problem, or `None` if the problems of its nodes cover it.
+    fn problem(&self) -> Option<Problem> {
+        let (kind, cause) = if self.in_dns == 0 || self.is_failing_open {
+            (self.rank().0, self.outage_cause?)
+        } else {
+            let cause = self.cause.filter(|cause| !cause.is_folded)?;
+            let kind = match cause.check.severity {
+                _ if self.failed_nodes.len() < self.lost => ProblemKind::Degraded,
+                HealthSeverity::Maintenance => ProblemKind::Maintenance,
+                HealthSeverity::Critical | HealthSeverity::Warning | HealthSeverity::Passing => {
+                    ProblemKind::Warning
+                }
+            };
+            (kind, cause)
+        };
+        Some(Problem {
+            service: self.name.to_owned(),
+            in_dns: Some(self.in_dns),
+            instances: Some(self.instances()),
+            service_id: cause.instance.to_owned(),
+            failing_open: self.is_failing_open,
+            ..Problem::from_check(kind, &cause.check)
+        })
+    }
+}
+
+impl InstanceStates {
+    pub fn add(&mut self, severity: HealthSeverity, count: usize) {
+        match severity {
+            HealthSeverity::Critical => self.critical += count,
+            HealthSeverity::Warning => self.warning += count,
+            HealthSeverity::Maintenance => self.maintenance += count,
+            HealthSeverity::Passing => self.passing += count,
+        }
+    }
+
+    #[must_use]
+    pub fn total(self) -> usize {
+        self.passing + self.warning + self.critical + self.maintenance
+    }
+}
+
+impl ServiceState {
+    pub const ALL: [Self; 5] =
+        [Self::Down, Self::Degraded, Self::Warning, Self::Maintenance, Self::Healthy];
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Down => "down",
+            Self::Degraded => "degraded",
+            Self::Warning => "warning",
+            Self::Maintenance => "maintenance",
+            Self::Healthy => "healthy",
+        }
+    }
+}
+
+impl FailingCheck<'_> {
+    /// Returns the kind of problem that this node check causes.
+    #[must_use]
+    pub fn node_problem_kind(&self) -> ProblemKind {
+        match self.severity {
+            HealthSeverity::Critical => ProblemKind::FailedNode,
+            HealthSeverity::Warning | HealthSeverity::Passing => ProblemKind::Warning,
+            HealthSeverity::Maintenance => ProblemKind::Maintenance,
+        }
+    }
+
+    /// Orders the checks of an instance. Maintenance explains any failure, and a failed node
+    /// explains the failures of its services.
+    fn precedence(&self) -> (bool, HealthSeverity, bool) {
+        let is_critical = self.severity == HealthSeverity::Critical;
+        let is_maintenance = self.severity == HealthSeverity::Maintenance;
+        (!is_maintenance, self.severity, self.is_node_check != is_critical)
+    }
+}
+
+impl Problem {
+    #[must_use]
+    pub fn node_warning(node: &str, text: &str) -> Self {
+        let (node, output) = (node.to_owned(), to_safe_line(text));
+        Self { kind: ProblemKind::Warning, node, output, ..Self::default() }
+    }
+
+    /// Converts a problem that the agent of `node` has reported.
+    #[must_use]
+    pub fn from_agent(node: &str, problem: &AgentProblem) -> Self {
+        Self {
+            kind: match problem.severity {
+                ProblemSeverity::Critical => ProblemKind::Critical,
+                ProblemSeverity::Warning => ProblemKind::Warning,
+            },
+            subject: to_safe_line(&problem.subject),
+            next_step: to_safe_line(&problem.next_step),
+            since: (problem.since != Now(0)).then(|| problem.since.to_string()),
+            ..Self::node_warning(node, &problem.cause)
+        }
+    }
+
+    fn from_check(kind: ProblemKind, check: &FailingCheck<'_>) -> Self {
+        Self {
+            kind,
+            node: check.node.to_owned(),
+            check: check.id.to_owned(),
+            output: redacted_first_line(check.output),
+            since: (check.since != Now(0)).then(|| check.since.to_string()),
+            ..Self::default()
+        }
+    }
+}
+
+impl ClusterFacts {
+    fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if !self.has_leader {
+            problems.push(Problem { kind: ProblemKind::NoLeader, ..Problem::default() });
+        } else if 1 < self.voters && self.healthy_voters <= self.voters / 2 + 1 {
+            problems.push(Problem {
+                kind: ProblemKind::NoTolerance,
+                servers: Some(self.voters),
+                healthy_servers: Some(self.healthy_voters),
+                ..Problem::default()
+            });
+        }
+        if self.is_duplicate {
+            let (kind, output) = (ProblemKind::DuplicateCluster, DUPLICATE_OUTPUT.to_owned());
+            problems.push(Problem { kind, output, ..Problem::default() });
+        }
+        problems.extend_from_slice(&self.others);
+        problems
+    }
+}
+
+/// The key in `Stats.notices` that reports [`ProblemKind::DuplicateCluster`].
+pub const DUPLICATE_CLUSTER_NOTICE: &str = "duplicate_cluster";
+
+/// The warning for a restored node whose checks keep the status that they had in the snapshot.
+pub const AWAITED_AGENT_WARNING: &str =
+    "restored from a snapshot, and its agent has not joined yet";
+
+/// Describes an overdue renewal of a certificate that expires at `expiry`.
+#[must_use]
+pub fn describe_overdue_renewal(expiry: &str) -> String {
+    format!("certificate renewal is overdue; expiry: {expiry}")
+}
+
+const DUPLICATE_OUTPUT: &str =
+    "an earlier cluster exists; `lictor operator start-over` keeps this one";
+
+/// Maximum number of services that are listed under a failed node.
+const AFFECTED_MAX: usize = 50;

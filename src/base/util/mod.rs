@@ -1,0 +1,8 @@
+//! Provides small utilities that know nothing of service discovery, and do no I/O.
+
+pub mod config_error;
+pub mod lock;
+pub mod redact;
+pub mod secret_name;
+pub mod terminal;
+pub mod text;
