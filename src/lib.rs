@@ -29,7 +29,7 @@
 //! | topic | code |
 //! |---|---|
 //! | startup and shutdown | `server/start.rs`, `server/running` |
-//! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/instances` selects instances by the rules in `state/catalog/selection.rs` |
+//! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/answer/instances` selects instances by the rules in `state/catalog/selection.rs` |
 //! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
 //! | DNSSEC signing | `config/dns_signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
 //! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |

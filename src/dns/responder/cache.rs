@@ -27,10 +27,10 @@ use smallvec::SmallVec;
 use crate::responder::QueryContext;
 use crate::responder::answer::Answer;
 use crate::responder::config::ResponderConfig;
-use crate::responder::encoded_answer::EncodedAnswer;
-use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::LookupOutcome;
+use crate::responder::wire::encoded_answer::EncodedAnswer;
+use crate::responder::wire::question::QuestionSection;
 use crate::zone::ZoneSet;
 
 /// A cache of encoded answers. Each thread has its own, so it needs no lock.

@@ -9,16 +9,17 @@ use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_GLUE_HOSTS_MAX};
 use lictor_base::model::number::Ttl;
 
+use crate::responder::QueryContext;
+use crate::responder::answer::glue;
 use crate::responder::answer::{self, Answer, AnswerContext, AnswerOrder};
 use crate::responder::cache::CacheDependency;
-use crate::responder::qname::QName;
-use crate::responder::question::{CLASS_IN, Question, QuestionSection};
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData};
 use crate::responder::resolve::{self, DnsClient, LookupOutcome};
 use crate::responder::target::{self, MatchedZone};
-use crate::responder::wire_name::WireName;
-use crate::responder::{QueryContext, glue};
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::QName;
+use crate::responder::wire::question::{CLASS_IN, Question, QuestionSection};
 use crate::zone;
 
 /// Resolves a question and follows its CNAMEs, notifying `observer` of each name. Returns the

@@ -6,9 +6,9 @@ use std::ops::Deref;
 use hickory_proto::rr::Name;
 use lictor_base::model::config::dns::DnsConfig;
 
-use crate::responder::qname::QName;
 use crate::responder::record::{parse_host_name, prepend_label};
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::QName;
 use crate::zone::{ApexIndex, parse_zone_name};
 
 /// The DNS configuration, with precomputed names and indexes.

@@ -5,10 +5,10 @@ use lictor_base::model::report::consumers::{LookupName, LookupRecorder};
 
 use crate::responder::answer::AnswerContext;
 use crate::responder::chain::LookupObserver;
-use crate::responder::message::ResponseEnvelope;
 use crate::responder::reason::NxDomainReason;
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{NameKind, ServiceLookup};
+use crate::responder::wire::message::ResponseEnvelope;
 
 pub(super) struct ConsumerObserver<'a> {
     pub recorder: Option<&'a mut LookupRecorder>,

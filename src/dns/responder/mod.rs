@@ -3,7 +3,7 @@
 //!
 //! A query passes through five stages, each in its own module:
 //!
-//! 1. [`question`] parses the bytes into a `Question`.
+//! 1. [`wire::question`] parses the bytes into a `Question`.
 //! 2. [`target`] classifies its name as a `Target`.
 //! 3. [`resolve`] looks the target up and returns a `LookupOutcome`.
 //! 4. [`answer`] builds the records of an `Answer`.
@@ -26,7 +26,7 @@
 //!   it has not cached a name.
 //! - If the query has an OPT record, so does the response, however much else is truncated.
 //! - Cached and uncached answers yield the same bytes: both are an
-//!   [`encoded_answer::EncodedAnswer`] passed to `message::write_message`, which does the
+//!   [`wire::encoded_answer::EncodedAnswer`] passed to `wire::message::write_message`, which does the
 //!   shuffling.
 //!
 //! The responder never waits. If it needs data from a recursor or a server, it returns an
@@ -48,15 +48,7 @@ use lictor_state::catalog::selection::InstanceCriteria;
 
 use crate::zone::ZoneSet;
 
-mod qname;
-
-mod wire_name;
-
-mod subnet;
-
-mod cursor;
-
-mod question;
+mod wire;
 
 mod addresses;
 
@@ -70,21 +62,9 @@ mod chain;
 
 mod answer;
 
-mod instances;
-
-mod glue;
-
-mod dns_sd;
-
-mod effective_address;
-
 mod small_map;
 
-mod non_catalog;
-
 mod remote;
-
-mod identity;
 
 mod config;
 
@@ -92,17 +72,7 @@ mod record;
 
 mod reason;
 
-mod encoder;
-
-mod encoded_answer;
-
-mod message;
-
 mod shuffle;
-
-mod opt;
-
-mod cookie;
 
 mod cache;
 
@@ -123,14 +93,14 @@ use self::cache::{AnswerCache, DenialKey};
 use self::chain::LookupObserver as _;
 pub use self::config::ResponderConfig;
 use self::consumers::ConsumerObserver;
-pub use self::cookie::CookieSecret;
-use self::message::{ResponseEnvelope, ScratchBuffers};
 pub use self::query::{BuildQueryError, QueryOptions, build_query};
-use self::question::{CLASS_CHAOS, QueryParseError, Question, QuestionSection};
 use self::reason::{ExtendedErrorKind, NxDomainReason};
 use self::resolve::{DnsClient, LookupOutcome};
 use self::target::{MatchedZone, Target};
 use self::upstream::{PendingLookup, UpstreamSource};
+pub use self::wire::cookie::CookieSecret;
+use self::wire::message::{ResponseEnvelope, ScratchBuffers};
+use self::wire::question::{CLASS_CHAOS, QueryParseError, Question, QuestionSection};
 
 /// A query as received from a socket.
 #[derive(Clone, Copy, Debug)]
@@ -262,7 +232,7 @@ pub fn respond(
     out: &mut Vec<u8>,
 ) -> QueryDisposition {
     let is_primary = !context.config.primary.is_empty();
-    let question = match question::parse_query(incoming, is_primary) {
+    let question = match wire::question::parse_query(incoming, is_primary) {
         Ok(question) if is_primary && question.is_signed_or_update_or_transfer() => {
             return QueryDisposition::ForPrimary;
         }
@@ -306,7 +276,7 @@ fn answer_if_denied_or_chaos(
         return Some(Answer { ede, ..Answer::empty(ResponseCode::Refused) });
     }
     if question.section.class == CLASS_CHAOS {
-        return Some(identity::chaos_answer(&question.section, context.config));
+        return Some(answer::identity::chaos_answer(&question.section, context.config));
     }
     None
 }
@@ -323,7 +293,7 @@ fn respond_with_lookup(
     let mut observer = ConsumerObserver { recorder: recorder.as_mut(), envelope, name: None };
     if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(section, context)) {
         observer.record(name, true);
-        let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
+        let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
         let stats = envelope.stats(encoded, is_truncated);
         return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
     }
@@ -336,7 +306,7 @@ fn respond_with_lookup(
         && let Some(encoded) = cache.get_nxdomain(key, reason, context.view)
     {
         observer.on_lookup(&answer_context, &outcome);
-        let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
+        let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
     let (answer, dependency) = chain::build_answer_and_follow_cnames(
@@ -350,10 +320,11 @@ fn respond_with_lookup(
         return QueryDisposition::Fetch(answer.pending);
     }
     let is_compressed = context.config.is_compression_enabled();
-    let Ok(encoded) = encoded_answer::encode_answer(&answer, Some(section), is_compressed) else {
+    let Ok(encoded) = wire::encoded_answer::encode_answer(&answer, Some(section), is_compressed)
+    else {
         return QueryDisposition::Reply(write_servfail(envelope, out));
     };
-    let is_truncated = message::write_message(envelope, &encoded, scratch, rng, out);
+    let is_truncated = wire::message::write_message(envelope, &encoded, scratch, rng, out);
     let stats = envelope.stats(&encoded, is_truncated);
     match (cache, dependency, denial) {
         (Some(cache), Some(dependency), _) => {
@@ -403,18 +374,18 @@ fn write_uncached_answer(
     out: &mut Vec<u8>,
 ) -> AnswerStats {
     let is_compressed = envelope.context.config.is_compression_enabled();
-    let Ok(encoded) = encoded_answer::encode_answer(answer, envelope.question, is_compressed)
+    let Ok(encoded) = wire::encoded_answer::encode_answer(answer, envelope.question, is_compressed)
     else {
         return write_servfail(envelope, out);
     };
     let is_truncated =
-        message::write_message(envelope, &encoded, &mut worker.scratch, &mut worker.rng, out);
+        wire::message::write_message(envelope, &encoded, &mut worker.scratch, &mut worker.rng, out);
     envelope.stats(&encoded, is_truncated)
 }
 
 /// Writes a header-only SERVFAIL response, the fallback if an answer cannot be encoded.
 fn write_servfail(envelope: &ResponseEnvelope<'_>, out: &mut Vec<u8>) -> AnswerStats {
-    message::write_servfail_header(envelope.header, out);
+    wire::message::write_servfail_header(envelope.header, out);
     AnswerStats {
         qtype: envelope.question.map(|section| section.qtype),
         rcode: ResponseCode::ServFail,

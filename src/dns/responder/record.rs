@@ -11,7 +11,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::responder::addresses::DualStackAddress;
 use crate::responder::config::CatalogDomain;
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
 
 /// The owner name of a record, which may be given relative to the query name.
 #[derive(Clone, Debug, PartialEq, Eq)]

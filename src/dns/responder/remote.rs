@@ -11,11 +11,11 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::catalog::ExcerptKey;
 
 use crate::responder::QueryContext;
-use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::{self, DnsClient, LookupOutcome};
 use crate::responder::target::{InvalidNameReason, NameKind, ServiceLookup, Target};
 use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
+use crate::responder::wire::question::QuestionSection;
 
 /// Resolves a name that the client agent has not cached. Returns `None` if the local view is
 /// sufficient to answer.

@@ -19,8 +19,8 @@ use lictor_state::catalog::selection::{
 };
 
 use crate::responder::answer::AnswerContext;
+use crate::responder::answer::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::explain::rdata_comparison_key;
-use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::text;
 

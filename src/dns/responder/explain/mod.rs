@@ -28,15 +28,16 @@ use lictor_state::acl::Authorizer;
 
 use crate::responder::answer::{Answer, AnswerOrder};
 use crate::responder::cache::CacheDependency;
-use crate::responder::encoded_answer::EncodedAnswer;
 use crate::responder::explain::names::NameTrace;
-use crate::responder::message::{MessageBudget, ResponseEnvelope, ScratchBuffers};
-use crate::responder::question::{CLASS_CHAOS, ClientEdns, QueryParseError, QuestionSection};
 use crate::responder::record::{AdditionalSet, OwnerName, RecordData, ResourceRecord};
 use crate::responder::upstream::{PendingLookup, UpstreamQuery};
-use crate::responder::{
-    DnsTransport, IncomingQuery, QueryContext, chain, encoded_answer, message, question, text,
-};
+use crate::responder::wire::encoded_answer;
+use crate::responder::wire::encoded_answer::EncodedAnswer;
+use crate::responder::wire::message;
+use crate::responder::wire::message::{MessageBudget, ResponseEnvelope, ScratchBuffers};
+use crate::responder::wire::question;
+use crate::responder::wire::question::{CLASS_CHAOS, ClientEdns, QueryParseError, QuestionSection};
+use crate::responder::{DnsTransport, IncomingQuery, QueryContext, chain, text};
 use crate::zone;
 
 /// Explains the answer to a query, or returns `None` if the query would be ignored. Instances that

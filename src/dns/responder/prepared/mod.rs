@@ -14,14 +14,14 @@ use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Instance, View};
 
 use crate::responder::QueryContext;
+use crate::responder::answer::instances::{ServiceDnsSettings, instances_shuffled_if_many};
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
 use crate::responder::cache::CacheDependency;
-use crate::responder::instances::{ServiceDnsSettings, instances_shuffled_if_many};
-use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason, UnhealthyCounts};
 use crate::responder::resolve::{DnsClient, LookupOutcome, is_denied_by_acl};
 use crate::responder::target::InvalidNameReason;
 use crate::responder::upstream::PendingLookup;
+use crate::responder::wire::question::QuestionSection;
 
 /// A prepared query that matches at least one instance.
 #[derive(Clone, Debug)]

@@ -22,11 +22,11 @@ use lictor_state::catalog::state::ServiceEntry;
 
 use crate::responder::answer::{Answer, AnswerContext};
 use crate::responder::config::CatalogDomain;
-use crate::responder::qname::QName;
-use crate::responder::question::{CLASS_IN, QuestionSection};
 use crate::responder::record::{OwnerName, RecordData, ResourceRecord, node_name};
 use crate::responder::target::{self, MatchedZone, NameKind, ServiceLookup};
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::QName;
+use crate::responder::wire::question::{CLASS_IN, QuestionSection};
 use crate::responder::{QueryContext, resolve};
 use crate::zone::decode_rdata;
 

@@ -38,7 +38,8 @@ pub use self::served::{ServedZones, ServedZonesChange};
 pub use self::transfer::{ZoneTransfer, build_notify, build_transfer, zone_serial};
 pub use self::tsig::sign_request;
 pub use self::update::outcome_to_rcode;
-use crate::responder::{DnsTransport, IncomingQuery, QueryContext, question};
+use crate::responder::wire::question;
+use crate::responder::{DnsTransport, IncomingQuery, QueryContext};
 
 /// The work that the caller must perform for a request that passed authentication and
 /// authorization.

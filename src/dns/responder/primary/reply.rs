@@ -4,12 +4,13 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::EDNS_UDP_SIZE;
 use lictor_base::model::time::Now;
 
-use crate::responder::message::{
+use crate::responder::primary::tsig::TsigSigner;
+use crate::responder::wire::message::{
     FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC, MessageBudget, ResponseEnvelope,
 };
-use crate::responder::primary::tsig::TsigSigner;
-use crate::responder::question::{QueryHeader, Question};
-use crate::responder::{DnsTransport, IncomingQuery, QueryContext, opt};
+use crate::responder::wire::opt;
+use crate::responder::wire::question::{QueryHeader, Question};
+use crate::responder::{DnsTransport, IncomingQuery, QueryContext};
 
 /// Builds and signs the replies to one request.
 pub struct ReplyBuilder {

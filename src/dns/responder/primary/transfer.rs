@@ -7,16 +7,16 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::is_newer_serial;
 
 use crate::responder::answer::AnswerOrder;
-use crate::responder::cursor::MessageCursor;
-use crate::responder::encoder::{HEADER_BYTES, RecordEncoder};
-use crate::responder::message::FLAG_AA;
 use crate::responder::primary::live::LiveZone;
 use crate::responder::primary::tsig::{VerifiedMessage, canonical_wire_name, sign_request};
 use crate::responder::primary::{PrimaryError, PrimaryTask, ReplyBuilder};
-use crate::responder::qname::QName;
-use crate::responder::question::{self, CLASS_IN, QuestionSection};
 use crate::responder::record::{OwnerName, ResourceRecord};
 use crate::responder::target::MatchedZone;
+use crate::responder::wire::cursor::MessageCursor;
+use crate::responder::wire::encoder::{HEADER_BYTES, RecordEncoder};
+use crate::responder::wire::message::FLAG_AA;
+use crate::responder::wire::qname::QName;
+use crate::responder::wire::question::{self, CLASS_IN, QuestionSection};
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext};
 use crate::zone::{Rrset, StaticZone, folded_name, format_name, parse_zone_name, type_mnemonic};
 

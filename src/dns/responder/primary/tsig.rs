@@ -12,10 +12,10 @@ use lictor_base::model::zone_update::UpdateReceipt;
 use ring::hmac;
 
 use crate::responder::QueryContext;
-use crate::responder::cursor::MessageCursor;
 use crate::responder::primary::PrimaryError;
-use crate::responder::question::CLASS_ANY;
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::cursor::MessageCursor;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::question::CLASS_ANY;
 use crate::zone::{folded_name, parse_zone_name};
 
 /// A message with a valid TSIG signature.

@@ -15,12 +15,12 @@ use lictor_base::model::zone_update::{
 use lictor_state::catalog::zones::DynamicZone;
 
 use crate::responder::QueryContext;
-use crate::responder::cursor::MessageCursor;
 use crate::responder::primary::served::initial_apex_records;
 use crate::responder::primary::transfer::ZoneSource;
 use crate::responder::primary::tsig::VerifiedMessage;
 use crate::responder::primary::{PrimaryError, PrimaryTask, pattern};
-use crate::responder::question::{CLASS_ANY, CLASS_IN, QuestionSection};
+use crate::responder::wire::cursor::MessageCursor;
+use crate::responder::wire::question::{CLASS_ANY, CLASS_IN, QuestionSection};
 use crate::zone::{
     decode_rdata, decompress_rdata, folded_name, is_valid_rdata, lowercase_rdata_names,
     type_mnemonic,

@@ -5,11 +5,11 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
 use ipnet::IpNet;
 
-use crate::responder::question::QuestionSection;
 use crate::responder::resolve::{
     DnsClient, LookupOutcome, has_visible_address_in, resolve_ip_in_catalog,
 };
 use crate::responder::upstream::UpstreamResult;
+use crate::responder::wire::question::QuestionSection;
 use crate::responder::{QueryContext, remote};
 use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome};
 

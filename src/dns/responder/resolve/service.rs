@@ -8,9 +8,10 @@ use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 use lictor_state::catalog::selection::{InstanceCriteria, Selection, Verdict};
 
+use crate::responder::QueryContext;
+use crate::responder::answer::dns_sd;
 use crate::responder::reason::{NxDomainReason, UnhealthyCounts};
 use crate::responder::resolve::{LookupOutcome, is_denied_by_acl};
-use crate::responder::{QueryContext, dns_sd};
 
 pub(super) fn resolve_service<'k>(
     context: &QueryContext<'k>,

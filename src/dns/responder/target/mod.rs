@@ -22,8 +22,8 @@ use lictor_state::catalog::selection::InstanceCriteria;
 
 use crate::responder::QueryContext;
 use crate::responder::addresses::DualStackAddress;
-use crate::responder::qname::QName;
-use crate::responder::question::QuestionSection;
+use crate::responder::wire::qname::QName;
+use crate::responder::wire::question::QuestionSection;
 
 mod zone;
 

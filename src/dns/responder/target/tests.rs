@@ -9,8 +9,8 @@ use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::View;
 
 use super::*;
-use crate::responder::qname::QName;
 use crate::responder::upstream::NoUpstream;
+use crate::responder::wire::qname::QName;
 use crate::responder::{CookieSecret, ResponderConfig};
 
 fn check(name: &str, expected: &str) {

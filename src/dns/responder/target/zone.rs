@@ -5,9 +5,9 @@ use hickory_proto::rr::RecordType;
 
 use crate::responder::QueryContext;
 use crate::responder::config::CatalogDomain;
-use crate::responder::qname::QName;
-use crate::responder::question::QuestionSection;
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::QName;
+use crate::responder::wire::question::QuestionSection;
 use crate::zone::{StaticZone, ZoneSet};
 
 /// The served zone that contains a name, if any.

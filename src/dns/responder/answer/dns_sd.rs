@@ -21,22 +21,22 @@ use lictor_state::catalog::selection::InstanceCriteria;
 use siphasher::sip::SipHasher13;
 
 use crate::responder::QueryContext;
+use crate::responder::answer::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
-use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
-use crate::responder::qname::{LABEL_BYTES_MAX, QName};
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, TXT_STRING_BYTES_MAX,
 };
 use crate::responder::target::NameKind;
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::{LABEL_BYTES_MAX, QName};
 
 /// Returns the `DOMAIN` part of a name such as `b._dns-sd._udp.DOMAIN` (RFC 6763 §11).
-pub(super) fn domain_after_dns_sd_labels(name: &QName<'_>) -> Option<WireName> {
+pub(in crate::responder) fn domain_after_dns_sd_labels(name: &QName<'_>) -> Option<WireName> {
     WireName::root().prepend_labels(name.labels().skip(3))
 }
 
 /// Returns the DNS-SD service type of each service that has an eligible instance (RFC 6763 §9).
-pub(super) fn list_dns_sd_service_types(
+pub(in crate::responder) fn list_dns_sd_service_types(
     name: &QName<'_>,
     context: &QueryContext<'_>,
 ) -> Vec<WireName> {
@@ -62,7 +62,7 @@ pub(super) fn list_dns_sd_service_types(
 }
 
 /// Returns whether `folded_label` is the DNS-SD label of `instance`.
-pub(super) fn has_instance_label(instance: &Instance, folded_label: &str) -> bool {
+pub(in crate::responder) fn has_instance_label(instance: &Instance, folded_label: &str) -> bool {
     // Building the instance's `ID@NODE` label allocates, so rule out most instances first.
     // `folded_label` can only match if it ends with the node name, or is long enough to have been
     // shortened with a hash.
@@ -94,14 +94,14 @@ fn instance_label(instance: &Instance) -> String {
 impl AnswerContext<'_> {
     /// Returns whether the query name selects `instance`. A DNS-SD instance name selects only the
     /// instance with that label; any other name selects every instance.
-    pub(super) fn matches_instance_label(&self, instance: &Instance) -> bool {
+    pub(in crate::responder) fn matches_instance_label(&self, instance: &Instance) -> bool {
         !matches!(&self.target.kind, NameKind::Instance { label, .. } if !has_instance_label(instance, label))
     }
 
     /// Returns the service type, such as `_web._tcp.service.consul`, whose instances a DNS-SD PTR
     /// query lists. A leading `TAG._sub` is removed. Returns `None` for any other query, or if
     /// browsing is disabled.
-    pub(super) fn browsed_service_type(&self) -> Option<WireName> {
+    pub(in crate::responder) fn browsed_service_type(&self) -> Option<WireName> {
         let is_service =
             matches!(&self.target.kind, NameKind::Service(it) if it.port_name.is_none());
         if self.qtype() != RecordType::PTR || !is_service || !self.config().settings.enable_browsing
@@ -116,7 +116,7 @@ impl AnswerContext<'_> {
 
     /// Builds a PTR record for each instance, with its SRV and TXT records as additional data (RFC
     /// 6763 §4.1, §12.1).
-    pub(super) fn instance_ptr_answer<'i>(
+    pub(in crate::responder) fn instance_ptr_answer<'i>(
         &self,
         service_type: &WireName,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
@@ -160,13 +160,16 @@ impl AnswerContext<'_> {
     }
 }
 
-pub(super) fn ptr_record(name: &WireName, ttl: Ttl) -> AnswerRecord {
+pub(in crate::responder) fn ptr_record(name: &WireName, ttl: Ttl) -> AnswerRecord {
     AnswerRecord::new(OwnerName::Question, ttl, RData::PTR(PTR(name.to_name())))
 }
 
 /// Builds the DNS-SD TXT record of an instance (RFC 6763 §6). It has a `KEY=VALUE` string for each
 /// service metadata entry that `browsing_meta` lists, as far as the size limits allow.
-pub(super) fn build_instance_txt_rdata(instance: &Instance, config: &DnsConfig) -> RData {
+pub(in crate::responder) fn build_instance_txt_rdata(
+    instance: &Instance,
+    config: &DnsConfig,
+) -> RData {
     let is_published = |key: &str| {
         config.settings.browsing_meta.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(key))
     };

@@ -11,38 +11,38 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 
 use crate::responder::answer::{Answer, AnswerOrder};
-use crate::responder::encoder::RecordEncoder;
-use crate::responder::question::QuestionSection;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AnswerRecord, Glue, RecordData};
+use crate::responder::wire::encoder::RecordEncoder;
+use crate::responder::wire::question::QuestionSection;
 
 /// An `Answer` in wire format. Rarely used sections are boxed separately, so that a cached answer
 /// is small and has good memory locality.
 #[derive(Clone, Debug)]
-pub(super) struct EncodedAnswer {
-    pub(super) rcode: ResponseCode,
+pub(in crate::responder) struct EncodedAnswer {
+    pub(in crate::responder) rcode: ResponseCode,
     /// The AA flag.
-    pub(super) is_authoritative: bool,
+    pub(in crate::responder) is_authoritative: bool,
     /// Whether the records come from the service catalog. If so, the response is marked as stale
     /// while this agent's catalog data is out of date.
-    pub(super) is_from_catalog: bool,
+    pub(in crate::responder) is_from_catalog: bool,
     /// The number of leading answer records (a CNAME chain) that do not count towards
     /// `udp_answer_limit`; `None` if that limit does not apply.
-    pub(super) udp_limit_exempt_count: Option<u8>,
+    pub(in crate::responder) udp_limit_exempt_count: Option<u8>,
     /// Whether name compression is enabled.
-    pub(super) is_compressed: bool,
+    pub(in crate::responder) is_compressed: bool,
     /// Whether the answer depends on the client's address.
-    pub(super) is_client_specific: bool,
-    pub(super) order: AnswerOrder,
+    pub(in crate::responder) is_client_specific: bool,
+    pub(in crate::responder) order: AnswerOrder,
     /// Maximum number of answer records to send. Records beyond it are dropped without setting TC.
-    pub(super) answers_max: usize,
+    pub(in crate::responder) answers_max: usize,
     /// Whether some instances of a large service have no record here, because the full set would
     /// not fit into any DNS message.
-    pub(super) is_sampled: bool,
+    pub(in crate::responder) is_sampled: bool,
     /// Whether the answer or authority section has an RRSIG record.
-    pub(super) is_signed: bool,
+    pub(in crate::responder) is_signed: bool,
     /// The Extended DNS Error (RFC 8914) to send with the answer.
-    pub(super) ede: Option<ExtendedErrorKind>,
+    pub(in crate::responder) ede: Option<ExtendedErrorKind>,
     answers: AnswerSection,
     /// The buffer that every `ByteSpan` refers to.
     bytes: Box<[u8]>,
@@ -80,15 +80,15 @@ struct ExtraSections {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EncodedRecord {
+pub(in crate::responder) struct EncodedRecord {
     span: ByteSpan,
     /// Offset of the target name within the record, or 0 if it has none.
-    pub(super) target_at: u16,
+    pub(in crate::responder) target_at: u16,
     /// The address records of the record's target.
-    pub(super) address_glue: Option<Glue>,
+    pub(in crate::responder) address_glue: Option<Glue>,
     /// A link to the additional TXT records that hold the metadata of the node that this record
     /// refers to.
-    pub(super) txt_glue: Option<Glue>,
+    pub(in crate::responder) txt_glue: Option<Glue>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -115,7 +115,7 @@ impl ByteSpan {
 ///
 /// # Errors
 /// Returns an error if a record cannot be encoded because it is longer than 65,535 bytes.
-pub(super) fn encode_answer(
+pub(in crate::responder) fn encode_answer(
     answer: &Answer,
     question: Option<&QuestionSection<'_>>,
     is_compressed: bool,
@@ -269,7 +269,7 @@ impl AnswerSection {
 }
 
 impl EncodedAnswer {
-    pub(super) fn answer_count(&self) -> usize {
+    pub(in crate::responder) fn answer_count(&self) -> usize {
         match &self.answers {
             AnswerSection::Uniform { count, .. } => *count,
             AnswerSection::Indexed(records) => records.len(),
@@ -279,7 +279,10 @@ impl EncodedAnswer {
     /// Returns the bytes of the answer record at index `number`, and the `EncodedRecord` that says
     /// which additional records belong to it. The latter is `None` if the answer section is stored
     /// as `AnswerSection::Uniform`.
-    pub(super) fn answer_record(&self, number: usize) -> Option<(&[u8], Option<&EncodedRecord>)> {
+    pub(in crate::responder) fn answer_record(
+        &self,
+        number: usize,
+    ) -> Option<(&[u8], Option<&EncodedRecord>)> {
         match &self.answers {
             AnswerSection::Uniform { length, .. } => {
                 let start = number * length;
@@ -293,33 +296,33 @@ impl EncodedAnswer {
     }
 
     /// Returns the shuffle weight of each answer record; empty for a uniform shuffle.
-    pub(super) fn weights(&self) -> &[u32] {
+    pub(in crate::responder) fn weights(&self) -> &[u32] {
         self.extra.as_ref().map(|extra| &*extra.weights).unwrap_or_default()
     }
 
     /// See [`Answer::priority_starts`].
-    pub(super) fn priority_starts(&self) -> &[usize] {
+    pub(in crate::responder) fn priority_starts(&self) -> &[usize] {
         self.extra.as_ref().map(|extra| &*extra.priority_starts).unwrap_or_default()
     }
 
-    pub(super) fn authorities(&self) -> &[EncodedRecord] {
+    pub(in crate::responder) fn authorities(&self) -> &[EncodedRecord] {
         self.extra.as_ref().map(|extra| &*extra.authorities).unwrap_or_default()
     }
 
     /// Returns the indexes of the additional record sets that do not depend on which answer records
     /// are sent, and whether TC must be set if one of them does not fit.
-    pub(super) fn additionals(&self) -> (&[usize], bool) {
+    pub(in crate::responder) fn additionals(&self) -> (&[usize], bool) {
         let extra =
             self.extra.as_ref().map(|extra| (&*extra.additionals, extra.requires_all_sections));
         extra.unwrap_or_default()
     }
 
-    pub(super) fn record_bytes(&self, record: &EncodedRecord) -> &[u8] {
+    pub(in crate::responder) fn record_bytes(&self, record: &EncodedRecord) -> &[u8] {
         self.bytes(record.span)
     }
 
     /// Returns the records of an additional set, each as its owner name and the remaining bytes.
-    pub(super) fn additional_set_records(
+    pub(in crate::responder) fn additional_set_records(
         &self,
         number: usize,
     ) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -331,12 +334,12 @@ impl EncodedAnswer {
         records.map(|record| (self.bytes(record.owner), self.bytes(record.body)))
     }
 
-    pub(super) fn additional_set_count(&self) -> usize {
+    pub(in crate::responder) fn additional_set_count(&self) -> usize {
         self.extra.as_ref().map_or(0, |extra| extra.sets.len())
     }
 
     /// Estimates the memory used, in bytes.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(in crate::responder) fn memory_bytes(&self) -> usize {
         let answers = match &self.answers {
             AnswerSection::Uniform { .. } => 0,
             AnswerSection::Indexed(records) => records.len(),

@@ -16,28 +16,29 @@ use lictor_base::model::config::dns::TruncationPolicy;
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
 use crate::responder::answer::AnswerOrder;
-use crate::responder::encoded_answer::{EncodedAnswer, EncodedRecord};
-use crate::responder::encoder::{HEADER_BYTES, POINTER_BITS, POINTER_OFFSET_MAX};
-use crate::responder::question::{ClientEdns, QueryHeader, QuestionSection};
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::Glue;
+use crate::responder::shuffle;
+use crate::responder::wire::encoded_answer::{EncodedAnswer, EncodedRecord};
+use crate::responder::wire::encoder::{HEADER_BYTES, POINTER_BITS, POINTER_OFFSET_MAX};
+use crate::responder::wire::opt;
+use crate::responder::wire::question::{ClientEdns, QueryHeader, QuestionSection};
 use crate::responder::{AnswerStats, DnsTransport, IncomingQuery, QueryContext};
-use crate::responder::{opt, shuffle};
 
 /// Everything apart from the answer that is needed to write a response: the query's header,
 /// question, EDNS options and transport, and the agent's state.
-pub(super) struct ResponseEnvelope<'a> {
-    pub(super) header: QueryHeader,
-    pub(super) question: Option<&'a QuestionSection<'a>>,
+pub(in crate::responder) struct ResponseEnvelope<'a> {
+    pub(in crate::responder) header: QueryHeader,
+    pub(in crate::responder) question: Option<&'a QuestionSection<'a>>,
     /// The client's OPT record, if it sent one.
-    pub(super) edns: Option<&'a ClientEdns<'a>>,
-    pub(super) incoming: &'a IncomingQuery<'a>,
-    pub(super) context: &'a QueryContext<'a>,
+    pub(in crate::responder) edns: Option<&'a ClientEdns<'a>>,
+    pub(in crate::responder) incoming: &'a IncomingQuery<'a>,
+    pub(in crate::responder) context: &'a QueryContext<'a>,
 }
 
 impl ResponseEnvelope<'_> {
     /// Returns the "stale answer" extended error if the answer comes from a stale catalog.
-    pub(super) fn extended_error_if_stale(
+    pub(in crate::responder) fn extended_error_if_stale(
         &self,
         is_from_catalog: bool,
         rcode: ResponseCode,
@@ -48,7 +49,11 @@ impl ResponseEnvelope<'_> {
     }
 
     /// Returns the statistics for a response, with `is_cached` set to `false`.
-    pub(super) fn stats(&self, encoded: &EncodedAnswer, is_truncated: bool) -> AnswerStats {
+    pub(in crate::responder) fn stats(
+        &self,
+        encoded: &EncodedAnswer,
+        is_truncated: bool,
+    ) -> AnswerStats {
         AnswerStats {
             qtype: self.question.map(|question| question.qtype),
             rcode: encoded.rcode,
@@ -64,7 +69,7 @@ impl ResponseEnvelope<'_> {
 
 /// Buffers that are reused across responses to avoid allocation.
 #[derive(Debug, Default)]
-pub(super) struct ScratchBuffers {
+pub(in crate::responder) struct ScratchBuffers {
     /// A permutation of the answer record indexes, for shuffling.
     order: Vec<u32>,
     /// The records written so far, with their message offsets.
@@ -96,7 +101,7 @@ impl BitSet {
 }
 
 /// Writes the response to `out`, and returns whether the TC flag was set.
-pub(super) fn write_message(
+pub(in crate::responder) fn write_message(
     envelope: &ResponseEnvelope<'_>,
     encoded: &EncodedAnswer,
     scratch: &mut ScratchBuffers,
@@ -172,16 +177,19 @@ pub(super) fn write_message(
 }
 
 /// The size limits for one response.
-pub(super) struct MessageBudget {
-    pub(super) bytes: usize,
+pub(in crate::responder) struct MessageBudget {
+    pub(in crate::responder) bytes: usize,
     /// Maximum number of records in the answer section.
-    pub(super) records: usize,
+    pub(in crate::responder) records: usize,
 }
 
 impl MessageBudget {
     /// Computes the limits for a query's transport. `limit_offset` is the number of leading answer
     /// records that are exempt from `udp_answer_limit`, or `None` if that limit does not apply.
-    pub(super) fn new(envelope: &ResponseEnvelope<'_>, limit_offset: Option<u8>) -> Self {
+    pub(in crate::responder) fn new(
+        envelope: &ResponseEnvelope<'_>,
+        limit_offset: Option<u8>,
+    ) -> Self {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.context.config.settings;
         match envelope.incoming.transport {
@@ -393,7 +401,7 @@ fn write_header(
 }
 
 /// Writes a SERVFAIL response that consists of only the 12-byte header.
-pub(super) fn write_servfail_header(header: QueryHeader, out: &mut Vec<u8>) {
+pub(in crate::responder) fn write_servfail_header(header: QueryHeader, out: &mut Vec<u8>) {
     let flags = (FLAG_QR | u16::from(ResponseCode::ServFail)).to_be_bytes();
     out.clear();
     out.extend(header.id.to_be_bytes().into_iter().chain(flags).chain([0; 8]));
@@ -402,12 +410,12 @@ pub(super) fn write_servfail_header(header: QueryHeader, out: &mut Vec<u8>) {
 /// Size of a TSIG record with the longest key name and MAC.
 const SIGNATURE_BYTES_MAX: usize = 360;
 
-pub(super) const FLAG_QR: u16 = 0x8000;
+pub(in crate::responder) const FLAG_QR: u16 = 0x8000;
 
-pub(super) const FLAG_AA: u16 = 0x0400;
+pub(in crate::responder) const FLAG_AA: u16 = 0x0400;
 
-pub(super) const FLAG_TC: u16 = 0x0200;
+pub(in crate::responder) const FLAG_TC: u16 = 0x0200;
 
-pub(super) const FLAG_RD: u16 = 0x0100;
+pub(in crate::responder) const FLAG_RD: u16 = 0x0100;
 
 const FLAG_RA: u16 = 0x0080;

@@ -17,9 +17,10 @@ use lictor_state::catalog::state::ServiceEntry;
 use smallvec::SmallVec;
 
 use crate::responder::addresses::DualStackAddress;
+use crate::responder::answer::dns_sd;
+use crate::responder::answer::effective_address::EffectiveAddress;
+use crate::responder::answer::glue;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
-use crate::responder::effective_address::EffectiveAddress;
-use crate::responder::qname::NAME_BYTES_MAX;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, cname_rdata, hex_addr_dns_name,
@@ -27,12 +28,12 @@ use crate::responder::record::{
 };
 use crate::responder::small_map::SmallIndexMap;
 use crate::responder::target::NameKind;
-use crate::responder::wire_name::WireName;
-use crate::responder::{dns_sd, glue};
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::NAME_BYTES_MAX;
 
 /// What a selected instance contributed to the answer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum InstanceOutcome {
+pub(in crate::responder) enum InstanceOutcome {
     /// The instance produced the answer record at this index.
     Included(usize),
     /// The instance produced the CNAME at this index, which is only used if no instance has an IP
@@ -47,13 +48,13 @@ pub(super) enum InstanceOutcome {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct ServiceDnsSettings {
-    pub(super) ttl: Ttl,
+pub(in crate::responder) struct ServiceDnsSettings {
+    pub(in crate::responder) ttl: Ttl,
     /// Number of addresses per response, chosen at random by instance weight. 0 means all
     /// addresses, ignoring weights.
-    pub(super) answers: u16,
+    pub(in crate::responder) answers: u16,
     /// Set if the answer may contain failing instances.
-    pub(super) failing_open: Option<FailOpenCounts>,
+    pub(in crate::responder) failing_open: Option<FailOpenCounts>,
 }
 
 impl ServiceDnsSettings {
@@ -72,7 +73,11 @@ impl ServiceDnsSettings {
 impl AnswerContext<'_> {
     /// Builds an answer with records for the selected instances of a service. Shuffling and record
     /// limits are applied later, separately for each response.
-    pub(super) fn service_answer(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
+    pub(in crate::responder) fn service_answer(
+        &self,
+        service: &ServiceEntry,
+        rng: &fastrand::Rng,
+    ) -> Answer {
         let selection = self.selection(service);
         let mut instances = instances_shuffled_if_many(service, rng);
         service.sort_by_priority(&mut instances);
@@ -81,12 +86,16 @@ impl AnswerContext<'_> {
     }
 
     /// Prepares the selection rules for the query name.
-    pub(super) fn selection(&self, service: &ServiceEntry) -> Selection<'_> {
+    pub(in crate::responder) fn selection(&self, service: &ServiceEntry) -> Selection<'_> {
         Selection::new(service, self.target.kind.instance_criteria(self.context))
     }
 
     /// Returns whether the answer includes an instance.
-    pub(super) fn is_selected(&self, selection: &Selection<'_>, instance: &Instance) -> bool {
+    pub(in crate::responder) fn is_selected(
+        &self,
+        selection: &Selection<'_>,
+        instance: &Instance,
+    ) -> bool {
         self.matches_instance_label(instance)
             && match selection.verdict(instance) {
                 Verdict::Preferred => true,
@@ -96,13 +105,16 @@ impl AnswerContext<'_> {
 
     /// Returns whether the answer includes standbys and distant instances. It does if the client
     /// sees their priorities, or asks for one instance by name.
-    pub(super) fn lists_all_priorities(&self) -> bool {
+    pub(in crate::responder) fn lists_all_priorities(&self) -> bool {
         self.qtype() == RecordType::SRV
             || matches!(self.target.kind, NameKind::Instance { .. })
             || self.browsed_service_type().is_some()
     }
 
-    pub(super) fn service_settings(&self, service: &ServiceEntry) -> ServiceDnsSettings {
+    pub(in crate::responder) fn service_settings(
+        &self,
+        service: &ServiceEntry,
+    ) -> ServiceDnsSettings {
         let (settings, name) = (&self.config().settings, service.name.folded());
         ServiceDnsSettings {
             ttl: settings.service_ttl.lookup(name),
@@ -113,7 +125,7 @@ impl AnswerContext<'_> {
 
     /// Like `service_settings`, but with TTL 0 while the service fails open, so that resolvers drop
     /// the failing instances as soon as others recover.
-    pub(super) fn selection_settings(
+    pub(in crate::responder) fn selection_settings(
         &self,
         service: &ServiceEntry,
         selection: &Selection<'_>,
@@ -124,7 +136,7 @@ impl AnswerContext<'_> {
     }
 
     /// Builds records for `instances`, stopping once they exceed the maximum message size.
-    pub(super) fn build_answer_from_instances<'i>(
+    pub(in crate::responder) fn build_answer_from_instances<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
@@ -140,7 +152,7 @@ impl AnswerContext<'_> {
 
     /// Builds records for `instances`, stopping once they exceed `bytes_max`. Calls `observe` with
     /// the outcome for each instance, or for each address of a dual-stack instance.
-    pub(super) fn build_answer_reporting_outcomes<'i>(
+    pub(in crate::responder) fn build_answer_reporting_outcomes<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
@@ -255,7 +267,7 @@ impl AnswerContext<'_> {
 
     /// Builds one SRV record (RFC 2782) for each distinct target and port, with address glue.
     /// `instances` must be sorted by priority.
-    pub(super) fn srv_answer<'i>(
+    pub(in crate::responder) fn srv_answer<'i>(
         &self,
         mut instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
@@ -337,7 +349,7 @@ impl AnswerContext<'_> {
     }
 
     /// Returns the instance's port with the name that the query name requests, if any.
-    pub(super) fn requested_port(&self, instance: &Instance) -> Option<u16> {
+    pub(in crate::responder) fn requested_port(&self, instance: &Instance) -> Option<u16> {
         let NameKind::Service(lookup) = &self.target.kind else { return None };
         instance.service.ports.find(lookup.port_name.as_ref()?)
     }
@@ -373,7 +385,7 @@ impl AnswerContext<'_> {
 }
 
 /// Returns the instances of a service, shuffled if they might not all fit into one message.
-pub(super) fn instances_shuffled_if_many<'i>(
+pub(in crate::responder) fn instances_shuffled_if_many<'i>(
     service: &'i ServiceEntry,
     rng: &fastrand::Rng,
 ) -> Vec<&'i Arc<Instance>> {

@@ -9,94 +9,94 @@ use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 use lictor_base::model::report::consumers::TOOL_EDNS_OPTION;
 
-use crate::responder::cookie;
-use crate::responder::cursor::MessageCursor;
-use crate::responder::qname::{LABEL_BYTES_MAX, QName};
-use crate::responder::subnet::{client_subnet_address, is_valid_client_subnet};
+use crate::responder::wire::cookie;
+use crate::responder::wire::cursor::MessageCursor;
+use crate::responder::wire::qname::{LABEL_BYTES_MAX, QName};
+use crate::responder::wire::subnet::{client_subnet_address, is_valid_client_subnet};
 use crate::responder::{DnsTransport, IncomingQuery};
 
 /// The header fields of a query that the response echoes or depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct QueryHeader {
-    pub(super) id: u16,
-    pub(super) opcode: OpCode,
-    pub(super) recursion_desired: bool,
-    pub(super) checking_disabled: bool,
+pub(in crate::responder) struct QueryHeader {
+    pub(in crate::responder) id: u16,
+    pub(in crate::responder) opcode: OpCode,
+    pub(in crate::responder) recursion_desired: bool,
+    pub(in crate::responder) checking_disabled: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct QuestionSection<'q> {
-    pub(super) name: QName<'q>,
-    pub(super) qtype: RecordType,
+pub(in crate::responder) struct QuestionSection<'q> {
+    pub(in crate::responder) name: QName<'q>,
+    pub(in crate::responder) qtype: RecordType,
     /// The query class. ANY is treated as IN.
-    pub(super) class: u16,
+    pub(in crate::responder) class: u16,
 }
 
 impl QuestionSection<'_> {
-    pub(super) fn is_transfer(&self) -> bool {
+    pub(in crate::responder) fn is_transfer(&self) -> bool {
         matches!(self.qtype, RecordType::AXFR | RecordType::IXFR)
     }
 
     /// Returns whether CNAMEs are followed, which is the case unless the query type is CNAME or
     /// ANY.
-    pub(super) fn should_follow_cnames(&self) -> bool {
+    pub(in crate::responder) fn should_follow_cnames(&self) -> bool {
         !matches!(self.qtype, RecordType::CNAME | RecordType::ANY)
     }
 }
 
 /// The contents of the client's OPT record (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ClientEdns<'q> {
+pub(in crate::responder) struct ClientEdns<'q> {
     /// The largest UDP response that the client accepts, in bytes.
-    pub(super) udp_size: u16,
+    pub(in crate::responder) udp_size: u16,
     /// The DO flag, which requests DNSSEC records.
-    pub(super) dnssec_ok: bool,
-    pub(super) options: ClientEdnsOptions<'q>,
+    pub(in crate::responder) dnssec_ok: bool,
+    pub(in crate::responder) options: ClientEdnsOptions<'q>,
 }
 
 /// The EDNS options that affect the response. Other options are ignored (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ClientEdnsOptions<'q> {
+pub(in crate::responder) struct ClientEdnsOptions<'q> {
     /// The 8-byte client cookie, optionally followed by a server cookie (RFC 7873 §4).
-    pub(super) cookie: Option<&'q [u8]>,
+    pub(in crate::responder) cookie: Option<&'q [u8]>,
     /// Whether the client requested the server's identifier (NSID, RFC 5001 §2.1).
-    pub(super) wants_server_id: bool,
+    pub(in crate::responder) wants_server_id: bool,
     /// Whether one of lictor's own commands sent the query.
-    pub(super) is_from_tool: bool,
+    pub(in crate::responder) is_from_tool: bool,
     /// Whether the client requested the connection's idle timeout (RFC 7828 §3.1).
-    pub(super) wants_keepalive: bool,
+    pub(in crate::responder) wants_keepalive: bool,
     /// Whether the query has a padding option (RFC 7830 §3).
-    pub(super) is_padded: bool,
+    pub(in crate::responder) is_padded: bool,
     /// The raw EDNS Client Subnet option (RFC 7871 §6).
-    pub(super) subnet: Option<&'q [u8]>,
+    pub(in crate::responder) subnet: Option<&'q [u8]>,
 }
 
 /// A successfully parsed query.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Question<'q> {
-    pub(super) header: QueryHeader,
-    pub(super) section: QuestionSection<'q>,
+pub(in crate::responder) struct Question<'q> {
+    pub(in crate::responder) header: QueryHeader,
+    pub(in crate::responder) section: QuestionSection<'q>,
     /// `None` if the query has no OPT record.
-    pub(super) edns: Option<ClientEdns<'q>>,
+    pub(in crate::responder) edns: Option<ClientEdns<'q>>,
     /// The address from the EDNS Client Subnet option (RFC 7871), or else the source address.
-    pub(super) client: IpAddr,
+    pub(in crate::responder) client: IpAddr,
     /// Offset of the TSIG record in the message, if it is signed.
-    pub(super) signature_at: Option<usize>,
+    pub(in crate::responder) signature_at: Option<usize>,
 }
 
 /// A query that is answered with an rcode and no records.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BadQuery<'q> {
-    pub(super) header: QueryHeader,
+pub(in crate::responder) struct BadQuery<'q> {
+    pub(in crate::responder) header: QueryHeader,
     /// `None` if the question section was not parsed.
-    pub(super) question: Option<QuestionSection<'q>>,
+    pub(in crate::responder) question: Option<QuestionSection<'q>>,
     /// `None` if no OPT record was found.
-    pub(super) edns: Option<ClientEdns<'q>>,
-    pub(super) rcode: ResponseCode,
+    pub(in crate::responder) edns: Option<ClientEdns<'q>>,
+    pub(in crate::responder) rcode: ResponseCode,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum QueryParseError<'q> {
+pub(in crate::responder) enum QueryParseError<'q> {
     /// The message must not be answered.
     Ignored,
     /// The message is answered with an rcode and no records.
@@ -104,7 +104,7 @@ pub(super) enum QueryParseError<'q> {
 }
 
 impl Question<'_> {
-    pub(super) fn is_signed_or_update_or_transfer(&self) -> bool {
+    pub(in crate::responder) fn is_signed_or_update_or_transfer(&self) -> bool {
         self.signature_at.is_some()
             || self.header.opcode == OpCode::Update
             || self.section.is_transfer()
@@ -114,7 +114,7 @@ impl Question<'_> {
 /// Parses a query. Dynamic updates and zone transfer requests are accepted only if `is_primary` is
 /// set, meaning that the agent is configured as a primary name server. For an update, the zone
 /// section is returned as the question.
-pub(super) fn parse_query<'q>(
+pub(in crate::responder) fn parse_query<'q>(
     incoming: &IncomingQuery<'q>,
     is_primary: bool,
 ) -> Result<Question<'q>, QueryParseError<'q>> {
@@ -353,12 +353,12 @@ fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
     Some(options)
 }
 
-pub(super) const CLASS_IN: u16 = 1;
+pub(in crate::responder) const CLASS_IN: u16 = 1;
 
 /// The class of server identity queries such as `version.bind`.
-pub(super) const CLASS_CHAOS: u16 = 3;
+pub(in crate::responder) const CLASS_CHAOS: u16 = 3;
 
-pub(super) const CLASS_ANY: u16 = 255;
+pub(in crate::responder) const CLASS_ANY: u16 = 255;
 
 const FLAG_QR: u16 = 0x8000;
 
@@ -370,19 +370,19 @@ const FLAG_CD: u16 = 0x0010;
 const EDNS_FLAG_DO: u32 = 0x8000;
 
 /// EDNS option code of NSID (RFC 5001).
-pub(super) const OPTION_SERVER_ID: u16 = 3;
+pub(in crate::responder) const OPTION_SERVER_ID: u16 = 3;
 
 /// EDNS option code of Client Subnet (RFC 7871).
-pub(super) const OPTION_SUBNET: u16 = 8;
+pub(in crate::responder) const OPTION_SUBNET: u16 = 8;
 
 /// EDNS option code of DNS cookies (RFC 7873).
-pub(super) const OPTION_COOKIE: u16 = 10;
+pub(in crate::responder) const OPTION_COOKIE: u16 = 10;
 
 /// EDNS option code of TCP keepalive (RFC 7828).
-pub(super) const OPTION_KEEPALIVE: u16 = 11;
+pub(in crate::responder) const OPTION_KEEPALIVE: u16 = 11;
 
 /// EDNS option code of padding (RFC 7830).
-pub(super) const OPTION_PADDING: u16 = 12;
+pub(in crate::responder) const OPTION_PADDING: u16 = 12;
 
 /// The lowest value of the first byte of a compression pointer (RFC 1035 §4.1.4).
 const POINTER_BYTE_MIN: u8 = 0xC0;

@@ -8,12 +8,15 @@ use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::Answer;
-use crate::responder::question::QuestionSection;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AnswerRecord, OwnerName};
+use crate::responder::wire::question::QuestionSection;
 
 /// Answers a query of class CHAOS.
-pub(super) fn chaos_answer(question: &QuestionSection<'_>, config: &DnsConfig) -> Answer {
+pub(in crate::responder) fn chaos_answer(
+    question: &QuestionSection<'_>,
+    config: &DnsConfig,
+) -> Answer {
     let text = config
         .settings
         .enable_identity

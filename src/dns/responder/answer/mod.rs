@@ -1,5 +1,12 @@
 //! Builds the rcode and the record sections for a lookup outcome, before any size limit is applied.
 
+pub(super) mod dns_sd;
+pub(super) mod effective_address;
+pub(super) mod glue;
+pub(super) mod identity;
+pub(super) mod instances;
+pub(super) mod non_catalog;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,9 +18,8 @@ use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
 use smallvec::smallvec;
 
+use crate::responder::answer::effective_address::{EffectiveAddress, NetworkScope};
 use crate::responder::config::CatalogDomain;
-use crate::responder::effective_address::{EffectiveAddress, NetworkScope};
-use crate::responder::question::QuestionSection;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, cname_rdata, meta_to_txt, node_name,
@@ -23,8 +29,9 @@ use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind, Target};
 use crate::responder::upstream::PendingLookup;
 use crate::responder::upstream::UpstreamResult;
-use crate::responder::wire_name::WireName;
-use crate::responder::{QueryContext, dns_sd, shuffle};
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::question::QuestionSection;
+use crate::responder::{QueryContext, shuffle};
 
 /// The rcode and all record sections of a response, before truncation.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// Returns whether a client subnet option is valid (RFC 7871 §6). It must have a known family, a
 /// scope of 0, exactly the address bytes that the prefix needs, and no bits set after the prefix.
-pub(super) fn is_valid_client_subnet(value: &[u8]) -> bool {
+pub(in crate::responder) fn is_valid_client_subnet(value: &[u8]) -> bool {
     let Some((&[family_high, family, prefix, scope], address)) = value.split_first_chunk::<4>()
     else {
         return false;
@@ -21,7 +21,7 @@ pub(super) fn is_valid_client_subnet(value: &[u8]) -> bool {
 }
 
 /// Returns the address in a client subnet option, with the omitted bits set to zero.
-pub(super) fn client_subnet_address(subnet: &[u8]) -> Option<IpAddr> {
+pub(in crate::responder) fn client_subnet_address(subnet: &[u8]) -> Option<IpAddr> {
     let (&[_, family, ..], address) = subnet.split_first_chunk::<4>()?;
     let mut bytes = [0; 16];
     bytes.get_mut(..address.len())?.copy_from_slice(address);

@@ -7,7 +7,7 @@ use hickory_proto::rr::Name;
 
 /// The name of a question (RFC 1035 §3.1).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct QName<'q> {
+pub(in crate::responder) struct QName<'q> {
     /// The name in wire format and in the client's letter case, including the root label.
     original: &'q [u8],
     /// A copy of `original` in ASCII lowercase, padded with zeros.
@@ -19,7 +19,7 @@ pub(super) struct QName<'q> {
 impl<'q> QName<'q> {
     /// Parses the name at the start of `bytes`, or returns `None` if it is invalid. Compression
     /// pointers are rejected, since the first name in a message has no earlier name to point to.
-    pub(super) fn parse(bytes: &'q [u8]) -> Option<Self> {
+    pub(in crate::responder) fn parse(bytes: &'q [u8]) -> Option<Self> {
         let mut labels: u8 = 0;
         let mut end: usize = 0;
         loop {
@@ -47,27 +47,27 @@ impl<'q> QName<'q> {
     }
 
     /// Returns the name in wire format, in the client's letter case.
-    pub(super) fn original(&self) -> &'q [u8] {
+    pub(in crate::responder) fn original(&self) -> &'q [u8] {
         self.original
     }
 
     /// Returns the name in lowercase wire format, for comparisons (RFC 4343).
-    pub(super) fn folded(&self) -> &[u8] {
+    pub(in crate::responder) fn folded(&self) -> &[u8] {
         self.folded.get(..self.original.len()).unwrap_or_default()
     }
 
     /// Returns the number of labels, excluding the root.
-    pub(super) fn label_count(&self) -> usize {
+    pub(in crate::responder) fn label_count(&self) -> usize {
         usize::from(self.labels)
     }
 
     /// Iterates over the lowercase labels from left to right.
-    pub(super) fn labels(&self) -> LabelIter<'_> {
+    pub(in crate::responder) fn labels(&self) -> LabelIter<'_> {
         LabelIter::new(self.folded())
     }
 
     /// Returns the byte offset at which the last `count` labels start.
-    pub(super) fn suffix_offset(&self, count: usize) -> usize {
+    pub(in crate::responder) fn suffix_offset(&self, count: usize) -> usize {
         let skipped = self.label_count().saturating_sub(count);
         if skipped == 0 {
             return 0;
@@ -76,14 +76,14 @@ impl<'q> QName<'q> {
     }
 
     /// Returns whether `folded`, a lowercase name in wire format, is a suffix of this name.
-    pub(super) fn ends_with(&self, folded: &[u8]) -> bool {
+    pub(in crate::responder) fn ends_with(&self, folded: &[u8]) -> bool {
         let Some(at) = self.original.len().checked_sub(folded.len()) else { return false };
         // Equal trailing bytes only count if they start at a label boundary.
         self.folded().ends_with(folded) && self.is_label_start(at)
     }
 
     /// Returns whether a label starts at byte offset `at`.
-    pub(super) fn is_label_start(&self, at: usize) -> bool {
+    pub(in crate::responder) fn is_label_start(&self, at: usize) -> bool {
         let mut start = 0;
         for label in self.labels() {
             if at <= start {
@@ -95,7 +95,7 @@ impl<'q> QName<'q> {
     }
 
     /// Converts to hickory's `Name`, preserving the client's letter case.
-    pub(super) fn to_name(self) -> Name {
+    pub(in crate::responder) fn to_name(self) -> Name {
         let mut name = Name::from_labels(LabelIter::new(self.original)).unwrap_or_default();
         name.set_fqdn(true);
         name
@@ -104,12 +104,12 @@ impl<'q> QName<'q> {
 
 /// Iterates over the labels of a name in wire format, from left to right.
 #[derive(Clone, Debug)]
-pub(super) struct LabelIter<'n> {
+pub(in crate::responder) struct LabelIter<'n> {
     rest: &'n [u8],
 }
 
 impl<'n> LabelIter<'n> {
-    pub(super) fn new(name: &'n [u8]) -> Self {
+    pub(in crate::responder) fn new(name: &'n [u8]) -> Self {
         Self { rest: name }
     }
 }
@@ -129,7 +129,7 @@ impl<'n> Iterator for LabelIter<'n> {
 }
 
 /// Maximum length of a label (RFC 1035 §2.3.4).
-pub(super) const LABEL_BYTES_MAX: usize = 63;
+pub(in crate::responder) const LABEL_BYTES_MAX: usize = 63;
 
 /// Maximum length of a name in wire format (RFC 1035 §2.3.4).
-pub(super) const NAME_BYTES_MAX: usize = 255;
+pub(in crate::responder) const NAME_BYTES_MAX: usize = 255;

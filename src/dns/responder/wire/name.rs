@@ -8,25 +8,25 @@ use std::fmt;
 use hickory_proto::rr::Name;
 use smallvec::SmallVec;
 
-use crate::responder::qname::{LABEL_BYTES_MAX, LabelIter, NAME_BYTES_MAX};
+use crate::responder::wire::qname::{LABEL_BYTES_MAX, LabelIter, NAME_BYTES_MAX};
 
 /// A name in wire format (RFC 1035 §3.1). It preserves case, but compares case-insensitively (RFC
 /// 4343).
 #[derive(Clone)]
-pub(super) struct WireName {
+pub(in crate::responder) struct WireName {
     /// The length-prefixed labels, including the empty root label. Most names are short enough to
     /// be stored inline.
     bytes: SmallVec<[u8; INLINE_BYTES]>,
 }
 
 impl WireName {
-    pub(super) fn root() -> Self {
+    pub(in crate::responder) fn root() -> Self {
         Self { bytes: SmallVec::from_slice(&[0]) }
     }
 
     /// Returns this name with `labels` prepended, or `None` if a label is empty or too long, or if
     /// the result is too long.
-    pub(super) fn prepend_labels<'l>(
+    pub(in crate::responder) fn prepend_labels<'l>(
         &self,
         labels: impl Iterator<Item = &'l [u8]>,
     ) -> Option<Self> {
@@ -42,34 +42,34 @@ impl WireName {
         (bytes.len() <= NAME_BYTES_MAX).then_some(Self { bytes })
     }
 
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(in crate::responder) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
     /// Returns the name in lowercase wire format, for comparisons.
-    pub(super) fn folded(&self) -> SmallVec<[u8; INLINE_BYTES]> {
+    pub(in crate::responder) fn folded(&self) -> SmallVec<[u8; INLINE_BYTES]> {
         let mut folded = self.bytes.clone();
         // Length bytes are below 64, so lowercasing does not change them.
         folded.make_ascii_lowercase();
         folded
     }
 
-    pub(super) fn labels(&self) -> LabelIter<'_> {
+    pub(in crate::responder) fn labels(&self) -> LabelIter<'_> {
         LabelIter::new(&self.bytes)
     }
 
-    pub(super) fn suffix(&self, count: usize) -> Self {
+    pub(in crate::responder) fn suffix(&self, count: usize) -> Self {
         let skipped = self.labels().count().saturating_sub(count);
         let at: usize = self.labels().take(skipped).map(|label| 1 + label.len()).sum();
         Self { bytes: SmallVec::from_slice(self.bytes.get(at..).unwrap_or(&[0])) }
     }
 
-    pub(super) fn is_root(&self) -> bool {
+    pub(in crate::responder) fn is_root(&self) -> bool {
         self.bytes.len() == 1
     }
 
     /// Converts to hickory's `Name`.
-    pub(super) fn to_name(&self) -> Name {
+    pub(in crate::responder) fn to_name(&self) -> Name {
         // This cannot fail: the lengths of the labels and of the name were checked on construction.
         let mut name = Name::from_labels(self.labels()).unwrap_or_default();
         name.set_fqdn(true);

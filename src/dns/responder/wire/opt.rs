@@ -6,15 +6,15 @@
 use lictor_base::model::limits::{DNS_TCP_IDLE_TIMEOUT, EDNS_UDP_SIZE};
 
 use crate::responder::DnsTransport;
-use crate::responder::cookie;
-use crate::responder::encoded_answer::EncodedAnswer;
-use crate::responder::message::ResponseEnvelope;
-use crate::responder::question::{
+use crate::responder::wire::cookie;
+use crate::responder::wire::encoded_answer::EncodedAnswer;
+use crate::responder::wire::message::ResponseEnvelope;
+use crate::responder::wire::question::{
     OPTION_COOKIE, OPTION_KEEPALIVE, OPTION_PADDING, OPTION_SERVER_ID, OPTION_SUBNET,
 };
 
 /// Writes the response's OPT record, if the query has one.
-pub(super) fn write_opt(
+pub(in crate::responder) fn write_opt(
     envelope: &ResponseEnvelope<'_>,
     encoded: &EncodedAnswer,
     out: &mut Vec<u8>,
@@ -75,7 +75,7 @@ pub(super) fn write_opt(
 
 /// Returns whether to pad the response to hide its length. Padding is useless on unencrypted
 /// transports (RFC 7830 §6).
-pub(super) fn wants_padding(envelope: &ResponseEnvelope<'_>) -> bool {
+pub(in crate::responder) fn wants_padding(envelope: &ResponseEnvelope<'_>) -> bool {
     envelope.edns.is_some_and(|edns| match envelope.incoming.transport {
         DnsTransport::Udp | DnsTransport::Tcp => false,
         DnsTransport::Tls | DnsTransport::Https => edns.options.is_padded,
@@ -87,7 +87,7 @@ pub(super) fn wants_padding(envelope: &ResponseEnvelope<'_>) -> bool {
 /// Pads a message to a multiple of the block size (RFC 8467 §4.1). The message must end with an OPT
 /// record of `opt_bytes` bytes. Padding is skipped if it would leave less than one block below the
 /// 65,535-byte limit, since a TSIG record may need that space.
-pub(super) fn pad_message(message: &mut Vec<u8>, opt_bytes: usize) {
+pub(in crate::responder) fn pad_message(message: &mut Vec<u8>, opt_bytes: usize) {
     let padded = (message.len() + OPTION_HEADER_BYTES).next_multiple_of(PADDING_BLOCK_BYTES);
     if usize::from(u16::MAX) < padded + PADDING_BLOCK_BYTES {
         return;

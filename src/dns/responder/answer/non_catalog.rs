@@ -6,16 +6,16 @@ use lictor_base::model::limits::DNS_CNAME_CHAIN_MAX;
 use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
-use crate::responder::qname::QName;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AdditionalSet, AnswerRecord, OwnerName, ResourceRecord};
 use crate::responder::target::MatchedZone;
 use crate::responder::upstream::{UpstreamAnswer, UpstreamResult};
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::QName;
 use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 
 impl AnswerContext<'_> {
-    pub(super) fn answer_from_zone_lookup(
+    pub(in crate::responder) fn answer_from_zone_lookup(
         &self,
         zone: &StaticZone,
         found: &ZoneAnswer<'_>,
@@ -94,7 +94,10 @@ impl AnswerContext<'_> {
         OwnerName::Named(name.into())
     }
 
-    pub(super) fn answer_from_recursor_response(&self, result: &UpstreamResult) -> Answer {
+    pub(in crate::responder) fn answer_from_recursor_response(
+        &self,
+        result: &UpstreamResult,
+    ) -> Answer {
         let upstream = match result {
             UpstreamResult::Answered(upstream) => upstream,
             UpstreamResult::Failed(failure) => {
@@ -118,7 +121,10 @@ impl AnswerContext<'_> {
 
     /// Builds the answer from the response of a lictor server to which the query was forwarded. It
     /// is marked authoritative, because the server has the full catalog.
-    pub(super) fn answer_from_server_response(&self, result: &UpstreamResult) -> Answer {
+    pub(in crate::responder) fn answer_from_server_response(
+        &self,
+        result: &UpstreamResult,
+    ) -> Answer {
         let UpstreamResult::Answered(upstream) = result else {
             return Answer {
                 ede: Some(ExtendedErrorKind::NoServer),

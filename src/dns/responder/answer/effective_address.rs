@@ -15,16 +15,16 @@ use crate::responder::addresses::DualStackAddress;
 
 /// The addresses of a node or instance, after applying its tagged addresses.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EffectiveAddress<'a> {
+pub(in crate::responder) struct EffectiveAddress<'a> {
     address: &'a Address,
-    pub(super) ips: DualStackAddress,
+    pub(in crate::responder) ips: DualStackAddress,
     /// Whether these are the node's addresses, because the service has none of its own. An SRV
     /// record can then use the node name as its target.
-    pub(super) is_node_address: bool,
+    pub(in crate::responder) is_node_address: bool,
 }
 
 impl<'a> EffectiveAddress<'a> {
-    pub(super) fn for_node(node: &'a Node, scope: NetworkScope) -> Self {
+    pub(in crate::responder) fn for_node(node: &'a Node, scope: NetworkScope) -> Self {
         if node.tagged_addresses.is_empty() {
             return Self {
                 is_node_address: true,
@@ -36,7 +36,7 @@ impl<'a> EffectiveAddress<'a> {
     }
 
     /// Returns the addresses of an instance, falling back to those of its node.
-    pub(super) fn for_instance(instance: &'a Instance, scope: NetworkScope) -> Self {
+    pub(in crate::responder) fn for_instance(instance: &'a Instance, scope: NetworkScope) -> Self {
         let service = &instance.service;
         let tagged = |key| service.tagged_addresses.get(key).map(|tagged| &*tagged.address);
         let own_ips = scope.tagged_ips(tagged);
@@ -59,7 +59,7 @@ impl<'a> EffectiveAddress<'a> {
     }
 
     /// Returns the host name to use as a CNAME target, or `None` if there is an IP address.
-    pub(super) fn cname_target(&self) -> Option<&'a str> {
+    pub(in crate::responder) fn cname_target(&self) -> Option<&'a str> {
         match self.address {
             Address::Host(host) if self.ips.is_empty() => Some(host),
             Address::Host(_) | Address::Ip(_) | Address::NonCanonicalIp(_) | Address::Text(_) => {
@@ -71,7 +71,7 @@ impl<'a> EffectiveAddress<'a> {
 
 /// Whether the client is in the local datacenter (LAN) or in another one (WAN).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NetworkScope {
+pub(in crate::responder) enum NetworkScope {
     Lan,
     Wan,
 }
@@ -79,7 +79,10 @@ pub(super) enum NetworkScope {
 impl NetworkScope {
     /// Returns the port of the service's tagged address for this network (LAN or WAN), if one is
     /// set.
-    pub(super) fn tagged_port(self, tagged: &BTreeMap<String, TaggedAddress>) -> Option<u16> {
+    pub(in crate::responder) fn tagged_port(
+        self,
+        tagged: &BTreeMap<String, TaggedAddress>,
+    ) -> Option<u16> {
         let tags = match self {
             Self::Lan => return None,
             Self::Wan => ["wan", "wan_ipv4", "wan_ipv6"],

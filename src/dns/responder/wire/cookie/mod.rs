@@ -24,12 +24,12 @@ impl std::fmt::Debug for CookieSecret {
 
 /// Returns whether a COOKIE option has a valid length: an 8-byte client cookie, optionally followed
 /// by a server cookie of 8 to 32 bytes (RFC 7873 §4).
-pub(super) fn has_valid_cookie_length(value: &[u8]) -> bool {
+pub(in crate::responder) fn has_valid_cookie_length(value: &[u8]) -> bool {
     matches!(value.len(), CLIENT_BYTES | 16..=40)
 }
 
 /// Generates the response cookie for a client whose COOKIE option was `value`.
-pub(super) fn generate_cookie(
+pub(in crate::responder) fn generate_cookie(
     value: &[u8],
     source: IpAddr,
     now: Now,
@@ -62,7 +62,7 @@ pub(super) fn generate_cookie(
 const CLIENT_BYTES: usize = 8;
 
 /// Length of a generated cookie: the client cookie plus the server cookie.
-pub(super) const COOKIE_BYTES: usize = 24;
+pub(in crate::responder) const COOKIE_BYTES: usize = 24;
 
 #[cfg(test)]
 mod tests;

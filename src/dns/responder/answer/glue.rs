@@ -17,7 +17,7 @@ use crate::responder::answer::{Answer, AnswerOrder};
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, format_meta_entry, published_meta,
 };
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
 
 /// Adds the addresses of an SRV target to the additional section. `lookups` holds the answer
 /// records of the target's A and AAAA lookups.
@@ -25,7 +25,7 @@ use crate::responder::wire_name::WireName;
 /// RFC 2782 forbids a target that is a CNAME, but the host names of cloud services often are. In
 /// that case the CNAMEs are left out, and the final addresses are listed under the target's name
 /// with the lowest TTL in the chain.
-pub(super) fn add_srv_target_glue(
+pub(in crate::responder) fn add_srv_target_glue(
     answer: &mut Answer,
     target: &WireName,
     lookups: &[Vec<AnswerRecord>],
@@ -53,7 +53,7 @@ pub(super) fn add_srv_target_glue(
 /// Associates each SRV record in a response from a lictor server with the additional records of its
 /// target. If truncation drops an SRV record, its additional records are then dropped too, as in
 /// locally built answers. Other answers are left unchanged.
-pub(super) fn attach_glue_to_srv_records(answer: &mut Answer) {
+pub(in crate::responder) fn attach_glue_to_srv_records(answer: &mut Answer) {
     let is_srv = |record: &AnswerRecord| {
         record.record.owner == OwnerName::Question && srv_target(record).is_some()
     };
@@ -95,7 +95,7 @@ pub(super) fn attach_glue_to_srv_records(answer: &mut Answer) {
 
 /// Returns whether a node's metadata is added to SRV answers as TXT records. No entry may exceed
 /// `TXT_BYTES_MAX`, because an RRset is sent completely or not at all (RFC 2181 §5).
-pub(super) fn node_meta_fits_srv_answer(meta: &Meta) -> bool {
+pub(in crate::responder) fn node_meta_fits_srv_answer(meta: &Meta) -> bool {
     // Escaping the key at most doubles its length. An entry below half the limit therefore always
     // fits, and need not be formatted to measure it.
     let is_short = |(key, value): (&String, &String)| {

@@ -8,14 +8,14 @@ use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
 use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::AnswerOrder;
-use crate::responder::qname::QName;
-use crate::responder::question::{CLASS_CHAOS, CLASS_IN, QuestionSection};
 use crate::responder::record::{OwnerName, RecordData, ResourceRecord};
-use crate::responder::wire_name::WireName;
+use crate::responder::wire::name::WireName;
+use crate::responder::wire::qname::QName;
+use crate::responder::wire::question::{CLASS_CHAOS, CLASS_IN, QuestionSection};
 
 /// Appends records to a buffer in wire format.
-pub(super) struct RecordEncoder<'a> {
-    pub(super) bytes: Vec<u8>,
+pub(in crate::responder) struct RecordEncoder<'a> {
+    pub(in crate::responder) bytes: Vec<u8>,
     /// The DNS class written to every record.
     class: u16,
     /// The query name as a target for compression pointers; `None` if there is no question or
@@ -27,17 +27,17 @@ pub(super) struct RecordEncoder<'a> {
     /// Empty if records are shuffled or may be omitted, since the offsets are then unknown.
     name_offsets: Vec<(Vec<u8>, u16)>,
     /// Whether the names written from now on may be targets of compression pointers.
-    pub(super) should_remember_names: bool,
+    pub(in crate::responder) should_remember_names: bool,
     /// Whether name compression is case-sensitive (RFC 4343 §4.1). The bytes then depend on the
     /// case of the query name, so they must not be cached.
-    pub(super) is_case_preserved: bool,
+    pub(in crate::responder) is_case_preserved: bool,
     /// The offset at which `bytes` will start in the response, after the header and the question.
     /// Used to compute compression pointers between records.
     base_offset: usize,
 }
 
 impl<'a> RecordEncoder<'a> {
-    pub(super) fn new(
+    pub(in crate::responder) fn new(
         question: Option<&'a QuestionSection<'a>>,
         is_compressed: bool,
         order: AnswerOrder,
@@ -61,14 +61,20 @@ impl<'a> RecordEncoder<'a> {
 
     /// Writes a record and returns the offset of its target name within the record, or 0 if it has
     /// none.
-    pub(super) fn write_record(&mut self, record: &ResourceRecord) -> Result<u16, ProtoError> {
+    pub(in crate::responder) fn write_record(
+        &mut self,
+        record: &ResourceRecord,
+    ) -> Result<u16, ProtoError> {
         let start = self.bytes.len();
         self.write_owner(&record.owner)?;
         let target_at = self.write_record_after_owner(record.ttl, &record.data)?;
         Ok(target_at.map_or(0, |at| u16::try_from(at - start).unwrap_or_default()))
     }
 
-    pub(super) fn write_owner(&mut self, owner: &OwnerName) -> Result<(), ProtoError> {
+    pub(in crate::responder) fn write_owner(
+        &mut self,
+        owner: &OwnerName,
+    ) -> Result<(), ProtoError> {
         match owner {
             OwnerName::Question => {
                 let labels = self.qname.map_or(0, QName::label_count);
@@ -101,7 +107,7 @@ impl<'a> RecordEncoder<'a> {
 
     /// Writes the type, class, TTL and RDATA of a record. Returns the buffer offset of the target
     /// name, if any.
-    pub(super) fn write_record_after_owner(
+    pub(in crate::responder) fn write_record_after_owner(
         &mut self,
         ttl: Ttl,
         data: &RecordData,
@@ -279,16 +285,16 @@ impl<'a> RecordEncoder<'a> {
 }
 
 /// Size of the DNS message header (RFC 1035 §4.1.1).
-pub(super) const HEADER_BYTES: usize = 12;
+pub(in crate::responder) const HEADER_BYTES: usize = 12;
 
 /// Size of the QTYPE and QCLASS fields that follow the query name.
 const QUESTION_TAIL_BYTES: usize = 4;
 
 /// The two high bits that mark a compression pointer (RFC 1035 §4.1.4).
-pub(super) const POINTER_BITS: u16 = 0xC000;
+pub(in crate::responder) const POINTER_BITS: u16 = 0xC000;
 
 /// The highest offset that a compression pointer can refer to.
-pub(super) const POINTER_OFFSET_MAX: usize = 0x3FFF;
+pub(in crate::responder) const POINTER_OFFSET_MAX: usize = 0x3FFF;
 
 /// Maximum number of compression targets. More would make long answers slow to encode.
 const NAME_OFFSETS_MAX: usize = 64;
