@@ -31,7 +31,7 @@
 //! | startup and shutdown | `server/start.rs`, `server/running` |
 //! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/answer/instances` selects instances by the rules in `state/catalog/selection.rs` |
 //! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
-//! | DNSSEC signing | `config/dns_signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
+//! | DNSSEC signing | `config/dns/signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
 //! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
 //! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |
 //! | authorizing a write | `state/catalog/authorize` has the rules; `cluster/raft/node/gate.rs` applies them on the leader; `agent/task/authorize.rs` checks changes to an agent's own definitions |
@@ -42,10 +42,10 @@
 //! | detecting a dead agent | `cluster/gossip/membership/failure.rs` accuses it, and `cluster/leader/liveness` confirms the failure; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
 //! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
 //! | DNS during and after an outage | `server/dns/overlay.rs` builds the overlay; `state/catalog/apply/overlay.rs` has its rules; `cluster/remote/outage.rs` times the grace period |
-//! | finding servers in a cloud | `config/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
+//! | finding servers in a cloud | `config/network/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
 //! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |
 //! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
-//! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/identity.rs` derives the settings |
+//! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/security/identity.rs` derives the settings |
 //! | recovery from a backup | `cli/snapshot/backup.rs` saves it; `server/recovery.rs` creates the data directory; `cluster/raft/node/succession.rs` supersedes old servers that return |
 //! | `failback = false` | `state/catalog/apply/failover` decides; `server/deadlines.rs` proposes its deadlines; `agent/sync/startup.rs` recognizes a primary that is still starting |
 //! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |

@@ -25,13 +25,13 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
 
 use crate::acl::AclConfig;
-use crate::dns_signing::SigningConfig;
-use crate::encryption::GossipEncryption;
-use crate::enrolment::EnrolmentSettings;
-use crate::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
-use crate::join::JoinSettings;
+use crate::dns::signing::SigningConfig;
 use crate::kubernetes::KubernetesConfig;
 use crate::log::{LogLevel, LogSettings};
+use crate::network::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
+use crate::network::join::JoinSettings;
+use crate::security::encryption::GossipEncryption;
+use crate::security::enrolment::EnrolmentSettings;
 use crate::settings::Settings;
 use crate::telemetry::StatsdSettings;
 use crate::web_ui::UiSettings;

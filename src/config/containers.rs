@@ -5,7 +5,7 @@ use lictor_base::model::service::parse_tags;
 
 use crate::build::report_error_at_key;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// Validates the block, and returns it if it is enabled.
 pub(crate) fn read_container_config(

@@ -15,7 +15,7 @@ use lictor_state::acl::DefaultPolicy;
 use serde_json::{Map, Value, json};
 
 use crate::config::Config;
-use crate::http::HttpAddress;
+use crate::network::http::HttpAddress;
 
 impl Config {
     /// Returns the effective configuration as the `DebugConfig` of `/v1/agent/self`. Service and

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::error::SourceLocation;
-use crate::keys::CONFIG_SCHEMA;
 use crate::schema::SchemaType;
+use crate::schema::keys::CONFIG_SCHEMA;
 use crate::sources::FlagSetting;
-use crate::value::{ConfigField, ConfigValue, ValueKind};
+use crate::syntax::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Builds a document that sets only the flag's key.
 pub(crate) fn flag_to_document(flag: &FlagSetting) -> ConfigValue {

@@ -12,13 +12,13 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 
 use crate::build::report_error_at_key;
 use crate::config::Config;
-use crate::dns_primary::labeled_blocks;
+use crate::definition::service::{LOCALITY_SCHEMA, read_locality};
+use crate::dns::primary::labeled_blocks;
 use crate::error::ConfigError;
-use crate::keys::supported_key;
 use crate::read::{self, Diagnostics};
+use crate::schema::keys::supported_key;
 use crate::schema::{KeyMatching, Schema, SchemaType};
-use crate::service::{LOCALITY_SCHEMA, read_locality};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// A Kubernetes cluster whose Services the leader registers.
 #[derive(Clone, Debug, PartialEq, Eq)]

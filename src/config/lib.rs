@@ -27,27 +27,11 @@
 
 mod error;
 
-mod value;
-
-mod unicode;
-
-mod json;
-
-mod lexer;
-
-mod hcl;
-
-mod duplicates;
-
-mod ignore_reason;
+mod syntax;
 
 mod schema;
 
 mod settings;
-
-mod keys;
-
-mod stanza_keys;
 
 mod sources;
 
@@ -55,43 +39,21 @@ mod flags;
 
 mod read;
 
-mod check;
-
-mod probe;
-
-mod mesh;
-
-mod service;
+mod definition;
 
 mod watch;
 
-mod dns_primary;
-
-mod dns_signing;
-
-mod body;
+mod dns;
 
 mod config;
 
 mod debug;
 
-mod template;
-
 mod network;
-
-mod http;
 
 mod web_ui;
 
-mod join;
-
-mod join_provider;
-
 mod log;
-
-mod encryption;
-
-mod exposure;
 
 mod telemetry;
 
@@ -99,68 +61,52 @@ mod containers;
 
 mod kubernetes;
 
-mod tls;
-
-mod auto_encrypt;
-
-mod enrolment;
-
-mod identity;
+mod security;
 
 mod acl;
 
-mod acl_rules;
-
-mod acl_templates;
-
-mod acl_translation;
-
 mod build;
-
-mod zones;
 
 mod outline;
 
-mod consul_dir;
-
+pub use self::acl::rules::{parse_acl_rules, parse_legacy_acl_rules};
+pub use self::acl::templates::parse_templated_policies;
+pub use self::acl::translation::translate_acl_rules;
 pub use self::acl::{AclConfig, AgentTokens, DownPolicy};
-pub use self::acl_rules::{parse_acl_rules, parse_legacy_acl_rules};
-pub use self::acl_templates::parse_templated_policies;
-pub use self::acl_translation::translate_acl_rules;
-pub use self::body::{BodyDecodeError, check_from_json, service_from_json};
 pub use self::config::{Config, ListenerAddresses, ListenerPorts, RequestLimits};
-pub use self::consul_dir::{describe_skipped_consul_files, read_consul_dir};
-pub use self::dns_signing::{SignedZones, SigningConfig};
-pub use self::encryption::GossipEncryption;
-pub use self::enrolment::{
-    EnrolmentSettings, JOIN_TOKEN_ENV_VAR, JoinTokenSource, read_credentials,
-};
+pub use self::definition::body::{BodyDecodeError, check_from_json, service_from_json};
+pub use self::definition::consul_dir::{describe_skipped_consul_files, read_consul_dir};
+pub use self::definition::mesh::{MeshError, parse_service_mesh_config};
+pub use self::definition::probe::probe_to_json;
+pub use self::dns::signing::{SignedZones, SigningConfig};
+pub use self::dns::zones::{LoadedZones, RejectedZone, load_zone, load_zones};
 pub use self::error::{ConfigError, ConfigLoadError, SourceLocation};
-pub use self::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
-pub use self::join::{JoinSettings, SeedAddress};
-pub use self::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
-pub use self::keys::is_supported_key;
 pub use self::kubernetes::KubernetesConfig;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
-pub use self::mesh::{MeshError, parse_service_mesh_config};
+pub use self::network::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
+pub use self::network::join::{JoinSettings, SeedAddress};
+pub use self::network::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
 pub use self::network::private_addresses;
 pub use self::outline::{ConfigChange, ConfigOutline};
-pub use self::probe::probe_to_json;
+pub use self::schema::keys::is_supported_key;
+pub use self::security::encryption::GossipEncryption;
+pub use self::security::enrolment::{
+    EnrolmentSettings, JOIN_TOKEN_ENV_VAR, JoinTokenSource, read_credentials,
+};
 pub use self::settings::Settings;
 pub use self::sources::{ConfigFormat, ConfigSources, FlagSetting};
+pub use self::syntax::unicode::replace_invalid_unicode;
 pub use self::telemetry::StatsdSettings;
-pub use self::unicode::replace_invalid_unicode;
 pub use self::web_ui::UiSettings;
-pub use self::zones::{LoadedZones, RejectedZone, load_zone, load_zones};
 
 use lictor_base::model::cluster::enrolment::AgentCredentials;
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::util::redact::redact;
 use lictor_state::catalog::archive::AclRuleParser;
 
-use self::enrolment::LoadPurpose;
 use self::read::Diagnostics;
 use self::schema::InputOrigin;
+use self::security::enrolment::LoadPurpose;
 use self::sources::MergedSources;
 
 /// Parsers for the ACL rules in a snapshot.
@@ -297,12 +243,13 @@ fn analyze(
     dev: bool,
     purpose: LoadPurpose<'_>,
 ) -> ConfigAnalysis {
-    let original = enrolment::is_requested(&merged.root).then(|| merged.clone());
-    let enrolment = enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, dev, purpose);
+    let original = security::enrolment::is_requested(&merged.root).then(|| merged.clone());
+    let enrolment =
+        security::enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, dev, purpose);
     let unenrolled = original.filter(|_| !enrolment.is_enrolled);
     let config = build::build_config(&mut diagnostics, dev, &merged.root, enrolment);
     if !config.server {
-        auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
+        security::auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
     }
     let exposure_warnings = config.unprotected_listener_warnings();
     let permission_warnings = merged

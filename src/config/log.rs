@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::build::set_if_some;
 use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {

@@ -10,11 +10,11 @@ use lictor_dns::zone::{StaticZone, format_name};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::dns_signing::SignedZones;
-use crate::keys::CONFIG_SCHEMA;
+use crate::dns::signing::SignedZones;
+use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
 use crate::settings::{AppliesOn, ROWS};
-use crate::value::{ConfigValue, ValueKind};
+use crate::syntax::value::{ConfigValue, ValueKind};
 use crate::{read, watch};
 
 /// A secret-free summary of the settings, services, checks, watches and zones in an agent's files.

@@ -10,9 +10,9 @@ use std::time::Duration;
 use lictor_base::model::time::parse_duration;
 
 use crate::error::{ConfigError, SourceLocation};
+use crate::network::template::NetworkInterfaces;
 use crate::schema::InputOrigin;
-use crate::template::NetworkInterfaces;
-use crate::value::{ConfigValue, ValueKind};
+use crate::syntax::value::{ConfigValue, ValueKind};
 
 /// An error for a value that has the right type but is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,17 +17,18 @@ use lictor_base::model::limits::{
 };
 use lictor_base::util::text;
 
-use crate::duplicates::{self, DuplicateKey};
+use crate::definition::service::SERVICE_SCHEMA;
 use crate::error::{ConfigError, SourceLocation};
-use crate::exposure::world_readable_secrets_warning;
 use crate::flags::flag_to_document;
-use crate::ignore_reason::{self, IgnoredKeys};
-use crate::keys::CONFIG_SCHEMA;
 use crate::outline::{ConfigOutline, is_secret_key};
+use crate::schema::ignore_reason::{self, IgnoredKeys};
+use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{self, InputOrigin, SchemaError, SchemaErrorKind};
-use crate::service::SERVICE_SCHEMA;
-use crate::value::{ConfigValue, ValueKind};
-use crate::{hcl, json};
+use crate::security::exposure::world_readable_secrets_warning;
+use crate::syntax::duplicates::{self, DuplicateKey};
+use crate::syntax::hcl;
+use crate::syntax::json;
+use crate::syntax::value::{ConfigValue, ValueKind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigFormat {

@@ -7,7 +7,7 @@ use lictor_base::model::time::parse_duration;
 
 use crate::build::{report_error_at_key, set_if_some};
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// Reads `prometheus_retention_time`. Returns zero if Prometheus output is disabled, and `None` if
 /// the key is unset.

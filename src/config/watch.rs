@@ -8,12 +8,12 @@ use std::time::Duration;
 use lictor_base::model::config::watch::{WatchDefinition, WatchHandler, WatchQuery};
 use lictor_base::platform::process::shell;
 
-use crate::ignore_reason as reason;
-use crate::keys::{discarded_key, supported_key};
 use crate::read::{self, Diagnostics};
+use crate::schema::ignore_reason as reason;
+use crate::schema::keys::{discarded_key, supported_key};
 use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::sources::to_config_error;
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 pub(crate) fn read_watches(
     diagnostics: &mut Diagnostics,

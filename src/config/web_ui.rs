@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use crate::build::set_if_some;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// The settings from `ui_config` and from its legacy top-level keys (before Consul 1.9).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use lictor_base::model::cluster::autopilot::AutopilotConfig;
 
 use crate::build::set_if_some;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 pub(crate) fn read_autopilot(diagnostics: &mut Diagnostics, root: &ConfigValue) -> AutopilotConfig {
     let mut autopilot = AutopilotConfig::default();

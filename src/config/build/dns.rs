@@ -20,7 +20,7 @@ use crate::build::{report_error_at_key, set_if_some};
 use crate::config::Config;
 use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// Reads the `dns_config` block.
 pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> DnsSettings {

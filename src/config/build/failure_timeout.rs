@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::build::report_error_at_key;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// Returns `None` if the default applies.
 pub(super) fn read_failure_timeout(

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::error::ConfigError;
 use crate::network::render_template_or_report_error;
 use crate::read::{self, Diagnostics};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 
 /// Reads `recursor`, `recursors` and the recursor options in `dns_config`.
 pub(crate) fn read_forward_config(

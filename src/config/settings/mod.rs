@@ -48,7 +48,7 @@ use lictor_base::model::time::{GoDuration, parse_duration};
 pub(crate) use self::rows::ROWS;
 pub use self::rows::Settings;
 use crate::schema::SchemaType;
-use crate::value::{ConfigValue, ValueKind};
+use crate::syntax::value::{ConfigValue, ValueKind};
 
 /// Describes one supported configuration key.
 #[cfg_attr(

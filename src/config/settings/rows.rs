@@ -12,14 +12,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::dns_primary::{DNS_KEY_SCHEMA, SECONDARY_SCHEMA, ZONE_SCHEMA};
-use crate::dns_signing::SIGNING_SCHEMA;
+use crate::definition::probe::CHECK_SCHEMA;
+use crate::definition::service::SERVICE_SCHEMA;
+use crate::dns::primary::{DNS_KEY_SCHEMA, SECONDARY_SCHEMA, ZONE_SCHEMA};
+use crate::dns::signing::SIGNING_SCHEMA;
 use crate::kubernetes::KUBERNETES_SCHEMA;
-use crate::probe::CHECK_SCHEMA;
 use crate::schema::SchemaType;
-use crate::service::SERVICE_SCHEMA;
 use crate::settings::{AppliesOn, SettingRow, SettingValue, read_setting};
-use crate::value::ConfigValue;
+use crate::syntax::value::ConfigValue;
 use crate::watch::WATCH_SCHEMA;
 
 settings! {

@@ -6,7 +6,7 @@ use std::path::Path;
 use expect_test::expect_file;
 use fs_err as fs;
 
-use crate::keys::CONFIG_SCHEMA;
+use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
 
 #[test]

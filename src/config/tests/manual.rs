@@ -7,11 +7,11 @@ use std::path::Path;
 use expect_test::expect_file;
 use fs_err as fs;
 
-use crate::ignore_reason::{IgnoredKeys, format_keys_by_reason};
-use crate::keys::CONFIG_SCHEMA;
-use crate::probe::CHECK_SCHEMA;
+use crate::definition::probe::CHECK_SCHEMA;
+use crate::definition::service::SERVICE_SCHEMA;
+use crate::schema::ignore_reason::{IgnoredKeys, format_keys_by_reason};
+use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
-use crate::service::SERVICE_SCHEMA;
 use crate::settings::{AppliesOn, ROWS};
 use crate::tests::render_load_result;
 use crate::{ConfigSources, FlagSetting};

@@ -10,9 +10,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use crate::network::template::tests::parse_interfaces;
 use crate::read::Diagnostics;
 use crate::schema::InputOrigin;
-use crate::template::tests::parse_interfaces;
 use crate::{Config, ConfigSources, LoadedConfig, load_with_diagnostics};
 
 mod files;
