@@ -28,7 +28,7 @@
 //!
 //! | topic | code |
 //! |---|---|
-//! | startup and shutdown | `server/start.rs`, `server/running` |
+//! | startup and shutdown | `server/start/mod.rs`, `server/running` |
 //! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/answer/instances` selects instances by the rules in `state/catalog/selection.rs` |
 //! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
 //! | DNSSEC signing | `config/dns/signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
@@ -47,12 +47,12 @@
 //! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
 //! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/security/identity.rs` derives the settings |
 //! | recovery from a backup | `cli/snapshot/backup.rs` saves it; `server/recovery.rs` creates the data directory; `cluster/raft/node/succession.rs` supersedes old servers that return |
-//! | `failback = false` | `state/catalog/apply/failover` decides; `server/deadlines.rs` proposes its deadlines; `agent/sync/startup.rs` recognizes a primary that is still starting |
+//! | `failback = false` | `state/catalog/apply/failover` decides; `server/leader/deadlines.rs` proposes its deadlines; `agent/sync/startup.rs` recognizes a primary that is still starting |
 //! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |
 //! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `api/summary.rs` collects them; `base/model/report/severity.rs` ranks them |
 //! | remote execution | `base/model/cluster/remote_job`, `cli/exec`, `agent/remote_job` |
-//! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` a data dir, and `cli/migration` a running cluster |
-//! | session expiry | `cluster/leader/sessions`, `server/leading.rs` |
+//! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/start/takeover.rs` a data dir, and `cli/migration` a running cluster |
+//! | session expiry | `cluster/leader/sessions`, `server/leader/duties.rs` |
 //! | Kubernetes Services | `server/kubernetes` |
 //!
 //! # Crates and modules

@@ -44,7 +44,7 @@ use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::explain::explain_query;
 use crate::dns::handler::DnsHandler;
 use crate::enrolment::DuplicateGuard;
-use crate::settings::ServerIdentity;
+use crate::start::settings::ServerIdentity;
 use crate::telemetry::gauges::collect_metrics;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::monitor::LogMonitors;

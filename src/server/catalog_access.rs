@@ -33,7 +33,7 @@ use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsCatalog;
 use crate::host::Host;
 use crate::relay::ServerRelay;
-use crate::settings::{self, AgentIdentity};
+use crate::start::settings::{self, AgentIdentity};
 use crate::start::spawn_with_restart_on_panic;
 use crate::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
 use crate::{ServerError, clock};

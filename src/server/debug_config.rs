@@ -14,7 +14,9 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_config::Config;
 use serde_json::{Value, json};
 
-use crate::settings::{AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes};
+use crate::start::settings::{
+    AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes,
+};
 
 /// Returns the effective configuration for the API, including both configured and auto-detected
 /// values.

@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use lictor_base::accept::Accept;
 use lictor_base::model::cluster::member::Member;
 use lictor_base::network::Network;
+use lictor_base::supervise::TaskGroup;
 use lictor_base::tls::AgentTls;
 use lictor_base::util::lock::lock;
 use lictor_cluster::raft::fixture::{SimDisk, start_on_sim_disk};
@@ -24,11 +25,9 @@ use lictor_state::cluster::Proposer;
 use lictor_state::publish::{ViewPublisher, ViewReader};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_backend::RunningAgentHandle;
-use crate::banner::Banner;
 use crate::catalog_access::{CatalogBackend, RemoteCatalog};
 use crate::cluster::ClusterRole;
 use crate::cluster::sockets::{ClusterSockets, RpcListener};
@@ -37,7 +36,8 @@ use crate::dns::DnsSockets;
 use crate::dns::handler::DnsHandler;
 use crate::host::{Host, ProcessResources};
 use crate::http::HttpListener;
-use crate::open_files::OpenFileBudget;
+use crate::process::banner::Banner;
+use crate::process::open_files::OpenFileBudget;
 use crate::running::AgentSignals;
 use crate::sim::SimHost;
 pub(crate) use crate::sim::SimListener;
@@ -128,8 +128,7 @@ impl Host for SimulatedHost {
         &self,
         handle: &Arc<RunningAgentHandle>,
         backend: &CatalogBackend,
-        _: &CancellationToken,
-        _: &mut JoinSet<()>,
+        _: &mut TaskGroup<'_>,
     ) {
         let (handle, backend, http) = (Arc::clone(handle), backend.clone(), self.http.clone());
         (self.options.on_start)(FixtureAgent { handle, backend, http });

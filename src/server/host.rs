@@ -14,16 +14,17 @@ use lictor_state::publish::ViewPublisher;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::ServerError;
 use crate::api_backend::RunningAgentHandle;
-use crate::banner::{self, Banner};
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::sockets::ClusterSockets;
-use crate::open_files::OpenFileBudget;
+use crate::process::banner::{self, Banner};
+use crate::process::memory;
+use crate::process::open_files::OpenFileBudget;
 use crate::sockets::{DualStackBinder, InheritedSockets, ServerSockets};
 use crate::start::spawn_with_restart_on_panic;
 use crate::telemetry::log::{self, LogHandle};
 use crate::telemetry::metrics::MetricsRecorder;
-use crate::{ServerError, memory};
 
 /// The sockets, the disk and the process of an agent. Startup calls the methods in this order.
 pub(crate) trait Host: Sync {

@@ -5,7 +5,7 @@
 //! | [`mod@start`], [`mod@running`] | ordered startup; signal handling, reloads and ordered shutdown |
 //! | [`mod@host`] | the sockets, disk and process that the simulator replaces |
 //! | [`mod@sockets`] | binds every socket |
-//! | [`mod@open_files`] | divides the open file limit among the components |
+//! | [`process::open_files`] | divides the open file limit among the components |
 //! | [`mod@dns`] | answers DNS queries over UDP and TCP |
 //! | [`mod@http`] | accepts HTTP connections and passes their requests to the API |
 //! | [`mod@relay`] | relays HTTP requests from a client agent to a server |
@@ -17,7 +17,7 @@
 //! | [`mod@enrolment`] | obtains, renews and issues certificates of the cluster CA |
 //! | [`mod@recovery`] | creates a data directory from a backup |
 //! | [`mod@tokens`] | resolves ACL tokens to permissions |
-//! | [`mod@leading`] | leader duties: expires sessions and handles failed members |
+//! | [`leader::duties`] | leader duties: expires sessions and handles failed members |
 //! | [`kubernetes`] | registers the Services of Kubernetes clusters |
 //!
 //! Startup order: configuration, data directory lock, identity, sockets, banner and log, Raft and
@@ -29,14 +29,6 @@
 mod start;
 
 mod host;
-
-mod readiness;
-
-mod settings;
-
-mod identity;
-
-mod advertise;
 
 mod running;
 
@@ -50,7 +42,7 @@ mod relay;
 
 mod catalog_access;
 
-mod open_files;
+mod process;
 
 mod sockets;
 
@@ -60,9 +52,7 @@ mod diagnostics;
 
 mod watches;
 
-mod leading;
-
-mod deadlines;
+mod leader;
 
 mod kubernetes;
 
@@ -70,21 +60,7 @@ mod tokens;
 
 mod cluster;
 
-mod coordinates;
-
 mod debug_config;
-
-mod banner;
-
-mod takeover;
-
-mod notify;
-
-mod pid_file;
-
-mod config_watcher;
-
-mod memory;
 
 mod clock;
 
@@ -114,17 +90,17 @@ use lictor_cluster::raft::RaftNodeError;
 use lictor_config::{ConfigLoadError, ConfigSources, LoadedConfig};
 use lictor_dns::forward;
 
-use crate::config_watcher::ConfigWatcher;
 #[doc(hidden)]
 pub use crate::dns::serve_single_connection;
 use crate::host::{Host, SystemHost};
 #[doc(hidden)]
 pub use crate::http::http2::frames::filter_http2_frames;
 #[doc(hidden)]
-pub use crate::open_files::OpenFileBudget;
+pub use crate::process::open_files::OpenFileBudget;
 pub use crate::recovery::{RecoveredMachine, recover_from_snapshot};
 use crate::running::AgentSignals;
-pub use crate::takeover::describe_pending_import;
+use crate::running::config_watcher::ConfigWatcher;
+pub use crate::start::takeover::describe_pending_import;
 pub use crate::telemetry::panics::install_panic_hook;
 
 /// Runs an agent until it is stopped.

@@ -26,7 +26,8 @@ use lictor_state::cluster::{NullTransport, Proposer as _};
 use lictor_state::publish::view_channel;
 
 use crate::enrolment::{RecoveredIdentity, write_keyrings};
-use crate::{ServerError, clock, identity};
+use crate::start::identity;
+use crate::{ServerError, clock};
 
 /// The identity of a recovered server in a cluster with join tokens.
 pub struct RecoveredMachine {

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::cluster::pool::PoolHandle;
-use crate::settings::AgentIdentity;
+use crate::start::settings::AgentIdentity;
 
 pub(super) struct AutopilotRunner {
     node: NodeName,

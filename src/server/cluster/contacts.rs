@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 /// The latest calls, by the address that the caller has sent. Clones share the same state.
 #[derive(Clone, Default)]
-pub(super) struct AgentContacts(Arc<Mutex<BTreeMap<SocketAddr, Contact>>>);
+pub(crate) struct AgentContacts(Arc<Mutex<BTreeMap<SocketAddr, Contact>>>);
 
 /// The response to `RpcMethod::Contacts`: the time since the latest call from each address.
-pub(super) type ContactAges = BTreeMap<SocketAddr, Duration>;
+pub(crate) type ContactAges = BTreeMap<SocketAddr, Duration>;
 
 struct Contact {
     called_at: Instant,
@@ -44,7 +44,7 @@ impl AgentContacts {
     }
 
     /// Returns the ages of the latest calls from `callers`, and prompts each to call again.
-    pub(super) fn query_and_prompt(&self, callers: &[SocketAddr]) -> ContactAges {
+    pub(crate) fn query_and_prompt(&self, callers: &[SocketAddr]) -> ContactAges {
         let contacts = lock(&self.0);
         let query = |caller: &SocketAddr| {
             let contact = contacts.get(caller)?;

@@ -9,6 +9,8 @@
 //! A single-server cluster also works without a gossip pool: if another process has the port, the
 //! server logs that and continues.
 
+pub(crate) mod coordinates;
+
 pub(crate) mod pool;
 
 pub(crate) mod datacenters;
@@ -19,9 +21,7 @@ pub(crate) mod bootstrap;
 
 pub(crate) mod unavailability;
 
-pub(crate) mod liveness;
-
-mod contacts;
+pub(crate) mod contacts;
 
 mod join;
 
@@ -34,8 +34,6 @@ mod autopilot;
 mod disconnects;
 
 mod rpc_handler;
-
-mod acl_replication;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -58,22 +56,22 @@ use tokio_util::sync::CancellationToken;
 use crate::ServerError;
 use crate::api_backend::MainLoopRequest;
 use crate::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
-use crate::cluster::acl_replication::AclReplicator;
 use crate::cluster::autopilot::AutopilotRunner;
 use crate::cluster::bootstrap::BootstrapCoordinator;
 use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
 use crate::cluster::join::PoolJoiner;
-use crate::cluster::liveness::LivenessMonitor;
 use crate::cluster::pool::{PoolHandle, PoolKind};
 use crate::cluster::rpc_handler::ServerRpcHandler;
 use crate::cluster::sockets::ClusterSockets;
 use crate::dns::DnsServer;
 use crate::enrolment::CertificateIssuer;
-use crate::open_files::OpenFileBudget;
+use crate::leader::acl_replication::AclReplicator;
+use crate::leader::liveness::LivenessMonitor;
+use crate::process::open_files::OpenFileBudget;
 use crate::relay::RelayHandler;
-use crate::settings::{self, AgentIdentity};
+use crate::start::settings::{self, AgentIdentity};
 use crate::start::spawn_with_restart_on_panic;
 
 /// This agent's RPC client, its own RPC address and its dialer. They are needed to
@@ -87,7 +85,7 @@ pub(crate) struct RpcEndpoint {
     pub(crate) dialer: TcpDialer,
     on_disconnect: DisconnectCallback,
     disconnects: DisconnectReceiver,
-    contacts: AgentContacts,
+    pub(crate) contacts: AgentContacts,
 }
 
 impl RpcEndpoint {

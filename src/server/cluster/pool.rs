@@ -141,11 +141,11 @@ impl PoolHandle {
     }
 
     /// Returns a watch on the sorted names of the suspected members. Without gossip, it is closed.
-    pub(super) fn watch_suspects(&self) -> watch::Receiver<Vec<NodeName>> {
+    pub(crate) fn watch_suspects(&self) -> watch::Receiver<Vec<NodeName>> {
         self.pool.as_ref().map_or_else(|| watch::channel(Vec::new()).1, GossipPool::watch_suspects)
     }
 
-    pub(super) async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
+    pub(crate) async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
         let Some(pool) = &self.pool else { return PingOutcome::Unanswered };
         pool.ping(name, to).await
     }

@@ -67,7 +67,7 @@ pub use crate::dns::stream::serve_single_connection;
 pub(crate) use crate::dns::stream::{DnsStreamService, EncryptedListener, QuicListener};
 use crate::dns::udp::{UdpSockets, UdpThreads};
 use crate::dns::zone_files::ZoneFiles;
-use crate::open_files::OpenFileBudget;
+use crate::process::open_files::OpenFileBudget;
 use crate::sockets::SocketHandover;
 use crate::{ServerError, clock};
 

@@ -18,7 +18,6 @@ use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, JoinTokenSource, SeedAddress};
 
-use crate::advertise::AdvertisedAddress;
 use crate::cluster::discovery::SeedDiscovery;
 use crate::enrolment::earlier_cluster::{check_for_earlier_cluster, forget_earlier_cluster};
 use crate::enrolment::token_check::check_token_matches_identity;
@@ -28,7 +27,10 @@ use crate::enrolment::{
     write_management_token,
 };
 use crate::host::Host;
-use crate::{ServerError, clock, identity, settings};
+use crate::start::advertise::AdvertisedAddress;
+use crate::start::identity;
+use crate::start::settings;
+use crate::{ServerError, clock};
 
 /// Enrols this agent if the configuration requests it and the data directory has no identity.
 /// Returns the new identity, which the caller must apply to the configuration.

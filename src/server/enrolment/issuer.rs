@@ -23,13 +23,14 @@ use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{Proposer, ReadConsistency};
 use lictor_state::publish::ViewReader;
 
+use crate::clock;
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, UNKNOWN_MACHINE,
     build_agent_token, generate_secret, live_servers,
 };
-use crate::{clock, settings};
+use crate::start::settings;
 
 /// A server's access to the cluster CA.
 pub(crate) struct CertificateIssuer {

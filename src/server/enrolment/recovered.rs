@@ -17,7 +17,8 @@ use lictor_state::catalog::archive::RecoverySettings;
 
 use crate::enrolment::{issue_own_certificate, save_credentials, write_management_token};
 use crate::recovery::RecoveredMachine;
-use crate::{ServerError, clock, identity};
+use crate::start::identity;
+use crate::{ServerError, clock};
 
 pub(crate) struct RecoveredIdentity {
     pub(crate) machine: RecoveredMachine,

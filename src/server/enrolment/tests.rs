@@ -21,13 +21,14 @@ use lictor_state::catalog::fixture::enrolment::{agent_token, enrolment, join_tok
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock;
 use crate::cluster::pool::{PoolHandle, PoolKind};
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
     enrol_at_first_start, load_certificate,
 };
 use crate::host::SystemHost;
-use crate::{clock, settings};
+use crate::start::settings;
 
 #[tokio::test]
 async fn init_refuses_a_data_dir_with_raft_state() {

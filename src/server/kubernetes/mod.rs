@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::cluster::ClusterSync;
 use crate::catalog_access::CatalogAccess;
-use crate::leading::LeaderLoop;
+use crate::leader::duties::LeaderLoop;
 
 pub(crate) struct KubernetesSync {
     clusters: Vec<KubernetesConfig>,

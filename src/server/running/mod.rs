@@ -1,5 +1,7 @@
 //! Runs the agent's main loop, which handles signals, API requests, reloads and graceful shutdown.
 
+pub(crate) mod config_watcher;
+
 mod reload;
 
 use std::process::ExitCode;
@@ -23,12 +25,12 @@ use tokio_util::sync::CancellationToken;
 use crate::api_backend::MainLoopRequest;
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::ClusterService;
-use crate::config_watcher::ConfigWatcher;
 use crate::dns::DnsServer;
-use crate::notify;
-use crate::pid_file::PidFile;
+use crate::process::notify;
+use crate::process::pid_file::PidFile;
+use crate::running::config_watcher::ConfigWatcher;
 use crate::running::reload::failed_reload;
-use crate::settings::AgentIdentity;
+use crate::start::settings::AgentIdentity;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::statistics::StatsSection;

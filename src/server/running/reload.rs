@@ -15,7 +15,8 @@ use lictor_config::{
 };
 
 use crate::running::RunningAgent;
-use crate::{certificates, debug_config, settings};
+use crate::start::settings;
+use crate::{certificates, debug_config};
 
 impl RunningAgent {
     /// Reloads the configuration. A panic becomes an error, so that a file that triggers a bug

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::dns::DnsSockets;
 use crate::dns::udp::UdpSockets;
-use crate::notify;
+use crate::process::notify;
 
 /// The DNS sockets inherited from the previous process.
 #[derive(Default)]

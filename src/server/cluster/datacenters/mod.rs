@@ -93,7 +93,7 @@ impl DatacenterRouter {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }
 
-    pub(super) fn transport(&self) -> Arc<dyn RpcTransport> {
+    pub(crate) fn transport(&self) -> Arc<dyn RpcTransport> {
         Arc::clone(&self.0.transport)
     }
 

@@ -217,7 +217,7 @@ const CONSUL_MODULE_NAMES: [(&str, &str); 9] = [
     ("lictor_server::dns", "agent.dns"),
     ("lictor_cluster::raft", "agent.server.raft"),
     ("lictor_cluster::leader", "agent.server"),
-    ("lictor_server::leading", "agent.server"),
+    ("lictor_server::leader::duties", "agent.server"),
     ("lictor_server::telemetry::catalog_log", "agent.server"),
 ];
 

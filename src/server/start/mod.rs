@@ -1,5 +1,11 @@
 //! Starts an agent from its configuration, in the order documented in the `server` module.
 
+pub(crate) mod advertise;
+pub(crate) mod identity;
+pub(crate) mod readiness;
+pub(crate) mod settings;
+pub(crate) mod takeover;
+
 use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,10 +29,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
-use crate::banner::Banner;
 use crate::catalog_access::{CatalogAccess, CatalogBackend};
+use crate::cluster::coordinates::CoordinateReporter;
 use crate::cluster::{ClusterContext, ClusterService, RpcEndpoint};
-use crate::coordinates::CoordinateReporter;
 use crate::diagnostics::problems::ProblemExchange;
 use crate::dns::DnsServer;
 use crate::dns::overlay::OwnState;
@@ -36,15 +41,16 @@ use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
 use crate::host::{Host, ProcessResources};
 use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
 use crate::kubernetes::KubernetesSync;
-use crate::leading::LeaderLoop;
-use crate::open_files::OpenFileBudget;
-use crate::pid_file::PidFile;
-use crate::readiness::wait_until_ready;
+use crate::leader::duties::LeaderLoop;
+use crate::process::banner::Banner;
+use crate::process::open_files::OpenFileBudget;
+use crate::process::pid_file::PidFile;
 use crate::relay::RelayHandler;
 use crate::running::{RunningAgent, ShutdownTokens};
-use crate::settings::{self, AgentIdentity};
 use crate::sockets::ServerSockets;
-use crate::takeover::ConsulTakeover;
+use crate::start::readiness::wait_until_ready;
+use crate::start::settings::AgentIdentity;
+use crate::start::takeover::ConsulTakeover;
 use crate::telemetry::catalog_log::CatalogChangeLogger;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
@@ -52,7 +58,7 @@ use crate::telemetry::{gauges, statsd};
 use crate::tokens::reloader::TokenReloader;
 use crate::tokens::validity::report_invalid_tokens;
 use crate::watches::WatchSet;
-use crate::{ServerError, certificates, debug_config, identity};
+use crate::{ServerError, certificates, debug_config};
 
 /// Starts an agent and reports that it is ready.
 pub(crate) async fn start(
@@ -346,7 +352,7 @@ fn spawn_leader_tasks(
     let expiry = Arc::clone(&leader_loop);
     spawn_with_restart_on_panic("end of maintenance", stop, tasks, move |stop| {
         let expiry = Arc::clone(&expiry);
-        async move { _ = stop.run_until_cancelled(crate::deadlines::run(&expiry)).await }
+        async move { _ = stop.run_until_cancelled(crate::leader::deadlines::run(&expiry)).await }
     });
     spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
         Arc::clone(&leader_loop).run(stop)
@@ -481,7 +487,7 @@ fn lock_data_dir_and_load_identity(
         .transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
-    let address = crate::advertise::AdvertisedAddress::resolve(config, &[])?;
+    let address = advertise::AdvertisedAddress::resolve(config, &[])?;
     config.data_dir.iter().for_each(|path| address.persist(path));
     let identity = AgentIdentity {
         node: identity::resolve_node_name(config.node_name.as_ref())?,

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::catalog_access::CatalogAccess;
 
 #[derive(Clone)]
-pub(super) struct AclReplicator {
+pub(crate) struct AclReplicator {
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
@@ -30,7 +30,7 @@ pub(super) struct AclReplicator {
 
 impl AclReplicator {
     /// Returns `None` unless this agent is a server in a secondary datacenter.
-    pub(super) fn new(config: &Config, catalog: &CatalogAccess) -> Option<Self> {
+    pub(crate) fn new(config: &Config, catalog: &CatalogAccess) -> Option<Self> {
         let datacenters = catalog.datacenters.as_ref()?;
         Some(Self {
             reader: catalog.reader.clone(),
@@ -42,7 +42,7 @@ impl AclReplicator {
         })
     }
 
-    pub(super) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(self.replicate_while_leader()).await;
     }
 

@@ -53,7 +53,7 @@ enum ProbeResult {
 type RunningProbes<'a> = FuturesUnordered<BoxFuture<'a, ProbeResult>>;
 
 impl LivenessMonitor {
-    pub(super) fn new(
+    pub(crate) fn new(
         ClusterContext { config, catalog, .. }: ClusterContext<'_>,
         pool: &PoolHandle,
         endpoint: &RpcEndpoint,

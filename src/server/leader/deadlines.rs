@@ -13,7 +13,7 @@ use lictor_state::cluster::ReadConsistency;
 use tokio::time::sleep;
 
 use crate::clock;
-use crate::leading::LeaderLoop;
+use crate::leader::duties::LeaderLoop;
 
 /// Never returns.
 pub(crate) async fn run(leader: &LeaderLoop) {

@@ -9,7 +9,7 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::util::terminal::escape_for_terminal;
 use lictor_config::UiSettings;
 
-use crate::notify;
+use crate::process::notify;
 
 pub(crate) struct Banner<'a> {
     pub(crate) node: &'a NodeName,

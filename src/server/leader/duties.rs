@@ -25,9 +25,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::clock;
-use crate::cluster::liveness::LivenessMonitor;
 use crate::cluster::pool::PoolHandle;
 use crate::diagnostics::reachability::find_leader_outside_gossip;
+use crate::leader::liveness::LivenessMonitor;
 
 /// The task that performs a server's leader duties.
 pub(crate) struct LeaderLoop {
