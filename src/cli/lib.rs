@@ -1,6 +1,9 @@
 //! Implements the command-line interface: parses the arguments, runs a command, and prints its
 //! result or error.
 //!
+//! The commands are in `agent`, `cluster`, `coordination`, `discovery`, `dns`, `help` and `security`.
+//! The other modules support them.
+//!
 //! Invariants:
 //! - stdout carries only data, and is written through one [`output::Output`].
 //! - Every error is printed by [`error::print_error`].
@@ -18,33 +21,21 @@ use lictor_config::{Config, ConfigSources};
 
 pub use crate::arguments::ArgumentError;
 use crate::arguments::CommandLine;
+pub use crate::cluster::operator::RecoverFlags;
+pub use crate::cluster::snapshot::read_snapshot;
 pub use crate::error::CliError;
-pub use crate::operator::RecoverFlags;
 pub use crate::output::Output;
-pub use crate::snapshot::read_snapshot;
-pub use crate::table::{render_with_header, row};
+pub use crate::output::table::{render_with_header, row};
 
 mod arguments;
 
 mod help;
 
-mod manual;
-
-mod man;
-
-mod completion;
-
 mod error;
 
 mod output;
 
-mod terminal;
-
-mod color;
-
 mod file;
-
-mod table;
 
 mod listing;
 
@@ -54,83 +45,17 @@ mod api;
 
 mod agent;
 
-mod dev;
+mod cluster;
 
-mod validate;
+mod coordination;
 
-mod version;
+mod process;
 
-mod reload;
+mod security;
 
-mod maint;
+mod discovery;
 
-mod failover;
-
-mod keygen;
-
-mod keyring;
-
-mod invite;
-
-mod join;
-
-mod leave;
-
-mod members;
-
-mod status;
-
-mod info;
-
-mod rtt;
-
-mod event;
-
-mod monitor;
-
-mod kv;
-
-mod child;
-
-mod process_tree;
-
-mod guard;
-
-mod signals;
-
-mod session;
-
-mod watch;
-
-mod lock;
-
-mod exec;
-
-mod snapshot;
-
-mod migration;
-
-mod operator;
-
-mod acl;
-
-mod login;
-
-mod tls;
-
-mod services;
-
-mod catalog;
-
-mod consumers;
-
-mod dig;
-
-mod dnssec;
-
-mod debug;
-
-mod resolver;
+mod dns;
 
 /// The parts of commands that need the agent's own code. The root crate provides them.
 pub trait ServerCommands {
@@ -174,7 +99,7 @@ struct Cli {
 enum TopCommand {
     /// Manages access control: tokens, policies, roles
     #[command(subcommand)]
-    Acl(acl::AclCommand),
+    Acl(security::acl::AclCommand),
     /// Runs an agent
     #[command(
         after_help = "lictor agent -dev\nlictor agent -server -bootstrap-expect 1 -data-dir /var/lib/lictor -config-dir /etc/lictor.d"
@@ -182,55 +107,55 @@ enum TopCommand {
     Agent(agent::Flags),
     /// Lists datacenters, nodes and services
     #[command(subcommand)]
-    Catalog(catalog::CatalogCommand),
+    Catalog(discovery::catalog::CatalogCommand),
     /// Sends the same queries to an old cluster and this one, and shows the differences
     #[command(
         after_help = "lictor compare -old 10.0.0.5:8500\nlictor compare -old 10.0.0.5:8500 -service web -all"
     )]
-    Compare(migration::compare::Flags),
+    Compare(cluster::migration::compare::Flags),
     /// Prints completion candidates for a command line
     #[command(hide = true)]
-    Complete(completion::Flags),
+    Complete(help::completion::Flags),
     /// Prints the completion script for a shell
     #[command(after_help = "eval \"$(lictor completion bash)\"\nlictor completion fish | source")]
-    Completion(completion::CompletionScriptFlags),
+    Completion(help::completion::CompletionScriptFlags),
     /// Writes a support bundle with the agent's configuration, log, metrics and tasks
     #[command(
         after_help = "lictor debug -duration 30s\nlictor debug -capture logs -output /tmp/ticket"
     )]
-    Debug(debug::Flags),
+    Debug(agent::debug::Flags),
     /// Runs a cluster of several servers on this machine
     #[command(
         after_help = "lictor dev -servers 5 -dir ./cluster\nlictor dev -detach -- -config-dir zones/example"
     )]
-    Dev(dev::Flags),
+    Dev(cluster::dev::Flags),
     /// Queries the agent's DNS and prints the full response
     #[command(
         after_help = "lictor dig web.service.consul SRV\nlictor dig -explain web.service.consul"
     )]
-    Dig(dig::Flags),
+    Dig(dns::dig::Flags),
     /// Creates keys for signing zones, and prints their DS records
     #[command(subcommand)]
-    Dnssec(dnssec::DnssecCommand),
+    Dnssec(dns::dnssec::DnssecCommand),
     /// Fires a user event
     #[command(
         after_help = "lictor event -name deploy 1.4.2\nlictor event -name restart -service \"^web$\""
     )]
-    Event(event::Flags),
+    Event(coordination::event::Flags),
     /// Runs a program on the nodes of the cluster
     #[command(
         after_help = "lictor exec uptime\nlictor exec -service \"^web$\" systemctl reload nginx"
     )]
-    Exec(exec::Flags),
+    Exec(coordination::exec::Flags),
     /// Shows and tests the failovers of services that prevent failback
     #[command(subcommand)]
-    Failover(failover::FailoverCommand),
+    Failover(discovery::failover::FailoverCommand),
     /// Marks a failed member as left
     #[command(after_help = "lictor force-leave n3\nlictor force-leave -prune n3")]
-    ForceLeave(leave::ForceLeaveFlags),
+    ForceLeave(cluster::leave::ForceLeaveFlags),
     /// Terminates a program whose parent command was killed
-    #[command(name = guard::GUARD_COMMAND, hide = true)]
-    Guard(guard::Flags),
+    #[command(name = process::guard::GUARD_COMMAND, hide = true)]
+    Guard(process::guard::Flags),
     /// Explains a command or a topic
     #[command(after_help = "lictor help kv get\nlictor help connection")]
     Help(help::Flags),
@@ -238,102 +163,102 @@ enum TopCommand {
     #[command(
         after_help = "lictor import -from 10.0.0.5:8500\nlictor import -from 10.0.0.5:8500 -follow"
     )]
-    Import(migration::import::Flags),
+    Import(cluster::migration::import::Flags),
     /// Shows the agent's statistics
     #[command(after_help = "lictor info\nlictor info -format json")]
-    Info(info::Flags),
+    Info(agent::info::Flags),
     /// Prints a join token, with which a new machine enrols in the cluster
     #[command(
         after_help = "lictor invite -server -uses 2\nlictor invite -uses 50 -ttl 24h -services web,db"
     )]
-    Invite(invite::Flags),
+    Invite(security::invite::Flags),
     /// Joins the agent to a cluster
     #[command(after_help = "lictor join 10.0.0.5\nlictor join -wan 10.1.0.5")]
-    Join(join::Flags),
+    Join(cluster::join::Flags),
     /// Prints a new gossip encryption key
     #[command(after_help = "lictor keygen\nlictor keygen > gossip.key")]
-    Keygen(keygen::Flags),
+    Keygen(security::keygen::Flags),
     /// Lists and changes the gossip encryption keys on all agents
     #[command(after_help = "lictor keyring -list\nlictor keyring -install \"$(lictor keygen)\"")]
-    Keyring(keyring::Flags),
+    Keyring(security::keyring::Flags),
     /// Reads and writes the key/value store
     #[command(subcommand)]
-    Kv(kv::KvCommand),
+    Kv(coordination::kv::KvCommand),
     /// Makes the agent leave the cluster and shut down
     #[command(after_help = "lictor leave\nlictor leave -http-addr 10.0.0.6:8500")]
-    Leave(leave::Flags),
+    Leave(cluster::leave::Flags),
     /// Runs a program while holding a lock
     #[command(
         after_help = "lictor lock jobs/backup /usr/local/bin/backup\nlictor lock -n 3 -timeout 30s jobs/workers ./work"
     )]
-    Lock(lock::Flags),
+    Lock(coordination::lock::Flags),
     /// Exchanges an external credential, such as a JWT, for an ACL token
     #[command(
         after_help = "lictor login -method sso -bearer-token-file ./jwt -token-sink-file ./token\nlictor login -method kube -bearer-token-file /var/run/secrets/kubernetes.io/serviceaccount/token -token-sink-file /run/lictor-token"
     )]
-    Login(login::Flags),
+    Login(security::login::Flags),
     /// Deletes a token that was created by a login
     #[command(
         after_help = "lictor logout -token-file ./token\nlictor logout -token 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f"
     )]
-    Logout(login::LogoutFlags),
+    Logout(security::login::LogoutFlags),
     /// Enables or disables maintenance mode, which excludes a node or service from DNS and health
     /// queries
     #[command(
         after_help = "lictor maint -enable -node db1 -for 2h -reason \"new disk\"\nlictor maint -disable -service web-1"
     )]
-    Maint(maint::Flags),
+    Maint(discovery::maint::Flags),
     /// Prints the man page of a command
     #[command(after_help = "lictor man | man -l -\nlictor man -dir /usr/local/share/man/man1")]
-    Man(man::Flags),
+    Man(help::man::Flags),
     /// Lists the members of the cluster
     #[command(after_help = "lictor members\nlictor members -status failed")]
-    Members(members::Flags),
+    Members(cluster::members::Flags),
     /// Streams the agent's log
     #[command(after_help = "lictor monitor\nlictor monitor -log-level debug")]
-    Monitor(monitor::Flags),
+    Monitor(agent::monitor::Flags),
     /// Manages the Raft cluster, enrolled machines and the cluster CA
     #[command(subcommand)]
-    Operator(operator::OperatorCommand),
+    Operator(cluster::operator::OperatorCommand),
     /// Reloads the agent's configuration
     #[command(after_help = "lictor reload\nlictor reload -dry-run")]
-    Reload(reload::Flags),
+    Reload(agent::reload::Flags),
     /// Sets up and checks this machine's resolver for the agent's domain
     #[command(subcommand)]
-    Resolver(resolver::ResolverCommand),
+    Resolver(dns::resolver::ResolverCommand),
     /// Estimates the round trip time between two nodes
     #[command(after_help = "lictor rtt n2\nlictor rtt n1 n2")]
-    Rtt(rtt::Flags),
+    Rtt(cluster::rtt::Flags),
     /// Registers and deregisters services with the agent
     #[command(subcommand)]
-    Services(services::ServicesCommand),
+    Services(discovery::services::ServicesCommand),
     /// Saves, restores and inspects snapshots of the cluster state
     #[command(subcommand)]
-    Snapshot(snapshot::SnapshotCommand),
+    Snapshot(cluster::snapshot::SnapshotCommand),
     /// Shows what needs attention: leader, nodes, services
     #[command(
         after_help = "lictor status\nlictor status -since 8h\nThe exit code is 0 even if the cluster is \
          unhealthy, and 1 if the agent cannot be queried. With -check, it is 0 (OK), 1 (warning) \
          or 2 (critical)."
     )]
-    Status(status::Flags),
+    Status(discovery::status::Flags),
     /// Creates and checks certificates for TLS
     #[command(subcommand)]
-    Tls(tls::TlsCommand),
+    Tls(security::tls::TlsCommand),
     /// Validates configuration files and directories
     #[command(
         alias = "configtest",
         after_help = "lictor validate /etc/lictor.d\nlictor validate -zones-dir /etc/lictor.zones"
     )]
-    Validate(validate::Flags),
+    Validate(agent::validate::Flags),
     /// Prints the version
     #[command(after_help = "lictor version\nlictor version -format json")]
-    Version(version::Flags),
+    Version(agent::version::Flags),
     /// Prints data, or runs a program whenever it changes
     #[command(
         after_help = "lictor watch -type service -service web\nlictor watch -type keyprefix -prefix app/ ./reload-app"
     )]
-    Watch(watch::Flags),
+    Watch(coordination::watch::Flags),
 }
 
 /// Parses the arguments and runs the requested command.
@@ -346,7 +271,7 @@ fn dispatch(
     let rewritten = match arguments::rewrite_for_clap(arguments, &tree)? {
         CommandLine::Run(rewritten) => rewritten,
         CommandLine::Version => {
-            return version::print_version(&version::Flags::default(), output)
+            return agent::version::print_version(&agent::version::Flags::default(), output)
                 .map(|()| EXIT_SUCCESS);
         }
         CommandLine::Help(path) => {
@@ -360,48 +285,48 @@ fn dispatch(
         tree.try_get_matches_from_mut(rewritten).map_err(|error| CliError::from_clap(&error))?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| CliError::from_clap(&error))?;
     match cli.command {
-        TopCommand::Acl(command) => acl::run(&command, output)?,
+        TopCommand::Acl(command) => security::acl::run(&command, output)?,
         TopCommand::Agent(flags) => return agent::run(flags, server),
-        TopCommand::Catalog(command) => catalog::run(&command, output)?,
-        TopCommand::Compare(flags) => migration::compare::run(&flags, output)?,
-        TopCommand::Complete(flags) => completion::run(&flags, &tree, output)?,
-        TopCommand::Completion(flags) => completion::print_completion_script(&flags, output)?,
-        TopCommand::Debug(flags) => debug::run(&flags, output)?,
-        TopCommand::Dev(flags) => dev::run(&flags, output)?,
-        TopCommand::Dig(flags) => dig::run(&flags, output)?,
-        TopCommand::Dnssec(command) => dnssec::run(&command, output)?,
-        TopCommand::Event(flags) => event::run(&flags, output)?,
-        TopCommand::Exec(flags) => exec::run(&flags, output)?,
-        TopCommand::Failover(command) => failover::run(&command, output)?,
-        TopCommand::ForceLeave(flags) => leave::force_leave(&flags, output)?,
-        TopCommand::Guard(flags) => guard::run(flags)?,
+        TopCommand::Catalog(command) => discovery::catalog::run(&command, output)?,
+        TopCommand::Compare(flags) => cluster::migration::compare::run(&flags, output)?,
+        TopCommand::Complete(flags) => help::completion::run(&flags, &tree, output)?,
+        TopCommand::Completion(flags) => help::completion::print_completion_script(&flags, output)?,
+        TopCommand::Debug(flags) => agent::debug::run(&flags, output)?,
+        TopCommand::Dev(flags) => cluster::dev::run(&flags, output)?,
+        TopCommand::Dig(flags) => dns::dig::run(&flags, output)?,
+        TopCommand::Dnssec(command) => dns::dnssec::run(&command, output)?,
+        TopCommand::Event(flags) => coordination::event::run(&flags, output)?,
+        TopCommand::Exec(flags) => coordination::exec::run(&flags, output)?,
+        TopCommand::Failover(command) => discovery::failover::run(&command, output)?,
+        TopCommand::ForceLeave(flags) => cluster::leave::force_leave(&flags, output)?,
+        TopCommand::Guard(flags) => process::guard::run(flags)?,
         TopCommand::Help(flags) => help::run(&flags, &tree, output)?,
-        TopCommand::Import(flags) => migration::import::run(&flags, output)?,
-        TopCommand::Info(flags) => info::run(&flags, output)?,
-        TopCommand::Invite(flags) => invite::run(&flags, output)?,
-        TopCommand::Join(flags) => join::run(&flags, output)?,
-        TopCommand::Keygen(flags) => keygen::run(&flags, output)?,
-        TopCommand::Keyring(flags) => keyring::run(&flags, output)?,
-        TopCommand::Kv(command) => kv::run(&command, output)?,
-        TopCommand::Leave(flags) => leave::run(&flags, output)?,
-        TopCommand::Lock(flags) => lock::run(&flags, output)?,
-        TopCommand::Login(flags) => login::log_in(&flags, output)?,
-        TopCommand::Logout(flags) => login::log_out(&flags, output)?,
-        TopCommand::Maint(flags) => maint::run(&flags, output)?,
-        TopCommand::Man(flags) => man::run(&flags, &tree, output)?,
-        TopCommand::Members(flags) => members::run(&flags, output)?,
-        TopCommand::Monitor(flags) => monitor::run(&flags, output)?,
-        TopCommand::Operator(command) => operator::run(&command, server, output)?,
-        TopCommand::Reload(flags) => reload::run(&flags, output)?,
-        TopCommand::Resolver(command) => resolver::run(&command, output)?,
-        TopCommand::Rtt(flags) => rtt::run(&flags, output)?,
-        TopCommand::Services(command) => services::run(&command, output)?,
-        TopCommand::Snapshot(command) => snapshot::run(&command, output)?,
-        TopCommand::Status(flags) => status::run(&flags, output)?,
-        TopCommand::Tls(command) => tls::run(&command, output)?,
-        TopCommand::Validate(flags) => validate::run(&flags, server, output)?,
-        TopCommand::Version(flags) => version::run(&flags, output)?,
-        TopCommand::Watch(flags) => watch::run(&flags, output)?,
+        TopCommand::Import(flags) => cluster::migration::import::run(&flags, output)?,
+        TopCommand::Info(flags) => agent::info::run(&flags, output)?,
+        TopCommand::Invite(flags) => security::invite::run(&flags, output)?,
+        TopCommand::Join(flags) => cluster::join::run(&flags, output)?,
+        TopCommand::Keygen(flags) => security::keygen::run(&flags, output)?,
+        TopCommand::Keyring(flags) => security::keyring::run(&flags, output)?,
+        TopCommand::Kv(command) => coordination::kv::run(&command, output)?,
+        TopCommand::Leave(flags) => cluster::leave::run(&flags, output)?,
+        TopCommand::Lock(flags) => coordination::lock::run(&flags, output)?,
+        TopCommand::Login(flags) => security::login::log_in(&flags, output)?,
+        TopCommand::Logout(flags) => security::login::log_out(&flags, output)?,
+        TopCommand::Maint(flags) => discovery::maint::run(&flags, output)?,
+        TopCommand::Man(flags) => help::man::run(&flags, &tree, output)?,
+        TopCommand::Members(flags) => cluster::members::run(&flags, output)?,
+        TopCommand::Monitor(flags) => agent::monitor::run(&flags, output)?,
+        TopCommand::Operator(command) => cluster::operator::run(&command, server, output)?,
+        TopCommand::Reload(flags) => agent::reload::run(&flags, output)?,
+        TopCommand::Resolver(command) => dns::resolver::run(&command, output)?,
+        TopCommand::Rtt(flags) => cluster::rtt::run(&flags, output)?,
+        TopCommand::Services(command) => discovery::services::run(&command, output)?,
+        TopCommand::Snapshot(command) => cluster::snapshot::run(&command, output)?,
+        TopCommand::Status(flags) => discovery::status::run(&flags, output)?,
+        TopCommand::Tls(command) => security::tls::run(&command, output)?,
+        TopCommand::Validate(flags) => agent::validate::run(&flags, server, output)?,
+        TopCommand::Version(flags) => agent::version::run(&flags, output)?,
+        TopCommand::Watch(flags) => coordination::watch::run(&flags, output)?,
     }
     Ok(EXIT_SUCCESS)
 }
@@ -410,7 +335,7 @@ fn dispatch(
 /// command path.
 fn command_tree() -> clap::Command {
     let tree = help::with_command_groups(apply_go_flag_rules(Cli::command()));
-    let mut tree = tree.after_help(manual::table_of_contents());
+    let mut tree = tree.after_help(help::manual::table_of_contents());
     tree.build();
     tree
 }

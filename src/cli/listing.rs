@@ -6,10 +6,10 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::{reject_extra_args, warn_ignored_args};
 use crate::client::{AgentClient, ClientFlags};
-use crate::color::Palette;
 use crate::error::CliError;
 use crate::output::Output;
-use crate::table::OutputFormat;
+use crate::output::color::Palette;
+use crate::output::table::OutputFormat;
 
 /// Flags shared by all commands that print data from an agent.
 #[derive(Args)]

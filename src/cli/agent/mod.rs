@@ -8,9 +8,16 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use lictor_config::{ConfigSources, FlagSetting};
 
 use crate::ServerCommands;
+use crate::agent::validate::parse_config_format;
 use crate::arguments::too_many_args_error;
 use crate::error::CliError;
-use crate::validate::parse_config_format;
+
+pub(crate) mod debug;
+pub(crate) mod info;
+pub(crate) mod monitor;
+pub(crate) mod reload;
+pub(crate) mod validate;
+pub(crate) mod version;
 
 mod flag;
 

@@ -9,8 +9,9 @@
 use std::ffi::{OsStr, OsString};
 
 use crate::error::CliError;
+use crate::help;
+use crate::help::manual;
 use crate::output::Output;
-use crate::{help, manual};
 
 mod error;
 

@@ -5,8 +5,11 @@ use clap::Args;
 use crate::arguments::unknown_command_error;
 use crate::client::CONNECTION_HEADING;
 use crate::error::CliError;
-use crate::manual;
 use crate::output::Output;
+
+pub(crate) mod completion;
+pub(crate) mod man;
+pub(crate) mod manual;
 
 mod groups;
 

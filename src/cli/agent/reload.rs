@@ -1,0 +1,101 @@
+//! Implements `lictor reload`, which makes the agent reload its configuration as on SIGHUP, or
+//! shows what that would change.
+
+use clap::Args;
+use lictor_config::{ConfigChange, ConfigOutline};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::arguments::warn_ignored_args;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::error::CliError;
+use crate::output::Output;
+
+/// Flags of `lictor reload`.
+#[derive(Args)]
+pub(crate) struct Flags {
+    /// Shows what would change, and what needs a restart; changes nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Positional arguments, which are ignored with a warning.
+    #[arg(hide = true)]
+    operands: Vec<String>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.operands, output);
+    let client = AgentClient::new(&flags.client, output)?;
+    if flags.dry_run {
+        let next = client.fetch_json(&config_summary_request().with_param("next", None))?;
+        return print_config_changes(&client.fetch_json(&config_summary_request())?, &next, output);
+    }
+    let request = ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]);
+    let body = match (client.fetch(&request.with_param("changes", None)), unit_main_process()) {
+        (Err(CliError::HttpStatus { code: 403, .. }), Some(agent)) => {
+            let context = "send SIGHUP to the agent";
+            kill(agent, Signal::SIGHUP)
+                .map_err(|error| CliError::System { context, source: error.into() })?;
+            return output.print_text("ACLs deny the reload, so the agent got SIGHUP; see its log");
+        }
+        (body, _) => body?,
+    };
+    output.print_text("Configuration reload triggered")?;
+    // Consul and older agents ignore the parameter and return an empty body.
+    let Ok(changes) = serde_json::from_slice::<Vec<ConfigChange>>(&body) else { return Ok(()) };
+    if !changes.iter().any(ConfigChange::is_rejection) {
+        return print_changes(&changes, "No changes found.", "Applied", output);
+    }
+    for change in &changes {
+        output.print_line(&change.to_string())?;
+    }
+    let applied_count = changes.iter().filter(|it| !it.is_rejection() && !it.needs_restart).count();
+    output.print_text(&format!("Applied {applied_count} of {}.", changes.len()))?;
+    output.print_diagnostic(
+        "warning: a rejected zone keeps its previous contents, if any; `lictor reload -dry-run` \
+         shows all errors",
+    );
+    Ok(())
+}
+
+/// Returns the agent's process if systemd runs this command as the unit's `ExecReload=`.
+fn unit_main_process() -> Option<Pid> {
+    let pid = std::env::var("MAINPID").ok()?.parse().ok()?;
+    (1 < pid).then(|| Pid::from_raw(pid))
+}
+
+/// Builds the request for a summary of the agent's running configuration, without secrets
+/// (`ConfigOutline`).
+pub(crate) fn config_summary_request() -> ApiRequest<'static> {
+    ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
+}
+
+pub(crate) fn print_config_changes(
+    running: &ConfigOutline,
+    next: &ConfigOutline,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    print_changes(&running.diff(next), "Nothing would change.", "A reload would apply", output)
+}
+
+/// Prints each change, then a summary that starts with `summary_prefix`.
+fn print_changes(
+    changes: &[ConfigChange],
+    empty_text: &str,
+    summary_prefix: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    for change in changes {
+        output.print_line(&change.to_string())?;
+    }
+    match (changes.len(), changes.iter().filter(|change| change.needs_restart).count()) {
+        (0, _) => output.print_text(empty_text),
+        (_, 0) => output.print_text(&format!("{summary_prefix} all of this.")),
+        (total, restart_count) => output.print_text(&format!(
+            "{summary_prefix} {} of {total}; the rest needs a restart.",
+            total - restart_count
+        )),
+    }
+}

@@ -1,0 +1,204 @@
+//! Implements `lictor failover`, which reports on the services that use `failback = false`.
+
+use clap::{Args, Subcommand};
+use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstance};
+use lictor_base::model::name::NodeName;
+
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::discovery::maint::explain_missing_endpoint;
+use crate::error::CliError;
+use crate::listing::ListingFlags;
+use crate::output::Output;
+use crate::output::table::{render_with_header, row};
+
+/// Subcommands of `lictor failover`.
+#[derive(Subcommand)]
+pub(crate) enum FailoverCommand {
+    /// Confirms that the right primary serves after a restore or a recovery
+    #[command(
+        after_help = "lictor failover confirm -name pg\nlictor failover confirm -name pg -token-file management.token"
+    )]
+    Confirm(ConfirmFlags),
+    /// Lists the role of each instance
+    #[command(after_help = "lictor failover list\nlictor failover list -format json")]
+    List(ListingFlags),
+    /// Exits with 0 if a standby has replaced an instance, with 2 if not, and with 1 after an error
+    #[command(
+        after_help = "lictor failover replaced -node db1 -service pg\nlictor failover replaced -node db1 -service pg -by db2"
+    )]
+    Replaced(ReplacedFlags),
+}
+
+/// Flags of `lictor failover confirm`.
+#[derive(Args)]
+pub(crate) struct ConfirmFlags {
+    /// Name of the service
+    #[arg(long, value_name = "SERVICE")]
+    name: Option<String>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Flags of `lictor failover replaced`.
+#[derive(Args)]
+pub(crate) struct ReplacedFlags {
+    /// Node of the old primary
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Service ID of the old primary
+    #[arg(long, value_name = "ID")]
+    service: Option<String>,
+    /// Also requires that this node alone has taken over
+    #[arg(long, value_name = "NODE", value_parser = NodeName::new)]
+    by: Option<NodeName>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(command: &FailoverCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        FailoverCommand::Confirm(flags) => confirm(flags, output),
+        FailoverCommand::List(flags) => list(flags, output),
+        FailoverCommand::Replaced(flags) => test_replaced(flags, output),
+    }
+}
+
+fn confirm(flags: &ConfirmFlags, output: &mut Output) -> Result<(), CliError> {
+    let name =
+        flags.name.as_ref().ok_or_else(|| CliError::Message("-name is required".to_owned()))?;
+    let client = AgentClient::new(&flags.client, output)?;
+    let request =
+        ApiRequest::put("Error confirming the primary", format!("{PATH}/confirm"), Vec::new());
+    let is_known = client.fetch_json(&request.with_param("name", Some(name.clone())));
+    if is_known.map_err(|error| explain_missing_endpoint(&client, error))? {
+        output.print_line(&format!("Confirmed the primary of {name:?}"))
+    } else {
+        Err(with_list_hint(format!("No service named {name:?} uses `failback = false`")))
+    }
+}
+
+fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.open_client_rejecting_args(output)?;
+    let reports = fetch_reports(&client, &ApiRequest::get(LIST_CONTEXT, PATH))?;
+    flags.print(&reports, output, |reports| {
+        let rows = reports.iter().flat_map(|report| {
+            report.instances.iter().map(|it| {
+                let priority = it.priority.map_or("-".to_owned(), |it| it.0.to_string());
+                row(&[
+                    &report.service_name,
+                    it.node.as_str(),
+                    it.service_id.as_str(),
+                    &priority,
+                    it.role.as_str(),
+                ])
+            })
+        });
+        render_with_header(&["Service", "Node", "Instance", "Priority", "Role"], rows)
+    })?;
+    for report in &reports {
+        warn_if_unconfirmed(report, output);
+    }
+    client.warn_if_acl_filtered(output);
+    Ok(())
+}
+
+fn test_replaced(flags: &ReplacedFlags, output: &mut Output) -> Result<(), CliError> {
+    let Some((node, id)) = flags.node.as_deref().zip(flags.service.as_deref()) else {
+        return Err(CliError::Message("-node and -service are required".to_owned()));
+    };
+    let client = AgentClient::new(&flags.client, output)?;
+    let reports = fetch_reports(
+        &client,
+        &ApiRequest::get(LIST_CONTEXT, PATH).with_param("consistent", None),
+    )?;
+    let subject = format!("Instance {id:?} on node {node:?}");
+    let Some((report, instance)) = find_instance(&reports, node, id) else {
+        client.warn_if_acl_filtered(output);
+        return Err(with_list_hint(format!(
+            "{subject} is unknown, or its service does not use `failback = false`"
+        )));
+    };
+    warn_if_unconfirmed(report, output);
+    let answer = describe_answer(report);
+    if instance.role != FailoverRole::Held {
+        output.print_line(&format!("{subject} has not been replaced; {answer}"))?;
+        return Err(CliError::Silent(NOT_REPLACED));
+    }
+    if let Some(by) = flags.by.as_ref().filter(|by| report.successor.as_ref() != Some(by)) {
+        output.print_line(&format!(
+            "{subject} has been replaced, but not by node {:?}; {answer}",
+            by.as_str()
+        ))?;
+        return Err(CliError::Silent(NOT_REPLACED));
+    }
+    output.print_line(&format!("{subject} has been replaced; {answer}"))
+}
+
+/// Describes the effect on DNS after the hold of an instance has ended.
+pub(crate) fn describe_release(client: &AgentClient, node: &str, id: &str) -> Option<String> {
+    let reports: Vec<FailoverReport> =
+        client.try_fetch_json(&ApiRequest::get(LIST_CONTEXT, PATH))?;
+    let Some((report, instance)) = find_instance(&reports, node, id) else {
+        return Some(
+            "the instance will resolve by its priority when it registers again".to_owned(),
+        );
+    };
+    let is_next = report.with_role(FailoverRole::Serving).all(|it| instance.priority < it.priority);
+    let next = if is_next { ", and will move to this instance once it is healthy" } else { "" };
+    Some(format!("{}{next}", describe_answer(report)))
+}
+
+/// Prefers a registered instance, because another service may have reused the ID of a held one.
+fn find_instance<'a>(
+    reports: &'a [FailoverReport],
+    node: &str,
+    id: &str,
+) -> Option<(&'a FailoverReport, &'a ReportedInstance)> {
+    let found = reports
+        .iter()
+        .filter_map(|report| Some((report, report.instances.iter().find(|it| it.is(node, id))?)));
+    found.max_by_key(|(_, instance)| instance.priority.is_some())
+}
+
+fn describe_answer(report: &FailoverReport) -> String {
+    let describe = |it: &ReportedInstance| {
+        format!("{:?} on node {:?}", it.service_id.as_str(), it.node.as_str())
+    };
+    let serving: Vec<_> = report.with_role(FailoverRole::Serving).map(describe).collect();
+    if serving.is_empty() {
+        "the service does not resolve".to_owned()
+    } else {
+        format!("the service resolves to {}", serving.join(", "))
+    }
+}
+
+fn warn_if_unconfirmed(report: &FailoverReport, output: &mut Output) {
+    if report.unconfirmed {
+        let name = &report.service_name;
+        output.print_diagnostic(&format!(
+            "note: the primary of {name:?} is unconfirmed after a restore or recovery"
+        ));
+    }
+}
+
+fn fetch_reports(
+    client: &AgentClient,
+    request: &ApiRequest<'_>,
+) -> Result<Vec<FailoverReport>, CliError> {
+    client.fetch_json(request).map_err(|error| explain_missing_endpoint(client, error))
+}
+
+fn with_list_hint(message: String) -> CliError {
+    CliError::WithHint {
+        message,
+        hint: "`lictor failover list` shows the services that do".to_owned(),
+    }
+}
+
+const PATH: &str = "/v1/catalog/failover";
+
+const LIST_CONTEXT: &str = "Error listing failovers";
+
+const NOT_REPLACED: u8 = 2;

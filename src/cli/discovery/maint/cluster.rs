@@ -1,0 +1,237 @@
+//! Starts, ends and lists the maintenance that the cluster stores.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceReport};
+use lictor_base::model::time::GoDuration;
+use lictor_base::model::version::has_cluster_maintenance_and_consumers;
+use lictor_base::util::terminal::quote_for_shell;
+use serde_json::Value;
+
+use crate::api::agent::AgentMember;
+use crate::api::catalog::CatalogNode;
+use crate::arguments::suggest_similar_name;
+use crate::client::{AgentClient, ApiRequest, endpoint};
+use crate::discovery::failover::describe_release;
+use crate::discovery::maint::{Flags, drain};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::output::table::{render_with_header, row};
+
+pub(super) fn enable(
+    client: &AgentClient,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let explain = |error| explain_not_found(client, flags, error);
+    if flags.drain.drain {
+        // An older server would ignore the target, and describe a drain of this agent's node.
+        client.fetch(&flags.with_target(ApiRequest::get(ENABLE_CONTEXT, PATH))).map_err(explain)?;
+        drain::confirm_draining_last_instance(client, flags, output)?;
+    }
+    let mut request = flags.with_target(ApiRequest::put(ENABLE_CONTEXT, PATH, Vec::new()));
+    let duration = flags.duration.map(|it| GoDuration(it).to_string());
+    request.query.extend(duration.clone().map(|duration| ("for", Some(duration))));
+    let find_record = || find_own(client, flags, MaintenanceKind::Cluster);
+    let before = duration.as_ref().and_then(|_| find_record());
+    client.fetch(&request.with_param("reason", Some(flags.reason.clone()))).map_err(explain)?;
+    let kept = before
+        .filter(|it| it.accessor.is_some())
+        .and_then(|before| find_record().filter(|it| it.until == before.until));
+    let end = match (kept.map(|it| it.until), duration) {
+        (Some(Some(until)), _) => format!(", and keeps its end at {until}"),
+        (Some(None), _) => {
+            ", and keeps running without an end, as another token requested".to_owned()
+        }
+        (None, duration) => duration.map(|it| format!(", for {it}")).unwrap_or_default(),
+    };
+    output
+        .print_line(&format!("Maintenance is now enabled for {}{end}", describe_target(flags)))?;
+    print_remaining(client, flags, |it| it.kind == MaintenanceKind::Failover, output);
+    if flags.drain.drain { drain::wait_until_drained(client, flags, output) } else { Ok(()) }
+}
+
+pub(super) fn disable(
+    client: &AgentClient,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let request = flags.with_target(ApiRequest::delete("Error disabling maintenance", PATH));
+    let target = describe_target(flags);
+    let is_held = || find_own(client, flags, MaintenanceKind::Failover).is_some();
+    let was_held = is_held();
+    if client.fetch_json(&request).map_err(|error| explain_not_found(client, flags, error))? {
+        output.print_line(&format!("Maintenance is now disabled for {target}"))?;
+    } else {
+        output.print_line(&format!("The cluster stores no maintenance for {target}"))?;
+    }
+    if was_held && !is_held() {
+        let node = flags.node.as_deref().unwrap_or_default();
+        let effect = describe_release(client, node, flags.service_id());
+        let effect = effect.map(|it| format!("; {it}")).unwrap_or_default();
+        output.print_diagnostic(&format!("note: this ended a failover hold{effect}"));
+    }
+    print_remaining(client, flags, |_| true, output);
+    Ok(())
+}
+
+/// Prints a note for each selected maintenance that applies to the target or to its instances.
+pub(super) fn print_remaining(
+    client: &AgentClient,
+    flags: &Flags,
+    is_selected: impl Fn(&MaintenanceReport) -> bool,
+    output: &mut Output,
+) {
+    for report in fetch_related(client, flags).iter().filter(|it| is_selected(it)).take(NOTES_MAX) {
+        let (kind, command) = (kind_name(report.kind), &report.command);
+        let node = report.node.as_ref().filter(|_| report.kind == MaintenanceKind::Agent);
+        let place = node.map(|node| format!(" on node {node:?}")).unwrap_or_default();
+        output.print_diagnostic(&if report.kind == MaintenanceKind::Failover {
+            format!("note: a failover hold remains in effect; once the old primary may return, run `{command}`")
+        } else {
+            format!("note: {kind} maintenance remains in effect; to end it, run `{command}`{place}")
+        });
+    }
+}
+
+/// Returns the record of the target itself, as opposed to that of its node or its instances.
+fn find_own(
+    client: &AgentClient,
+    flags: &Flags,
+    kind: MaintenanceKind,
+) -> Option<MaintenanceReport> {
+    fetch_related(client, flags).into_iter().find(|it| {
+        it.kind == kind
+            && it.node.is_some() == flags.node.is_some()
+            && it.service_id.is_some() == flags.service.is_some()
+    })
+}
+
+/// Returns nothing after an error, because the result only adds notes.
+fn fetch_related(client: &AgentClient, flags: &Flags) -> Vec<MaintenanceReport> {
+    client
+        .try_fetch_json(&flags.with_target(ApiRequest::get(LIST_CONTEXT, PATH)))
+        .unwrap_or_default()
+}
+
+pub(super) fn list(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
+    let reports = client.fetch_json(&ApiRequest::get(LIST_CONTEXT, PATH));
+    let reports: Vec<MaintenanceReport> =
+        reports.map_err(|error| explain_missing_endpoint(client, error))?;
+    if reports.is_empty() {
+        output.print_diagnostic("Nothing is in maintenance.");
+    } else {
+        output.render_and_print_escaped(&reports, |reports| {
+            let rows = reports.iter().map(|it| {
+                let [node, service, id, until] =
+                    [&it.node, &it.service_name, &it.service_id, &it.until]
+                        .map(|it| it.as_deref().unwrap_or("-"));
+                let token = it.accessor.as_ref().map_or("-", |it| it.as_str());
+                row(&[
+                    node,
+                    service,
+                    id,
+                    kind_name(it.kind),
+                    &it.since,
+                    until,
+                    &format!("{token:.8}"),
+                    &it.reason,
+                ])
+            });
+            render_with_header(
+                &["Node", "Service", "Instance", "Kind", "Since", "Until", "Token", "Reason"],
+                rows,
+            )
+        })?;
+    }
+    client.warn_if_acl_filtered(output);
+    Ok(())
+}
+
+fn kind_name(kind: MaintenanceKind) -> &'static str {
+    match kind {
+        MaintenanceKind::Agent => "agent",
+        MaintenanceKind::Cluster => "cluster",
+        MaintenanceKind::Failover => "failover",
+    }
+}
+
+fn describe_target(flags: &Flags) -> String {
+    match (&flags.node, flags.service_id()) {
+        (Some(node), "") => format!("node {node:?}"),
+        (Some(node), id) => format!("instance {id:?} on node {node:?}"),
+        (None, _) => format!("service {:?}", flags.name.as_deref().unwrap_or_default()),
+    }
+}
+
+fn explain_not_found(client: &AgentClient, flags: &Flags, error: CliError) -> CliError {
+    match error {
+        CliError::HttpStatus { code: 404, body, .. }
+            if body.starts_with("Unknown ") && !body.starts_with("Unknown path") =>
+        {
+            let hint = suggest_target(client, flags).map_or_else(
+                || "`lictor status -all` lists the nodes, services and instances".to_owned(),
+                |similar| format!("did you mean `{similar}`?"),
+            );
+            CliError::WithHint { message: body, hint }
+        }
+        error => explain_missing_endpoint(client, error),
+    }
+}
+
+/// Returns the flag that selects the most similar registered target.
+fn suggest_target(client: &AgentClient, flags: &Flags) -> Option<String> {
+    let get = |path: &str| ApiRequest::get(LIST_CONTEXT, format!("/v1/catalog/{path}"));
+    let Some(node) = &flags.node else {
+        let services: BTreeMap<String, Value> = client.try_fetch_json(&get("services"))?;
+        let name = suggest_similar_name(flags.name.as_ref()?, services.keys().map(String::as_str))?;
+        return Some(format!("-name {}", quote_for_shell(&name)));
+    };
+    let entry: Value =
+        client.try_fetch_json(&get(&format!("node/{}", endpoint::percent_encode(node))))?;
+    let Some(services) = entry.get("Services").and_then(Value::as_object) else {
+        let nodes: Vec<CatalogNode> = client.try_fetch_json(&get("nodes"))?;
+        return Some(format!(
+            "-node {}",
+            quote_for_shell(&suggest_similar_name(node, nodes.iter().map(|it| it.name.as_str()))?)
+        ));
+    };
+    let by_name = services
+        .iter()
+        .find(|(_, it)| it.get("Service").is_some_and(|it| it == flags.service_id()));
+    let similar = || suggest_similar_name(flags.service_id(), services.keys().map(String::as_str));
+    Some(format!(
+        "-service {}",
+        quote_for_shell(&by_name.map(|(id, _)| id.clone()).or_else(similar)?)
+    ))
+}
+
+/// Replaces the 404 of an agent or server that lacks an endpoint with the names of the older servers.
+pub(crate) fn explain_missing_endpoint(client: &AgentClient, error: CliError) -> CliError {
+    let CliError::HttpStatus { code: 404, context, .. } = &error else { return error };
+    let members: Vec<AgentMember> =
+        client.try_fetch_json(&ApiRequest::get(context, "/v1/agent/members")).unwrap_or_default();
+    let older = members.iter().filter(|it| {
+        it.status() == "alive"
+            && it.tags.get("role").is_some_and(|role| role == "consul")
+            && !it
+                .tags
+                .get("build")
+                .is_some_and(|build| has_cluster_maintenance_and_consumers(build))
+    });
+    let names: Vec<_> = older.map(|it| format!("server {:?}", it.name)).collect();
+    let subject =
+        if names.is_empty() { "this agent or a server".to_owned() } else { names.join(", ") };
+    CliError::WithHint {
+        message: format!("{context}: not supported by the version of {subject}"),
+        hint: "upgrade all servers and this agent".to_owned(),
+    }
+}
+
+const PATH: &str = "/v1/catalog/maintenance";
+
+const ENABLE_CONTEXT: &str = "Error enabling maintenance";
+
+const LIST_CONTEXT: &str = "Error listing maintenance";
+
+const NOTES_MAX: usize = 10;

@@ -1,0 +1,108 @@
+//! Implements `lictor maint -enable -drain`, which waits until the affected instances have expired
+//! from DNS caches.
+
+use std::io::{self, IsTerminal as _};
+use std::thread::sleep;
+use std::time::Duration;
+
+use clap::Args;
+use lictor_base::model::report::drain::DrainReport;
+use lictor_base::model::time::{GoDuration, parse_duration};
+
+use crate::client::{AgentClient, ApiRequest};
+use crate::discovery::consumers;
+use crate::discovery::maint::Flags;
+use crate::error::CliError;
+use crate::output::Output;
+
+#[derive(Args)]
+pub(super) struct DrainFlags {
+    /// With `-enable`: waits until the instances have expired from DNS caches
+    #[arg(long)]
+    pub(super) drain: bool,
+    /// How long `-drain` waits beyond the TTL, for requests in flight; 5s by default
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    grace: Option<Duration>,
+    /// Drains the last healthy instance of a service without confirmation
+    #[arg(long)]
+    force: bool,
+}
+
+impl DrainFlags {
+    /// Returns whether `-grace` or `-force` was given without `-drain`. Both only affect draining,
+    /// so the user probably forgot `-drain`.
+    pub(super) fn has_options_without_drain_flag(&self) -> bool {
+        !self.drain && (self.grace.is_some() || self.force)
+    }
+}
+
+/// Prompts the user for confirmation if the maintenance would remove the last healthy instance of a
+/// service from DNS. Without a terminal, that case is an error. `-force` skips the confirmation.
+pub(super) fn confirm_draining_last_instance(
+    client: &AgentClient,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let report = fetch_drain_report(client, flags)?;
+    // The output of an agent's drain changes only where it asks for confirmation.
+    let shown = report.services.iter().filter(|name| {
+        flags.is_stored_in_cluster() || (report.last_of.contains(*name) && !flags.drain.force)
+    });
+    consumers::print_summary(client, shown.map(String::as_str), output)?;
+    let names: Vec<String> = report.last_of.iter().map(|name| format!("`{name}`")).collect();
+    if names.is_empty() || flags.drain.force {
+        return Ok(());
+    }
+    let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
+    if io::stdin().is_terminal()
+        && output.prompt_for_confirmation(&format!("{text} Continue? [y/N]"))?
+    {
+        return Ok(());
+    }
+    Err(CliError::WithHint {
+        message: format!("{text} Nothing was changed."),
+        hint: "start another instance first, or add `-force`".to_owned(),
+    })
+}
+
+/// Waits until the maintenance has reached the catalog, which removes the instances from DNS
+/// answers. Then waits for their longest DNS TTL plus `-grace`, so that resolvers have dropped them
+/// too.
+pub(super) fn wait_until_drained(
+    client: &AgentClient,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    for _ in 0..POLLS_MAX {
+        let report = fetch_drain_report(client, flags)?;
+        if report.is_out {
+            let ttl = Duration::from_secs(report.ttl.into());
+            let [total, ttl] =
+                [ttl + flags.drain.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
+            output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
+            sleep(total.0);
+            // The maintenance may have been disabled in the meantime.
+            if fetch_drain_report(client, flags)?.is_out {
+                return output.print_line("Drained: the process may be stopped now");
+            }
+            break;
+        }
+        sleep(POLL_INTERVAL);
+    }
+    Err(CliError::WithHint {
+        message: "Not drained: the catalog does not show the maintenance".to_owned(),
+        hint: "leave the process running, and check the agent's log".to_owned(),
+    })
+}
+
+fn fetch_drain_report(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {
+    client.fetch_json(&flags.with_target(ApiRequest::get("Error draining", REPORT_PATH)))
+}
+
+pub(super) const REPORT_PATH: &str = "/v1/dns/drain";
+
+const GRACE_DEFAULT: Duration = Duration::from_secs(5);
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+const POLLS_MAX: usize = 150;

@@ -1,0 +1,66 @@
+//! Implements `lictor maint -disable -wait`, which waits until the affected instances are healthy.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use clap::Args;
+use lictor_base::model::report::drain::DrainReport;
+use lictor_base::model::time::{GoDuration, parse_duration};
+use tokio::time::Instant;
+
+use crate::client::{AgentClient, ApiRequest};
+use crate::discovery::maint::Flags;
+use crate::discovery::maint::drain::{POLL_INTERVAL, REPORT_PATH};
+use crate::error::CliError;
+use crate::output::Output;
+
+#[derive(Args)]
+pub(super) struct WaitFlags {
+    /// With `-disable`: waits until the instances pass their checks and resolve again
+    #[arg(long)]
+    pub(super) wait: bool,
+    /// How long `-wait` waits before it fails; 2m by default
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(super) timeout: Option<Duration>,
+}
+
+/// Polls the servers until no check excludes an instance of the target from DNS.
+pub(super) fn wait_until_healthy(
+    client: &AgentClient,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let (started, timeout) = (Instant::now(), flags.wait.timeout.unwrap_or(TIMEOUT_DEFAULT));
+    let request = flags.with_target(ApiRequest::get(CONTEXT, REPORT_PATH));
+    loop {
+        let error = match client.fetch_json(&request).map(|it: DrainReport| it.is_healthy) {
+            Ok(Some(true)) => {
+                return output.print_line("Healthy: no check excludes an instance from DNS");
+            }
+            Ok(Some(false)) => CliError::WithHint {
+                message: format!(
+                    "Not healthy after {}: an instance is failing, unregistered or still in maintenance",
+                    GoDuration(timeout)
+                ),
+                hint: "`lictor status` shows the cause".to_owned(),
+            },
+            Ok(None) => {
+                return Err(CliError::WithHint {
+                    message: format!("{CONTEXT}: this agent or a server does not support -wait"),
+                    hint: "upgrade all servers and this agent".to_owned(),
+                });
+            }
+            // A leader election or an overloaded server must not fail a deploy.
+            Err(error @ CliError::HttpStatus { code: 429 | 500.., .. }) => error,
+            Err(error) => return Err(error),
+        };
+        if timeout <= started.elapsed() {
+            return Err(error);
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+const CONTEXT: &str = "Error waiting for the checks";
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);

@@ -1,0 +1,8 @@
+//! Implements the commands that register, list and drain services, and report their health.
+
+pub(crate) mod catalog;
+pub(crate) mod consumers;
+pub(crate) mod failover;
+pub(crate) mod maint;
+pub(crate) mod services;
+pub(crate) mod status;

@@ -1,0 +1,220 @@
+//! Implements `lictor services`, which registers and deregisters the agent's services from flags or
+//! files.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::util::terminal::quote_for_shell;
+use lictor_config::ConfigSources;
+use serde_json::{Map, Value, json};
+
+use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::discovery::catalog::validate_key_value_arg;
+use crate::error::CliError;
+use crate::output::Output;
+
+mod check;
+
+mod json;
+
+/// Subcommands of `lictor services`.
+#[derive(Subcommand)]
+pub(crate) enum ServicesCommand {
+    /// Registers services with the agent
+    #[command(
+        after_help = "lictor services register -name web -port 8080 -tag v1 -check-http http://localhost:8080/health\nlictor services register web.json\nA check is critical, and the service is excluded from DNS, until the check first passes."
+    )]
+    Register(Box<RegisterFlags>),
+    /// Deregisters services from the agent
+    #[command(
+        after_help = "lictor services deregister -id web\nlictor services deregister web.json"
+    )]
+    Deregister(Box<DeregisterFlags>),
+}
+
+/// Flags of `lictor services register`.
+#[derive(Args)]
+pub(crate) struct RegisterFlags {
+    /// Name of the service
+    #[arg(long)]
+    name: Option<String>,
+    /// Unique ID; the name by default
+    #[arg(long)]
+    id: Option<String>,
+    /// Address of the service; the node's by default
+    #[arg(long)]
+    address: Option<String>,
+    /// Port of the service
+    #[arg(long)]
+    port: Option<u16>,
+    /// Unix socket on which the service listens
+    #[arg(long, value_name = "PATH")]
+    socket: Option<String>,
+    /// Priority in DNS; the lowest number is preferred, and the default is 1
+    #[arg(long)]
+    priority: Option<u16>,
+    /// A tag; may be repeated
+    #[arg(long)]
+    tag: Vec<String>,
+    /// Metadata; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = validate_key_value_arg)]
+    meta: Vec<String>,
+    /// An address for one network; may be repeated
+    #[arg(long, value_name = "NETWORK=HOST:PORT", value_parser = validate_key_value_arg)]
+    tagged_address: Vec<String>,
+    /// Health check flags.
+    #[command(flatten)]
+    check: check::CheckFlags,
+    /// Files and directories of service definitions
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Flags of `lictor services deregister`.
+#[derive(Args)]
+pub(crate) struct DeregisterFlags {
+    /// ID of the service
+    #[arg(long)]
+    id: Option<String>,
+    /// Files and directories of service definitions
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(command: &ServicesCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        ServicesCommand::Register(flags) => register(flags, output),
+        ServicesCommand::Deregister(flags) => deregister(flags, output),
+    }
+}
+
+fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> {
+    let bodies = match (&flags.name, flags.files.as_slice()) {
+        (Some(_), [_, ..]) => {
+            return Err(CliError::Message(
+                "Service registration requires arguments or -name, not both.".to_owned(),
+            ));
+        }
+        (Some(name), []) => vec![(name.clone(), registration_body_from_flags(name, flags)?)],
+        (None, []) => {
+            return Err(CliError::WithHint {
+                message: "Service registration requires at least one argument or flags.".to_owned(),
+                hint: "pass definition files, or define a service with -name".to_owned(),
+            });
+        }
+        (None, _) if !flags.check.is_empty() => {
+            return Err(CliError::WithHint {
+                message: "the -check-* flags cannot be used with definition files".to_owned(),
+                hint: "add a `check` block to the file, or define the service with -name"
+                    .to_owned(),
+            });
+        }
+        (None, files) => load_definitions(files)?
+            .iter()
+            .map(|service| (service.name.as_str().to_owned(), json::service_to_json(service)))
+            .collect(),
+    };
+    let client = AgentClient::new(&flags.client, output)?;
+    for (name, body) in bodies {
+        let context = format!("Error registering service \"{name}\"");
+        let body = body.to_string().into_bytes();
+        client.fetch(&ApiRequest::put(&context, "/v1/agent/service/register", body))?;
+        output.print_line(&format!("Registered service: {name}"))?;
+    }
+    Ok(())
+}
+
+fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliError> {
+    let ids = match (&flags.id, flags.files.as_slice()) {
+        (Some(_), [_, ..]) => {
+            return Err(CliError::Message(
+                "Service deregistration requires arguments or -id, not both.".to_owned(),
+            ));
+        }
+        (Some(id), []) => vec![id.clone()],
+        (None, []) => {
+            return Err(CliError::Message(
+                "Service deregistration requires at least one argument or -id.".to_owned(),
+            ));
+        }
+        (None, [file]) if !file.exists() => {
+            let (file, text) = (file.display(), "no such file or directory");
+            let hint =
+                format!("`-id {}` selects a service by its ID", quote_for_shell(&file.to_string()));
+            return Err(CliError::WithHint { message: format!("{file}: {text}"), hint });
+        }
+        (None, files) => {
+            load_definitions(files)?.iter().map(|service| service.id.as_str().to_owned()).collect()
+        }
+    };
+    let client = AgentClient::new(&flags.client, output)?;
+    for id in ids {
+        let context = format!("Error deregistering service \"{id}\"");
+        let path = format!("/v1/agent/service/deregister/{}", endpoint::percent_encode(&id));
+        client.fetch(&ApiRequest::put(&context, path, Vec::new()))?;
+        output.print_line(&format!("Deregistered service: {id}"))?;
+    }
+    Ok(())
+}
+
+/// Loads the service definitions from files. Returns an error if there are none.
+fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliError> {
+    let sources = ConfigSources { paths: files.to_vec(), ..ConfigSources::default() };
+    let services = lictor_config::load_services(&sources)?;
+    if services.is_empty() {
+        return Err(CliError::Message("the files define no service".to_owned()));
+    }
+    Ok(services)
+}
+
+/// Builds the registration body from the flags. The agent validates the service.
+fn registration_body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError> {
+    let mut body = Map::new();
+    body.insert("Name".to_owned(), json!(name));
+    let optional_fields = [
+        ("ID", flags.id.as_ref().map(|id| json!(id))),
+        ("Address", flags.address.as_ref().map(|address| json!(address))),
+        ("Port", flags.port.map(|port| json!(port))),
+        ("SocketPath", flags.socket.as_ref().map(|path| json!(path))),
+        ("Priority", flags.priority.map(|priority| json!(priority))),
+        ("Tags", (!flags.tag.is_empty()).then(|| json!(flags.tag))),
+        ("Meta", (!flags.meta.is_empty()).then(|| json!(split_key_value_pairs(&flags.meta)))),
+        ("TaggedAddresses", parse_tagged_addresses(&flags.tagged_address)?),
+        ("Check", flags.check.to_json()?),
+    ];
+    for (key, value) in optional_fields {
+        if let Some(value) = value {
+            body.insert(key.to_owned(), value);
+        }
+    }
+    Ok(Value::Object(body))
+}
+
+fn parse_tagged_addresses(pairs: &[String]) -> Result<Option<Value>, CliError> {
+    let mut addresses = Map::new();
+    for (network, text) in split_key_value_pairs(pairs) {
+        let parsed = text.rsplit_once(':').and_then(|(host, port)| {
+            Some((host.trim_matches(['[', ']']), port.parse::<u16>().ok()?))
+        });
+        let Some((host, port)) = parsed else {
+            return Err(CliError::Message(format!(
+                "Invalid Tagged Address: {text}: expected host:port"
+            )));
+        };
+        addresses.insert(network, json!({ "Address": host, "Port": port }));
+    }
+    Ok((!addresses.is_empty()).then_some(Value::Object(addresses)))
+}
+
+fn split_key_value_pairs(pairs: &[String]) -> BTreeMap<String, String> {
+    let split = pairs.iter().map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    split.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}

@@ -1,0 +1,108 @@
+//! Implements `lictor status -since`, which prints recent changes, one line per check, node or
+//! service.
+
+use std::time::Duration;
+
+use lictor_base::model::report::history::{HistoryKind, HistoryLine};
+use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
+
+use crate::api::agent::AgentHistory;
+use crate::client::{AgentClient, ApiRequest};
+use crate::discovery::status::{ERROR_CONTEXT, Flags};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::output::table::{self, OutputFormat};
+
+pub(super) fn run(
+    client: &AgentClient,
+    span: Duration,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/agent/history")
+        .with_param("since", Some(GoDuration(span).to_string()));
+    if flags.format == OutputFormat::Json {
+        return output.print_json(&client.fetch_json(&request)?);
+    }
+    let history: AgentHistory = client.fetch_json(&request)?;
+    client.warn_if_acl_filtered(output);
+    if !history.unanswered.is_empty() {
+        output.print_diagnostic(&format!("note: no answer from {}", history.unanswered.join(", ")));
+    }
+    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))
+}
+
+/// Parses a duration that may start with a number of days, such as `1d` or `2d12h`.
+pub(super) fn parse_period(text: &str) -> Result<Duration, DurationError> {
+    let Some((days, rest)) = text.split_once('d') else { return parse_duration(text) };
+    let Ok(days) = days.parse::<u16>() else { return parse_duration(text) };
+    parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
+}
+
+/// Lists failures, other changes, then agent starts, each in chronological order. Without `all`,
+/// routine registrations are only counted.
+fn render_history(history: &AgentHistory, all: bool) -> String {
+    let (routine, mut lines): (Vec<_>, Vec<_>) =
+        history.summary.iter().enumerate().partition(|(_, line)| !all && is_routine(line));
+    lines.sort_by_key(|(_, line)| (!line.flaps, !is_failure(line), is_node_start(line), line.kind));
+    let more = if all { 0 } else { lines.len().saturating_sub(LINES_MAX) };
+    lines.truncate(lines.len() - more);
+    lines.sort_by_key(|(number, line)| {
+        (!is_failure(line), is_routine(line), is_node_start(line), *number)
+    });
+    let row = |line: &HistoryLine| {
+        let (first, last) = (format_minute(&line.first), format_minute(&line.last));
+        let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
+        let end = end.filter(|_| first != last).map(|end| format!(" to {end}"));
+        vec![first + &end.unwrap_or_default(), line.text.clone()]
+    };
+    let mut rows: Vec<_> = lines.iter().map(|(_, line)| row(line)).collect();
+    if let Some(((_, first), (_, last))) = routine.first().zip(routine.last()) {
+        let text = match routine.len() {
+            1 => first.text.clone(),
+            count => format!("{count} registrations, which `-all` shows"),
+        };
+        rows.push(row(&HistoryLine { last: last.last.clone(), text, ..HistoryLine::clone(first) }));
+    }
+    let mut text = vec![if rows.is_empty() {
+        "Nothing happened.".to_owned()
+    } else {
+        table::render_rows(&rows)
+    }];
+    text.extend((0 < more).then(|| format!("And {more} more, which `-all` shows.")));
+    text.extend(match &history.known_since {
+        Some(since) => {
+            Some(format!("Times are UTC. Changes before {} may be missing.", format_minute(since)))
+        }
+        None => (!rows.is_empty()).then(|| "Times are UTC.".to_owned()),
+    });
+    text.join("\n")
+}
+
+/// Returns whether the line reports nothing but the registration of a node or service.
+fn is_routine(line: &HistoryLine) -> bool {
+    matches!(line.kind, HistoryKind::Node | HistoryKind::Service)
+        && line.text.ends_with(": registered")
+}
+
+fn is_node_start(line: &HistoryLine) -> bool {
+    line.kind == HistoryKind::Node
+        && [": started", ": started, registered"].iter().any(|end| line.text.ends_with(end))
+}
+
+fn is_failure(line: &HistoryLine) -> bool {
+    match line.kind {
+        HistoryKind::Leader | HistoryKind::Check => true,
+        HistoryKind::Node => line.text.rsplit(": ").next().is_some_and(|it| it.contains("failed")),
+        HistoryKind::Service => false,
+    }
+}
+
+/// Shortens a timestamp such as `2026-11-23T16:12:50Z` to `11-23 16:12`.
+fn format_minute(timestamp: &str) -> String {
+    timestamp.get(5..16).unwrap_or(timestamp).replace('T', " ")
+}
+
+/// Maximum number of history lines printed without `-all`. If there are more, those about flapping
+/// checks are kept first.
+const LINES_MAX: usize = 20;

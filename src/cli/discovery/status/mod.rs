@@ -1,0 +1,237 @@
+//! Implements `lictor status`, which summarizes the leader, nodes and services, with the most
+//! urgent problems first.
+//!
+//! A server computes the summary. Only `-all`, `-format json`, and a server that cannot compute it
+//! make the command download the catalog. All reads are stale, so that they work without a leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use lictor_base::model::report::severity::ProblemKind;
+use serde::de::IgnoredAny;
+
+use crate::api::agent::AgentSelf;
+use crate::arguments::too_many_args_error;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::discovery::consumers;
+use crate::discovery::status::fetch::{
+    fetch_agent_self, fetch_details, fetch_json_or_default, fetch_other_problems,
+    fetch_services_failing_open, fetch_summary,
+};
+use crate::discovery::status::problems::CheckResult;
+use crate::discovery::status::report::{StatusData, StatusReport};
+use crate::discovery::status::service::{render_headline, render_instances, unknown_service_error};
+use crate::discovery::status::summary::StatusSummary;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::output::color::Palette;
+use crate::output::table::OutputFormat;
+use crate::output::terminal;
+
+mod fetch;
+
+mod summary;
+
+mod report;
+
+mod render;
+
+mod problems;
+
+mod service;
+
+mod history;
+
+/// Flags of `lictor status`.
+#[derive(Args)]
+pub(crate) struct Flags {
+    /// Shows every service and every failing instance, without truncation
+    #[arg(long)]
+    all: bool,
+    /// Shows the changes within this period, such as `8h` or `1d`, instead of the current state
+    #[arg(long, value_name = "DURATION", value_parser = history::parse_period)]
+    since: Option<Duration>,
+    /// Prints a summary line first, and exits with 0, 1 or 2 like a Nagios plugin
+    #[arg(long)]
+    check: bool,
+    /// Output format: `pretty` or `json`
+    #[arg(long, value_name = "FORMAT", default_value_t)]
+    format: OutputFormat,
+    /// Lists the instances of this service
+    #[arg(value_name = "SERVICE")]
+    operands: Vec<String>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    if 1 < flags.operands.len() {
+        return Err(too_many_args_error("0 or 1", flags.operands.len()));
+    }
+    if let Some(span) = flags.since {
+        if flags.check || !flags.operands.is_empty() {
+            let message = "-since cannot be combined with -check or a service name";
+            return Err(CliError::Message(message.to_owned()));
+        }
+        let client = open_client(flags, output)?;
+        return history::run(&client, span, flags, output);
+    }
+    match print_status(flags, output) {
+        Ok(result) if flags.check && result.exit_code != 0 => {
+            Err(CliError::Silent(result.exit_code))
+        }
+        Ok(_) => Ok(()),
+        Err(error) if flags.check => {
+            let result = CheckResult::critical(error.to_string());
+            output.print_line(&result.summary_line())?;
+            Err(CliError::Silent(result.exit_code))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Uses stale reads: they are the only ones that work without a leader, when this command is needed
+/// most.
+fn open_client(flags: &Flags, output: &mut Output) -> Result<AgentClient, CliError> {
+    AgentClient::new(&ClientFlags { stale: true, ..flags.client.clone() }, output)
+}
+
+/// Prints the status of the cluster or of one service.
+fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliError> {
+    let client = open_client(flags, output)?;
+    let agent = client.block_on(fetch_agent_self(&client))?;
+    let result = match flags.operands.first() {
+        Some(name) => print_service(&client, &agent, name, flags, output),
+        None => print_cluster(&client, &agent, flags, output),
+    };
+    if result.is_err() && flags.format == OutputFormat::Pretty && !flags.check {
+        // The notices may explain why the catalog is unavailable.
+        for (_, notice) in agent.notices() {
+            output.print_text(&format!("Notice     {notice}"))?;
+        }
+    }
+    result
+}
+
+fn print_cluster(
+    client: &AgentClient,
+    agent: &AgentSelf,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<CheckResult, CliError> {
+    let (mut summary, details) = client.block_on(fetch_cluster(client, agent, flags))?;
+    summary.add_notices(agent);
+    client.warn_if_acl_filtered(output);
+    let result = CheckResult::from_summary(&summary);
+    match details {
+        Some(report) if flags.format == OutputFormat::Json => {
+            let notices = agent.notices().map(|(_, notice)| notice.clone()).collect();
+            let StatusSummary { problems, unchecked, .. } = summary;
+            output.print_json(&serde_json::json!(StatusReport {
+                notices,
+                problems,
+                unchecked,
+                ..report
+            }))?;
+        }
+        _ => {
+            if flags.check {
+                output.print_line(&result.summary_line())?;
+            }
+            let report = (summary, details.filter(|_| flags.all));
+            output.render_and_print_colored(&report, |(summary, details), palette| {
+                render::render_report(summary, details.as_ref(), terminal::width(), palette)
+            })?;
+            let down =
+                report.0.problems.iter().filter(|it| it.kind == ProblemKind::Down && !flags.check);
+            consumers::print_summary(client, down.map(|it| it.service.as_str()), output)?;
+        }
+    }
+    Ok(result)
+}
+
+/// Returns the summary, and the details if the output lists them or the summary depends on them.
+async fn fetch_cluster(
+    client: &AgentClient,
+    agent: &AgentSelf,
+    flags: &Flags,
+) -> Result<(StatusSummary, Option<StatusReport>), CliError> {
+    let lists_all = flags.all || flags.format == OutputFormat::Json;
+    let summary =
+        fetch_summary(client, if lists_all { usize::MAX } else { PROBLEMS_PER_KIND }).await?;
+    let (summary, details) = match summary {
+        Some(summary) if !lists_all => (summary, None),
+        _ => {
+            let mut data = fetch_details(client, agent, None).await?;
+            if summary.is_none() {
+                data.other_problems =
+                    fetch_other_problems(client, flags.client.datacenter.as_deref()).await;
+            }
+            let report = build_report(data, flags);
+            (summary.unwrap_or_else(|| StatusSummary::from_report(&report)), Some(report))
+        }
+    };
+    let failing_open = match &details {
+        Some(report) => report.failing_open.clone(),
+        None => fetch_services_failing_open(client).await?,
+    };
+    Ok((StatusSummary { failing_open, ..summary }, details))
+}
+
+fn print_service(
+    client: &AgentClient,
+    agent: &AgentSelf,
+    name: &str,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<CheckResult, CliError> {
+    let report = build_report(client.block_on(fetch_details(client, agent, Some(name)))?, flags);
+    client.warn_if_acl_filtered(output);
+    let folded = name.to_lowercase();
+    let Some(service) = report.services.iter().find(|it| it.service.to_lowercase() == folded)
+    else {
+        let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/services");
+        let services: BTreeMap<String, Option<IgnoredAny>> =
+            client.block_on(fetch_json_or_default(client, &request))?;
+        return Err(unknown_service_error(name, services.keys().map(String::as_str)));
+    };
+    let result = if report.problems.iter().any(|it| it.kind == ProblemKind::DuplicateCluster) {
+        // A duplicate cluster does not know the service's other instances.
+        CheckResult::critical("cluster duplicate".to_owned())
+    } else {
+        CheckResult::from_service_state(service.state, render_headline(service, Palette::Plain))
+    };
+    if flags.format == OutputFormat::Json {
+        output.print_json(&serde_json::json!(service))?;
+        return Ok(result);
+    }
+    if flags.check {
+        output.print_line(&result.summary_line())?;
+    }
+    output.render_and_print_colored(service, |service, palette| {
+        let table = render_instances(service, terminal::width().filter(|_| !flags.all), palette);
+        if flags.check {
+            table
+        } else {
+            format!("{}\n\n{table}", render_headline(service, palette))
+        }
+    })?;
+    consumers::print_summary(client, (!flags.check).then_some(name), output)?;
+    Ok(result)
+}
+
+fn build_report(data: StatusData, flags: &Flags) -> StatusReport {
+    let report = StatusReport::from_data(data);
+    if flags.format == OutputFormat::Pretty { report.with_summarized_checks() } else { report }
+}
+
+/// More than fit on the screen.
+const PROBLEMS_PER_KIND: usize = 20;
+
+/// Prefix of error messages.
+const ERROR_CONTEXT: &str = "Error querying agent";
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,82 @@
+//! Implements `lictor status SERVICE`, which lists the instances of one service.
+
+use lictor_base::model::health::HealthSeverity;
+
+use crate::api::catalog::HealthCheck;
+use crate::arguments::suggest_similar_name;
+use crate::discovery::status::render::fit_last_column;
+use crate::discovery::status::report::{InstanceStatusReport, ServiceStatusReport};
+use crate::error::CliError;
+use crate::output::color::Palette;
+use crate::output::table::{render_with_state_column, row};
+
+/// Returns the error for a service that does not exist, with the most similar of `names`.
+pub(super) fn unknown_service_error<'a>(
+    name: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> CliError {
+    let suggestion = suggest_similar_name(&name.to_lowercase(), names);
+    let suggestion = suggestion.map(|similar| format!("; did you mean {similar:?}?"));
+    CliError::Message(format!("Unknown service {name:?}{}", suggestion.unwrap_or_default()))
+}
+
+/// Returns a line such as `web degraded: 1 of 2 instances in DNS`.
+pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -> String {
+    let in_dns = service.instances.iter().filter(|instance| instance.in_dns).count();
+    let (state, total) = (palette.paint(service.state.as_str()), service.instances.len());
+    format!("{} {state}: {in_dns} of {total} instances in DNS", service.service)
+}
+
+/// Renders the table of instances. It has the column `Source` only if an instance has a source.
+pub(super) fn render_instances(
+    service: &ServiceStatusReport,
+    width: Option<usize>,
+    palette: Palette,
+) -> String {
+    let header = row(&["Instance", "Node", "Address", "Health", "In DNS", "Source", "Output"]);
+    let mut rows = vec![header];
+    rows.extend(service.instances.iter().map(instance_row));
+    if service.instances.iter().all(|instance| format_source(instance).is_empty()) {
+        for cells in &mut rows {
+            cells.remove(SOURCE_COLUMN);
+        }
+    }
+    fit_last_column(&mut rows, width.unwrap_or(usize::MAX));
+    render_with_state_column(&rows, 3, palette)
+}
+
+fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
+    let InstanceStatusReport { id, node, address, port, checks, .. } = instance;
+    let address = match port {
+        0 => address.clone(),
+        _ if address.contains(':') => format!("[{address}]:{port}"),
+        _ => format!("{address}:{port}"),
+    };
+    let maintenance = checks.iter().find(|check| check.status == HealthSeverity::Maintenance);
+    let check = maintenance.or(checks.first());
+    let status = check.map_or(HealthSeverity::Passing, |check| check.status);
+    let is_node_check = check.is_some_and(|check| check.service_id.is_empty());
+    let in_dns = match (instance.in_dns, status) {
+        (true, HealthSeverity::Critical) => "yes: fails open",
+        (true, _) if instance.standby => "standby: SRV only",
+        (true, _) => "yes",
+        (false, _) if instance.crashed => "no: crashed",
+        (false, HealthSeverity::Maintenance) => "no: maintenance",
+        (false, HealthSeverity::Warning) => "no: only_passing",
+        (false, _) if is_node_check => "no: node failed",
+        (false, _) => "no: check failed",
+    };
+    let output = check.map_or("", HealthCheck::one_line_summary);
+    row(&[id, node, &address, status.as_str(), in_dns, &format_source(instance), output])
+}
+
+/// Returns a string such as `docker container web-1` or `nomad`; empty if the source is unknown.
+fn format_source(instance: &InstanceStatusReport) -> String {
+    match (instance.external_source.as_str(), instance.container_name.as_str()) {
+        (source, "") => source.to_owned(),
+        ("", name) => format!("container {name}"),
+        (source, name) => format!("{source} container {name}"),
+    }
+}
+
+const SOURCE_COLUMN: usize = 5;

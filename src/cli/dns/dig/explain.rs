@@ -1,0 +1,53 @@
+//! Implements `lictor dig -explain`, which fetches the explanation of a DNS answer from the agent's
+//! HTTP API.
+
+use lictor_base::model::report::explanation::DnsExplanation;
+use lictor_base::model::transport::DnsTransport;
+use lictor_dns::responder::explain::render_explanation;
+use serde_json::Value;
+
+use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::dns::dig::Flags;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::output::table::OutputFormat;
+
+pub(super) fn run(
+    flags: &Flags,
+    name: &str,
+    rtype: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if flags.dns_addr.is_some() || flags.p.is_some() {
+        return Err(CliError::WithHint {
+            message: "-explain does not query a DNS server".to_owned(),
+            hint: "select the agent with `-http-addr` or CONSUL_HTTP_ADDR".to_owned(),
+        });
+    }
+    let client = AgentClient::new(&flags.http, output)?;
+    let transport = if flags.tcp { DnsTransport::Tcp } else { DnsTransport::Udp };
+    let size = if flags.noedns { 0 } else { flags.bufsize };
+    let mut request = ApiRequest::get(ERROR_CONTEXT, "/v1/dns/explain")
+        .with_param("name", Some(name.to_owned()))
+        .with_param("type", Some(rtype.to_owned()))
+        .with_param("transport", Some(transport.as_str().to_owned()))
+        .with_param("size", Some(size.to_string()));
+    if let Some(client) = flags.client {
+        request = request.with_param("client", Some(client.to_string()));
+    }
+    if flags.dnssec {
+        request = request.with_param("dnssec", None);
+    }
+    let body = client.fetch(&request)?;
+    let found: Value = decode_json(ERROR_CONTEXT, &body)?;
+    if flags.format == Some(OutputFormat::Json) {
+        return output.print_json(&found);
+    }
+    let explanation: DnsExplanation = serde_json::from_value(found).map_err(|error| {
+        CliError::InvalidResponse { context: ERROR_CONTEXT.to_owned(), reason: error.to_string() }
+    })?;
+    output.render_and_print_escaped(&explanation, render_explanation)
+}
+
+/// Prefix of error messages.
+const ERROR_CONTEXT: &str = "Error explaining the answer";

@@ -1,0 +1,410 @@
+//! Implements `lictor resolver check`, which tests each step of name resolution and prints a fix
+//! for the first broken one.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
+
+use hickory_proto::op::ResponseCode;
+use lictor_base::model::config::forward::DNS_PORT;
+use lictor_base::util::terminal::quote_for_shell;
+
+use crate::dns::resolver::docker::DockerEngine;
+use crate::dns::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVED_STUB};
+use crate::dns::resolver::nsswitch::NssHostSources;
+use crate::dns::resolver::resolv_conf::ResolvConf;
+use crate::dns::resolver::setup::{BIND_RECORD_LIMIT_REMEDY, BIND_RECORDS_MAX, ResolverKind};
+use crate::dns::resolver::{AgentDns, read_libc_config_file};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::output::table;
+
+pub(super) fn run(
+    agent: &AgentDns,
+    name: Option<&str>,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let domain = &agent.domain;
+    let trace = match name {
+        None => ResolutionTrace::with_default_name(agent, output),
+        Some(name) if name.ends_with(&format!(".{domain}")) => {
+            ResolutionTrace::new(agent, name.to_owned())
+        }
+        Some(name) => {
+            return Err(CliError::WithHint {
+                message: format!("`{name}` is not in the domain `{domain}`"),
+                hint: format!(
+                    "give a full name such as web.service.{domain}, or another `-domain`"
+                ),
+            });
+        }
+    };
+    let hops = trace.check_resolution_steps();
+    let rows: Vec<_> = hops.iter().map(ResolutionHop::to_row).collect();
+    output.print_text(&table::render_rows(&rows))?;
+    for hop in &hops {
+        if let HopState::Broken { remedy } = &hop.state {
+            output.print_text(&format!("\n{remedy}\n"))?;
+            return Err(CliError::Message(format!("{} ends at {}", trace.name, hop.name)));
+        }
+    }
+    output.print_text(&format!("\n{} reaches the agent", trace.name))
+}
+
+/// The result of checking one step of name resolution, printed as a line of the report.
+struct ResolutionHop {
+    name: &'static str,
+    text: String,
+    state: HopState,
+}
+
+enum HopState {
+    Passed,
+    /// This resolution step has a problem that does not break the lookup.
+    Warning,
+    /// This step fails, but so does a step closer to the agent, which is the one to fix first.
+    Blocked,
+    Broken {
+        remedy: String,
+    },
+}
+
+impl ResolutionHop {
+    fn passed(name: &'static str, text: String) -> Self {
+        Self { name, text, state: HopState::Passed }
+    }
+
+    fn warning(name: &'static str, text: String) -> Self {
+        Self { name, text, state: HopState::Warning }
+    }
+
+    fn broken(name: &'static str, text: String, remedy: String) -> Self {
+        Self { name, text, state: HopState::Broken { remedy } }
+    }
+
+    fn is_broken(&self) -> bool {
+        matches!(self.state, HopState::Broken { .. })
+    }
+
+    fn to_row(&self) -> Vec<String> {
+        let label = match self.state {
+            HopState::Passed => "ok",
+            HopState::Warning => "warn",
+            HopState::Blocked => "fails",
+            HopState::Broken { .. } => "WRONG",
+        };
+        table::row(&[label, self.name, &self.text])
+    }
+}
+
+/// The name that `lictor resolver check` looks up, and the agent's own answer for it. Each
+/// resolution step is expected to return that answer.
+struct ResolutionTrace<'a> {
+    agent: &'a AgentDns,
+    name: String,
+    expected: AddressLookupResult,
+}
+
+impl<'a> ResolutionTrace<'a> {
+    fn new(agent: &'a AgentDns, name: String) -> Self {
+        Self { agent, expected: lookup::query_addresses(agent.address, &name), name }
+    }
+
+    /// Creates the trace for `consul.service.DOMAIN`. If the agent returns no address for it, as
+    /// when ACLs hide the service, uses `0a000001.addr.DOMAIN`, which resolves to 10.0.0.1 without
+    /// catalog access.
+    fn with_default_name(agent: &'a AgentDns, output: &mut Output) -> Self {
+        let trace = Self::new(agent, format!("consul.service.{}", agent.domain));
+        if trace.expected.is_found() || !trace.expected.is_conclusive_answer() {
+            return trace;
+        }
+        output.print_diagnostic(&format!(
+            "warning: the agent does not show {}; check the name of a service too",
+            trace.name
+        ));
+        Self::new(agent, format!("0a000001.addr.{}", agent.domain))
+    }
+
+    fn check_resolution_steps(&self) -> Vec<ResolutionHop> {
+        let agent = self.check_agent();
+        if agent.is_broken() {
+            // Without the agent's answer, there is nothing to compare the other resolution steps
+            // with.
+            return vec![agent];
+        }
+        let mut hops = self.check_nsswitch();
+        hops.insert(0, self.check_getent(&hops));
+        hops.push(agent);
+        hops.extend(self.check_docker());
+        hops
+    }
+
+    /// Checks the DNS server that Docker gives to containers. Unless that is the bridge, containers
+    /// may not be meant to reach the agent, so a failure is only a warning.
+    fn check_docker(&self) -> Option<ResolutionHop> {
+        let engine = match DockerEngine::find() {
+            Ok(engine) => engine?,
+            Err(error) => return Some(ResolutionHop::warning("docker", error.to_string())),
+        };
+        let warning = |text: &str| {
+            let text = format!("{text}; see `lictor resolver setup docker`");
+            Some(ResolutionHop::warning("docker", text))
+        };
+        let Some(ip) = engine.first_dns_server().filter(|ip| !ip.is_loopback()) else {
+            return warning("daemon.json names no DNS server that containers can reach");
+        };
+        let server = SocketAddr::new(ip, DNS_PORT);
+        let found = lookup::query_addresses(server, &self.name);
+        let text = format!("containers query {ip}, which {found}");
+        let refused = AddressLookupResult::Empty(ResponseCode::Refused);
+        if !self.matches_agent_answer(&found) {
+            if ip != engine.bridge {
+                return warning(&text);
+            }
+            Some(ResolutionHop::broken("docker", text, DOCKER_REMEDY.to_owned()))
+        } else if lookup::query_addresses(server, "example.com") == refused {
+            let text = format!("{text}, but refuses external names; set `recursors`");
+            Some(ResolutionHop::warning("docker", text))
+        } else {
+            Some(ResolutionHop::passed("docker", text))
+        }
+    }
+
+    fn check_getent(&self, later: &[ResolutionHop]) -> ResolutionHop {
+        let found = lookup::lookup_with_getent(None, &self.name);
+        let state = if let AddressLookupResult::Failed(kind) = found {
+            return ResolutionHop::warning("getent", format!("cannot be run: {kind}"));
+        } else if self.matches_agent_answer(&found) {
+            HopState::Passed
+        } else if later.iter().any(ResolutionHop::is_broken) {
+            HopState::Blocked
+        } else {
+            HopState::Broken { remedy: LIBC_REMEDY.to_owned() }
+        };
+        ResolutionHop { name: "getent", text: found.to_string(), state }
+    }
+
+    /// Checks the `hosts` line of nsswitch.conf, and then the source on that line that would answer
+    /// the lookup: /etc/hosts (`files`), systemd-resolved (`resolve`) or resolv.conf (`dns`).
+    fn check_nsswitch(&self) -> Vec<ResolutionHop> {
+        let sources =
+            NssHostSources::parse(&read_libc_config_file("/etc/nsswitch.conf").unwrap_or_default());
+        let downstream =
+            sources.sources_tried_up_to_dns().into_iter().find_map(|source| match source {
+                "dns" => Some(self.check_resolv_conf()),
+                "files" => self.check_etc_hosts().map(|hop| vec![hop]),
+                // Look up `localhost` to test whether the `resolve` source works. That succeeds only if
+                // its NSS module is installed and systemd-resolved is running.
+                "resolve" if lookup::lookup_with_getent(Some(source), "localhost").is_found() => {
+                    Some(vec![self.check_resolver(
+                        RESOLVED_STUB,
+                        &lookup::lookup_with_getent(Some(source), &self.name),
+                    )])
+                }
+                _ => None,
+            });
+        let Some(mut hops) = downstream else {
+            let text = format!("`{}` never reaches DNS", sources.to_line());
+            let line = sources.with_dns_fallback_enabled().to_line();
+            let remedy = format!("# Replace the `hosts` line of /etc/nsswitch.conf:\n{line}");
+            return vec![ResolutionHop::broken("nsswitch.conf", text, remedy)];
+        };
+        hops.insert(0, ResolutionHop::passed("nsswitch.conf", sources.to_line()));
+        hops
+    }
+
+    fn check_etc_hosts(&self) -> Option<ResolutionHop> {
+        let found = lookup::lookup_with_getent(Some("files"), &self.name);
+        let remedy = format!("# Remove `{}` from /etc/hosts.", self.name);
+        found.is_found().then(|| {
+            ResolutionHop::broken("/etc/hosts", format!("{found} before DNS is queried"), remedy)
+        })
+    }
+
+    /// Checks resolv.conf, and the name server whose answer the C library would use.
+    fn check_resolv_conf(&self) -> Vec<ResolutionHop> {
+        let text = read_libc_config_file("/etc/resolv.conf");
+        let ResolvConf { servers, skipped: unused, mut warnings } =
+            ResolvConf::parse(text.as_deref().unwrap_or_default());
+        warnings.extend(text.err().map(|error| error.to_string()));
+        let mut answers: Vec<_> = servers
+            .iter()
+            .map(|&server| (server, lookup::query_addresses(server, &self.name)))
+            .collect();
+        let used = answers.iter().position(|(_, found)| found.is_conclusive_answer()).unwrap_or(0);
+        let (server, found) = answers.remove(used);
+        let (working, failing): (Vec<_>, Vec<_>) =
+            answers.into_iter().partition(|(_, found)| self.matches_agent_answer(found));
+        warnings.extend(
+            failing
+                .iter()
+                .map(|(other, found)| format!("also names {}, which {found}", other.ip())),
+        );
+        let mut hops: Vec<_> =
+            warnings.into_iter().map(|text| ResolutionHop::warning("resolv.conf", text)).collect();
+
+        let text = format!("leads to {}", server.ip());
+        let direct = Some(self.agent.address).filter(|address| address.port() == DNS_PORT);
+        let unlisted = unused.into_iter().chain([RESOLVED_STUB, LOCALHOST]).chain(direct);
+        let unlisted = unlisted.filter(|other| !servers.contains(other));
+        let mut others = working.into_iter().map(|(other, _)| other).chain(unlisted);
+        if !self.matches_agent_answer(&found)
+            && let Some(better) = others.find(|&other| {
+                self.matches_agent_answer(&lookup::query_addresses(other, &self.name))
+            })
+        {
+            let remedy = format!(
+                "# Replace the `nameserver` lines of /etc/resolv.conf:\nnameserver {}\n\
+                 # If a program writes that file, change its settings instead.\n\
+                 # That server has to answer for all other names too.",
+                better.ip()
+            );
+            hops.push(ResolutionHop::broken(
+                "resolv.conf",
+                format!("{text}, which {found}"),
+                remedy,
+            ));
+            return hops;
+        }
+        hops.push(ResolutionHop::passed("resolv.conf", text));
+        hops.extend((server != self.agent.address).then(|| self.check_resolver(server, &found)));
+        hops
+    }
+
+    fn check_resolver(&self, server: SocketAddr, found: &AddressLookupResult) -> ResolutionHop {
+        let text = format!("{} {found}", server.ip());
+        if let AddressLookupResult::Failed(ErrorKind::ConnectionRefused) = found {
+            let remedy = format!(
+                "# Start the resolver at {}. If there is none:\n{GENERIC_REMEDY}",
+                server.ip()
+            );
+            return ResolutionHop::broken("resolver", text, remedy);
+        }
+        let kind = lookup::identify_resolver_software(server);
+        let name = kind.map_or("resolver", ResolverKind::program_name);
+        let is_working = self.matches_agent_answer(found);
+        if let Some(kind) = kind.filter(|_| is_local_address(server))
+            && let Ok(config) = read_libc_config_file(kind.config_path())
+            && let Some(port) = kind.find_stale_port(&config, self.agent)
+        {
+            let current = self.agent.address.port();
+            let text = format!("{text}: it forwards to port {port}, but the agent has {current}");
+            // The answer may come from the cache, or from another agent.
+            if is_working {
+                return ResolutionHop::warning(name, text);
+            }
+            return ResolutionHop::broken(name, text, kind.setup_instructions(self.agent));
+        }
+        if kind.is_none_or(|kind| matches!(kind, ResolverKind::Bind))
+            && self.exceeds_record_limit(server)
+        {
+            let text = format!("{text}: it refuses more than {BIND_RECORDS_MAX} records");
+            let remedy =
+                format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", ResolverKind::Bind.restart_hint());
+            return ResolutionHop::broken(name, text, remedy);
+        }
+        if is_working {
+            return ResolutionHop::passed(name, text);
+        }
+        // If the agent listens only on loopback, a resolver on another machine cannot forward
+        // queries to it.
+        let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
+        let Some(kind) = kind.filter(|_| can_forward) else {
+            return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned());
+        };
+        if self.matches_agent_answer(&lookup::query_without_dnssec_validation(server, &self.name)) {
+            return ResolutionHop::broken(
+                name,
+                format!("{text}: DNSSEC validation fails"),
+                kind.dnssec_exemption_instructions(self.agent),
+            );
+        }
+        if *found == AddressLookupResult::Empty(ResponseCode::NoError)
+            && let Some(remedy) = kind.rebinding_exemption_instructions(self.agent)
+        {
+            return ResolutionHop::broken(
+                name,
+                format!("{text}: it drops private addresses"),
+                remedy,
+            );
+        }
+        ResolutionHop::broken(name, text, kind.setup_instructions(self.agent))
+    }
+
+    /// Returns whether a resolver that reaches the agent fails because of the number of records.
+    fn exceeds_record_limit(&self, server: SocketAddr) -> bool {
+        let is_refused = |rtype| {
+            BIND_RECORDS_MAX < lookup::count_records(self.agent.address, &self.name, rtype)
+                && lookup::count_records(server, &self.name, rtype) == 0
+        };
+        ["A", "AAAA", "SRV"].into_iter().any(is_refused)
+            && lookup::query_addresses(server, &format!("0a000001.addr.{}", self.agent.domain))
+                .is_found()
+    }
+
+    fn check_agent(&self) -> ResolutionHop {
+        let text = format!("{} {}", self.agent.address, self.expected);
+        let remedy = match self.expected {
+            AddressLookupResult::Found(_) => return ResolutionHop::passed("agent", text),
+            AddressLookupResult::Failed(_) => {
+                "# Start the agent, or give its address with `-dns-addr`.".to_owned()
+            }
+            AddressLookupResult::Empty(ResponseCode::Refused) => REFUSED_REMEDY.to_owned(),
+            AddressLookupResult::Empty(_) => format!(
+                "# `lictor dig -explain {}` says why.\n\
+                 # With ACLs, the token in `acl.tokens.dns` has to read the service and its nodes.",
+                quote_for_shell(&self.name)
+            ),
+        };
+        ResolutionHop::broken("agent", text, remedy)
+    }
+
+    /// Returns whether `found` contains an address that the agent returns for the name.
+    ///
+    /// Each answer of the agent may be a random subset of the addresses, so the query is repeated
+    /// until one matches or `REPEAT_ANSWERS_MAX` consecutive answers bring no new address.
+    fn matches_agent_answer(&self, found: &AddressLookupResult) -> bool {
+        let (AddressLookupResult::Found(found), AddressLookupResult::Found(expected)) =
+            (found, &self.expected)
+        else {
+            return false;
+        };
+        let (mut seen, mut tries_left) = (expected.clone(), REPEAT_ANSWERS_MAX);
+        while found.is_disjoint(&seen) && 0 < tries_left {
+            let AddressLookupResult::Found(addresses) =
+                lookup::query_addresses(self.agent.address, &self.name)
+            else {
+                break;
+            };
+            tries_left =
+                if addresses.is_subset(&seen) { tries_left - 1 } else { REPEAT_ANSWERS_MAX };
+            seen.extend(addresses);
+        }
+        !found.is_disjoint(&seen)
+    }
+}
+
+/// Returns whether a DNS server's IP address belongs to this machine, by trying to bind it.
+fn is_local_address(server: SocketAddr) -> bool {
+    UdpSocket::bind((server.ip(), 0)).is_ok()
+}
+
+/// When the agent is queried repeatedly to collect all addresses of a name, stop after this many
+/// consecutive answers without a new address.
+const REPEAT_ANSWERS_MAX: usize = 500;
+
+const LIBC_REMEDY: &str = "\
+# DNS has the answer, but the C library does not pass it on. The usual causes:
+# - nscd has cached an old answer: run `nscd -i hosts`.
+# - Another source in nsswitch.conf answers first, or `options rotate` in resolv.conf picks another server.
+# - The name has only IPv6 addresses and this machine has none, or the same for IPv4.";
+
+const GENERIC_REMEDY: &str = "\
+# Run a resolver on this machine that forwards to the agent, and name it in /etc/resolv.conf.
+# `lictor resolver setup KIND` prints the lines for systemd-resolved, dnsmasq, unbound and bind;
+# `lictor resolver setup resolv.conf` shows how to do without a resolver.";
+
+const DOCKER_REMEDY: &str = "# Run as root: lictor resolver setup docker | sh";
+
+const REFUSED_REMEDY: &str = "\
+# If the agent has another domain, give it with `-domain`.
+# Otherwise `dns_config.allow_clients` or `dns_config.deny_clients` blocks this machine.";

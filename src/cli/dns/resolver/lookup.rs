@@ -1,0 +1,165 @@
+//! Looks up addresses through a DNS server or the C library, and identifies the software of a DNS
+//! server.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::process::Command;
+use std::{fmt, io};
+
+use hickory_proto::op::{Message, ResponseCode};
+use lictor_base::model::config::forward::DNS_PORT;
+use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
+
+use crate::dns::dig;
+use crate::dns::resolver::setup::ResolverKind;
+
+#[derive(PartialEq, Eq)]
+pub(super) enum AddressLookupResult {
+    /// At least one address.
+    Found(BTreeSet<IpAddr>),
+    /// The response contains no address.
+    Empty(ResponseCode),
+    /// No response was received.
+    Failed(io::ErrorKind),
+}
+
+impl AddressLookupResult {
+    fn from_answer(addresses: BTreeSet<IpAddr>, rcode: ResponseCode) -> Self {
+        // Accept addresses only with NOERROR, because systemd-resolved includes records that failed
+        // DNSSEC validation in its SERVFAIL response.
+        let is_found = rcode == ResponseCode::NoError && !addresses.is_empty();
+        if is_found { Self::Found(addresses) } else { Self::Empty(rcode) }
+    }
+
+    pub(super) fn is_found(&self) -> bool {
+        matches!(self, Self::Found(_))
+    }
+
+    /// Returns whether the C library would accept this result (NOERROR or NXDOMAIN) instead of
+    /// trying the next name server in resolv.conf.
+    pub(super) fn is_conclusive_answer(&self) -> bool {
+        matches!(self, Self::Found(_) | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain))
+    }
+}
+
+impl fmt::Display for AddressLookupResult {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Found(addresses) => {
+                let listed: Vec<_> =
+                    addresses.iter().take(ADDRESSES_PRINTED_MAX).map(IpAddr::to_string).collect();
+                let more = if listed.len() < addresses.len() { " and more" } else { "" };
+                write!(out, "answers {}{more}", listed.join(", "))
+            }
+            Self::Empty(ResponseCode::NoError) => write!(out, "finds no address"),
+            Self::Empty(rcode) => write!(out, "answers {}", format!("{rcode:?}").to_uppercase()),
+            Self::Failed(kind) => write!(out, "does not answer: {kind}"),
+        }
+    }
+}
+
+/// Queries a server for A records, and for AAAA records if the name has none.
+pub(super) fn query_addresses(server: SocketAddr, name: &str) -> AddressLookupResult {
+    query_with_options(server, name, &QueryOptions::default())
+}
+
+/// Returns how many records a resolver gets from `server`. It uses EDNS, so `udp_answer_limit` does
+/// not apply.
+pub(super) fn count_records(server: SocketAddr, name: &str, rtype: &str) -> usize {
+    let options = QueryOptions { edns: Some(EdnsOptions::for_tool()), ..QueryOptions::default() };
+    send_dns_query(server, name, rtype, &options).map_or(0, |reply| reply.answers.len())
+}
+
+/// Queries a server like [`query_addresses`], with DNSSEC validation disabled (RFC 4035 §3.2.2).
+pub(super) fn query_without_dnssec_validation(
+    server: SocketAddr,
+    name: &str,
+) -> AddressLookupResult {
+    // systemd-resolved honors the CD bit only if DO is also set.
+    let edns = Some(EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() });
+    query_with_options(
+        server,
+        name,
+        &QueryOptions { checking_disabled: true, edns, ..QueryOptions::default() },
+    )
+}
+
+/// Looks up a name through the C library, using one nsswitch.conf source or, with `None`, all of
+/// them.
+///
+/// `getent` uses the system's C library even if lictor is linked against a different one.
+pub(super) fn lookup_with_getent(source: Option<&str>, name: &str) -> AddressLookupResult {
+    let source = source.map(|source| format!("--service={source}"));
+    match Command::new("getent").args(source).args(["ahosts", name]).output() {
+        Ok(output) => {
+            let text = String::from_utf8_lossy(&output.stdout);
+            let addresses = text.split_whitespace().filter_map(|word| word.parse().ok());
+            AddressLookupResult::from_answer(addresses.collect(), ResponseCode::NoError)
+        }
+        Err(error) => AddressLookupResult::Failed(error.kind()),
+    }
+}
+
+/// Identifies a resolver's software, such as dnsmasq, by its address or its `version.bind` record.
+/// Returns `None` if the software is unknown or hides its version.
+pub(super) fn identify_resolver_software(server: SocketAddr) -> Option<ResolverKind> {
+    if server == RESOLVED_STUB {
+        return Some(ResolverKind::SystemdResolved);
+    }
+    let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
+    let answer = send_dns_query(server, "version.bind", "TXT", &options).ok()?;
+    match answer.answers.first()?.data.to_string().split([' ', '-', '.']).next()? {
+        "dnsmasq" => Some(ResolverKind::Dnsmasq),
+        "unbound" => Some(ResolverKind::Unbound),
+        "9" => Some(ResolverKind::Bind),
+        "lictor" => Some(ResolverKind::Direct),
+        _ => None,
+    }
+}
+
+fn query_with_options(
+    server: SocketAddr,
+    name: &str,
+    options: &QueryOptions,
+) -> AddressLookupResult {
+    let query_type = |rtype| match send_dns_query(server, name, rtype, options) {
+        Ok(answer) => {
+            let addresses = answer.answers.iter().filter_map(|record| record.data.ip_addr());
+            AddressLookupResult::from_answer(addresses.collect(), answer.metadata.response_code)
+        }
+        Err(error) => AddressLookupResult::Failed(error.kind()),
+    };
+    match query_type("A") {
+        AddressLookupResult::Empty(ResponseCode::NoError) => query_type("AAAA"),
+        lookup => lookup,
+    }
+}
+
+fn send_dns_query(
+    server: SocketAddr,
+    name: &str,
+    rtype: &str,
+    options: &QueryOptions,
+) -> io::Result<Message> {
+    #[expect(clippy::disallowed_methods, reason = "a CLI command is never replayed")]
+    let id = fastrand::u16(..);
+    let query = build_query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let mut answer = dig::query_udp(server, &query)?;
+    if dig::is_truncated(&answer) {
+        answer = dig::query_tcp(server, &query)?;
+    }
+    Message::from_vec(&answer).map_err(|_| io::ErrorKind::InvalidData.into())
+}
+
+/// Address of systemd-resolved's stub listener.
+pub(super) const RESOLVED_STUB: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)), DNS_PORT);
+
+/// Default listen address of all resolvers except systemd-resolved.
+pub(super) const LOCALHOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DNS_PORT);
+
+/// The CHAOS class, used for queries about the server itself (RFC 1035 §3.2.4).
+const CLASS_CHAOS: u16 = 3;
+
+/// Maximum number of addresses in one line of the report.
+const ADDRESSES_PRINTED_MAX: usize = 3;

@@ -1,0 +1,209 @@
+//! Generates the configuration that makes a resolver forward to the agent. Paths and unit names are
+//! Debian's.
+
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
+use lictor_base::model::config::forward::DNS_PORT;
+
+use crate::dns::resolver::AgentDns;
+
+/// The argument of `lictor resolver setup`.
+#[derive(Clone, Copy)]
+pub(crate) enum SetupTarget {
+    Resolver(ResolverKind),
+    Docker,
+    CoreDns,
+}
+
+impl ValueEnum for SetupTarget {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[
+            Self::Resolver(ResolverKind::SystemdResolved),
+            Self::Resolver(ResolverKind::Dnsmasq),
+            Self::Resolver(ResolverKind::Unbound),
+            Self::Resolver(ResolverKind::Bind),
+            Self::Resolver(ResolverKind::Direct),
+            Self::Docker,
+            Self::CoreDns,
+        ]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Resolver(kind) => kind.to_possible_value(),
+            Self::Docker => Some(PossibleValue::new("docker")),
+            Self::CoreDns => Some(PossibleValue::new("coredns")),
+        }
+    }
+}
+
+/// Returns the server block that makes the pods of a Kubernetes cluster resolve the agent's domain.
+pub(super) fn coredns_instructions(AgentDns { address, domain }: &AgentDns) -> String {
+    let warning = if address.ip().is_loopback() {
+        "# Pods cannot reach this loopback address: name another with `-dns-addr`.\n"
+    } else {
+        ""
+    };
+    format!(
+        "# Add to the Corefile: kubectl -n kube-system edit configmap coredns\n\
+         # Do not add `cache`: it keeps stopped instances in answers for at least 5 s.\n\
+         {warning}{domain}:53 {{\n    errors\n    forward . {address}\n}}"
+    )
+}
+
+/// The resolver between the C library and the agent.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ResolverKind {
+    #[value(alias = "resolved")]
+    SystemdResolved,
+    Dnsmasq,
+    Unbound,
+    #[value(alias = "named")]
+    Bind,
+    /// No resolver: resolv.conf points directly at the agent.
+    #[value(name = "resolv.conf")]
+    Direct,
+}
+
+impl ResolverKind {
+    /// Returns the name of the program that answers the C library's queries.
+    pub(super) fn program_name(self) -> &'static str {
+        match self {
+            Self::SystemdResolved => "systemd-resolved",
+            Self::Dnsmasq => "dnsmasq",
+            Self::Unbound => "unbound",
+            Self::Bind => "named",
+            Self::Direct => "lictor",
+        }
+    }
+
+    /// Returns the file that `forwarding_config_lines` belong in.
+    pub(super) fn config_path(self) -> &'static str {
+        match self {
+            Self::SystemdResolved => "/etc/systemd/resolved.conf.d/lictor.conf",
+            Self::Dnsmasq => "/etc/dnsmasq.d/lictor.conf",
+            Self::Unbound => "/etc/unbound/unbound.conf.d/lictor.conf",
+            Self::Bind => "/etc/bind/named.conf.local",
+            Self::Direct => "/etc/resolv.conf",
+        }
+    }
+
+    /// Returns the port that `config` names for the agent's IP address, unless it also names the
+    /// agent's current port.
+    pub(super) fn find_stale_port(self, config: &str, agent: &AgentDns) -> Option<u16> {
+        let (ip, port) = (agent.address.ip(), agent.address.port());
+        let prefix = match self {
+            Self::SystemdResolved if ip.is_ipv6() => format!("[{ip}]:"),
+            Self::SystemdResolved => format!("{ip}:"),
+            Self::Dnsmasq => format!("{ip}#"),
+            Self::Unbound => format!("{ip}@"),
+            Self::Bind => format!("{ip} port "),
+            Self::Direct => return None,
+        };
+        let lines = config.lines().filter(|line| !line.trim_start().starts_with(['#', '/', ';']));
+        let ports: Vec<u16> = lines
+            .flat_map(|line| line.split(&prefix).skip(1))
+            .filter_map(|rest| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok())
+            .collect();
+        ports.first().copied().filter(|_| !ports.contains(&port))
+    }
+
+    /// Returns `forwarding_config_lines` with installation instructions as comments, so the whole
+    /// text is valid configuration.
+    pub(super) fn setup_instructions(self, agent: &AgentDns) -> String {
+        let path = self.config_path();
+        let location = match self {
+            Self::Bind => format!("Add to {path}, or replace the zone there"),
+            Self::SystemdResolved | Self::Dnsmasq | Self::Unbound | Self::Direct => {
+                format!("Write into {path}")
+            }
+        };
+        let restart = self.restart_hint();
+        let rest = match self {
+            Self::SystemdResolved => {
+                format!(
+                    "# Move other servers in a global `DNS=` to the settings of their links.\n{restart}"
+                )
+            }
+            Self::Dnsmasq | Self::Unbound => restart,
+            Self::Bind => {
+                format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", self.dnssec_exemption_instructions(agent))
+            }
+            Self::Direct if agent.address.port() == DNS_PORT => RECURSORS_HINT.to_owned(),
+            Self::Direct => format!(
+                "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS_HINT}"
+            ),
+        };
+        format!("# {location}:\n{}\n{rest}", self.forwarding_config_lines(agent))
+    }
+
+    /// Returns the configuration lines that forward the domain, as shown in the manual.
+    pub(super) fn forwarding_config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
+        let (ip, port) = (address.ip(), address.port());
+        match self {
+            Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
+            Self::Dnsmasq => format!("server=/{domain}/{ip}#{port}"),
+            Self::Unbound => format!(
+                r#"server:
+    do-not-query-localhost: no
+    # The root is signed, and says that there is no such domain.
+    domain-insecure: "{domain}"
+
+stub-zone:
+    name: "{domain}"
+    stub-addr: {ip}@{port}"#
+            ),
+            Self::Bind => format!(
+                r#"zone "{domain}" {{
+    type forward;
+    forward only;
+    forwarders {{ {ip} port {port}; }};
+}};"#
+            ),
+            Self::Direct => format!("nameserver {ip}\nsearch service.{domain}"),
+        }
+    }
+
+    /// Returns the configuration that exempts the agent's domain from a resolver's DNSSEC
+    /// validation.
+    pub(super) fn dnssec_exemption_instructions(self, agent: &AgentDns) -> String {
+        let (domain, restart) = (&agent.domain, self.restart_hint());
+        match self {
+            Self::SystemdResolved => format!(
+                "# Write into /etc/dnssec-trust-anchors.d/lictor.negative:\n{domain}\n{restart}"
+            ),
+            Self::Bind => format!(
+                "# Add to `options` in /etc/bind/named.conf.options: validate-except {{ \"{domain}\"; }};\n{restart}"
+            ),
+            Self::Dnsmasq | Self::Unbound | Self::Direct => self.setup_instructions(agent),
+        }
+    }
+
+    /// Returns the configuration that exempts the agent's domain from a resolver's DNS rebinding
+    /// protection, which drops private addresses. Returns `None` except for dnsmasq and unbound.
+    pub(super) fn rebinding_exemption_instructions(self, agent: &AgentDns) -> Option<String> {
+        let (domain, restart) = (&agent.domain, self.restart_hint());
+        match self {
+            Self::Dnsmasq => Some(format!(
+                "# Add to /etc/dnsmasq.d/lictor.conf:\nrebind-domain-ok=/{domain}/\n{restart}"
+            )),
+            Self::Unbound => Some(format!(
+                "# Add to /etc/unbound/unbound.conf.d/lictor.conf:\nserver:\n    private-domain: \"{domain}\"\n{restart}"
+            )),
+            Self::SystemdResolved | Self::Bind | Self::Direct => None,
+        }
+    }
+
+    pub(super) fn restart_hint(self) -> String {
+        format!("# Then run: systemctl restart {}", self.program_name())
+    }
+}
+
+const RECURSORS_HINT: &str = "# The agent needs `recursors` to answer for all other names.";
+
+/// BIND's default for `max-records-per-type`. It answers SERVFAIL for a larger set.
+pub(crate) const BIND_RECORDS_MAX: usize = 100;
+
+pub(super) const BIND_RECORD_LIMIT_REMEDY: &str = "\
+# Since 9.18.28, BIND refuses a service with more than 100 instances. Skip the next step for an older one.
+# Add to `options` in /etc/bind/named.conf.options: max-records-per-type 4096;";

@@ -1,0 +1,364 @@
+//! Tests that the manual's limits page matches the constants in the code.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lictor_base::model::limits as max;
+use lictor_config::Config;
+use lictor_server::OpenFileBudget;
+
+use crate::help::manual::find_page;
+
+#[test]
+fn limits_page_matches_constants() {
+    let page = find_page("limits").expect("the page exists");
+    let mut rows: BTreeMap<&str, &str> = BTreeMap::new();
+    for line in page.lines().filter_map(|line| line.strip_prefix("| ")) {
+        let (label, rest) = line.split_once(" | ").expect("a row has three cells");
+        let limit = rest.split(" |").next().unwrap_or_default();
+        let before = rows.insert(label, limit);
+        assert!(before.is_none() || label == "item", "`{label}` has two rows");
+    }
+    rows.remove("item");
+    let mut errors = Vec::new();
+    for (label, limit) in all_limits() {
+        match rows.remove(label) {
+            None => errors.push(format!("`{label}` has no row")),
+            Some(documented) if documented != limit => {
+                errors.push(format!("`{label}` is {limit}, and the page says {documented}"));
+            }
+            Some(_) => {}
+        }
+    }
+    errors.extend(rows.keys().map(|label| format!("`{label}` has no constant to compare with")));
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+}
+
+/// Returns the label of every row of the page, with the value that the code uses.
+fn all_limits() -> Vec<(&'static str, String)> {
+    let groups = [
+        catalog_limits(),
+        store_limits(),
+        token_limits(),
+        dns_limits(),
+        recursor_limits(),
+        zone_limits(),
+        primary_limits(),
+        http_limits(),
+        open_file_limits(),
+        agent_limits(),
+        file_limits(),
+    ];
+    groups.into_iter().flatten().collect()
+}
+
+fn catalog_limits() -> Vec<(&'static str, String)> {
+    vec![
+        ("node or service name", format_bytes(max::NAME_BYTES_MAX)),
+        ("service ID", format_bytes(max::SERVICE_ID_BYTES_MAX)),
+        ("node or service address", format_bytes(max::ADDRESS_BYTES_MAX)),
+        ("tagged addresses per node or service", format_count(max::TAGGED_ADDRESSES_MAX)),
+        ("tagged address key", format_bytes(max::NAME_BYTES_MAX)),
+        ("service socket path", format_bytes(max::SERVICE_SOCKET_PATH_BYTES_MAX)),
+        ("services per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
+        ("checks per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
+        ("checks per registration", format_count(max::CHECKS_MAX)),
+        ("named ports per service", format_count(max::SERVICE_PORTS_MAX)),
+        ("port name, region or zone", format_bytes(max::NAME_BYTES_MAX)),
+        ("cluster maintenance records", format_count(max::MAINTENANCE_RECORDS_MAX)),
+        ("cluster maintenance reason", format_bytes(max::MAINTENANCE_REASON_BYTES_MAX)),
+        ("consumer records per agent", format_count(max::CONSUMER_RECORDS_MAX)),
+        ("consumer records per service", format_count(max::SERVICE_CONSUMERS_MAX)),
+        ("consumer records of unknown names", format_count(max::UNKNOWN_NAME_RECORDS_MAX)),
+        ("objects per Kubernetes cluster", format_count(max::KUBERNETES_OBJECTS_MAX)),
+        ("Kubernetes list page or event", format_bytes(max::KUBERNETES_RESPONSE_BYTES_MAX)),
+        ("Consul annotations per Service", format_bytes(max::KUBERNETES_ANNOTATION_BYTES_MAX)),
+        ("tags per service", format_count(max::SERVICE_TAGS_MAX)),
+        ("tag", format_bytes(max::TAG_BYTES_MAX)),
+        ("all tags of a service", format_bytes(max::SERVICE_TAGS_BYTES_MAX)),
+        ("metadata entries per node or service", format_count(max::META_ENTRIES_MAX)),
+        ("metadata key", format_bytes(max::META_KEY_BYTES_MAX)),
+        ("metadata value", format_bytes(max::META_VALUE_BYTES_MAX)),
+        ("service mesh fields per service", format_bytes(max::MESH_BYTES_MAX)),
+        ("coordinate segments per node", format_count(max::COORDINATE_SEGMENTS_MAX)),
+    ]
+}
+
+fn store_limits() -> Vec<(&'static str, String)> {
+    let config = Config::new(false);
+    vec![
+        ("KV value", format_bytes(config.limits.kv_max_value_size)),
+        ("KV key", format_bytes(max::KV_KEY_BYTES_MAX)),
+        ("operations per transaction", format_count(max::TRANSACTION_OPERATIONS_MAX)),
+        ("transaction body", format_bytes(config.limits.txn_max_req_len)),
+        ("data read per transaction", format_bytes(max::TRANSACTION_RESULT_BYTES_MAX)),
+        ("replicated write", format_bytes(max::COMMAND_BYTES_MAX)),
+        ("session TTL", format_time(max::SESSION_TTL_MAX)),
+        ("minimum session TTL", format_time(config.session_ttl_min)),
+        ("lock delay", format_time(max::LOCK_DELAY_MAX)),
+        ("checks per session", format_count(max::SESSION_CHECKS_MAX)),
+        ("session name", format_bytes(max::SESSION_NAME_BYTES_MAX)),
+        ("user event, including name and filters", format_bytes(max::EVENT_BYTES_MAX)),
+        ("retained user events per agent", format_count(max::EVENTS_RETAINED_MAX)),
+        ("concurrent `exec` programs per agent", format_count(max::REMOTE_JOBS_RUNNING_MAX)),
+        ("`exec` output per node", format_bytes(max::REMOTE_JOB_OUTPUT_BYTES_MAX)),
+        ("prepared query string", format_bytes(max::QUERY_TEXT_BYTES_MAX)),
+        ("prepared query regex", format_bytes(max::QUERY_REGEXP_BYTES_MAX)),
+        ("compiled prepared query regex", format_bytes(max::QUERY_REGEXP_COMPILED_BYTES_MAX)),
+        ("prepared query list entries", format_count(max::QUERY_LIST_MAX)),
+    ]
+}
+
+fn token_limits() -> Vec<(&'static str, String)> {
+    vec![
+        ("recorded missing rules", format_count(max::MISSING_RULES_MAX)),
+        ("token name or `TokenNameFormat`", format_bytes(max::TOKEN_NAME_BYTES_MAX)),
+        ("minimum token TTL", format_time(max::TOKEN_TTL_MIN)),
+        ("login bearer token (JWT)", format_bytes(max::BEARER_BYTES_MAX)),
+        ("login `Meta`", format_bytes(max::LOGIN_META_BYTES_MAX)),
+        ("stored join tokens", format_count(max::JOIN_TOKENS_MAX)),
+        ("retention of an expired join token", format_time(max::JOIN_TOKEN_RETENTION)),
+        ("default join token TTL", format_time(max::JOIN_TOKEN_TTL_DEFAULT)),
+        ("minimum join token TTL", format_time(max::JOIN_TOKEN_TTL_MIN)),
+        ("services per join token", format_count(max::JOIN_TOKEN_SERVICES_MAX)),
+    ]
+}
+
+fn dns_limits() -> Vec<(&'static str, String)> {
+    let settings = Config::new(false).dns;
+    vec![
+        ("UDP response without EDNS", format_bytes(max::UDP_ANSWER_BYTES_PLAIN.into())),
+        (
+            "service records per UDP response without EDNS",
+            format_count(settings.udp_answer_limit.into()),
+        ),
+        ("UDP response with EDNS", format_bytes(settings.max_udp_size.into())),
+        ("TCP response", format!("{} records", format_count(max::TCP_ANSWER_RECORDS_MAX))),
+        ("names per CNAME chain", format_count(max::DNS_CNAME_CHAIN_MAX)),
+        ("answer caches of all DNS threads", format_bytes(max::DNS_CACHE_BYTES_MAX)),
+        ("TCP connections", format_count(max::DNS_TCP_CONNECTIONS_MAX)),
+        ("TCP connections per client", format_count(max::DNS_TCP_CONNECTIONS_MAX / 2)),
+        ("TCP idle timeout", format_time(max::DNS_TCP_IDLE_TIMEOUT)),
+        (
+            "TCP idle timeout at 75% of the connection limit",
+            format_time(max::DNS_TCP_BUSY_IDLE_TIMEOUT),
+        ),
+        ("TLS handshake timeout", format_time(max::TLS_HANDSHAKE_TIMEOUT)),
+        ("HTTP/2 query headers", format_bytes(to_usize(max::DNS_HTTP2_HEAD_BYTES_MAX.into()))),
+        ("TCP message read timeout", format_time(max::DNS_TCP_MESSAGE_TIMEOUT)),
+        ("TCP write timeout", format_time(max::DNS_TCP_WRITE_TIMEOUT)),
+        ("concurrent queries per TCP connection", format_count(max::DNS_TCP_IN_FLIGHT_MAX)),
+        ("queued responses per TCP connection", format_bytes(max::DNS_TCP_QUEUED_BYTES_MAX)),
+        ("buffers of all TCP connections", format_bytes(max::DNS_TCP_BUFFERED_BYTES_MAX)),
+        (
+            "prefetched instances per client agent",
+            format_count(to_usize(max::PREFETCH_INSTANCES_DEFAULT.into())),
+        ),
+        ("memory for prefetched services", format_bytes(max::PREFETCH_BYTES_MAX)),
+    ]
+}
+
+fn recursor_limits() -> Vec<(&'static str, String)> {
+    let seconds = |seconds: u32| format_time(Duration::from_secs(seconds.into()));
+    vec![
+        ("recursors", format_count(max::RECURSORS_MAX)),
+        ("timeout per recursor", format_time(Duration::from_millis(max::RECURSOR_TIMEOUT_MAX_MS))),
+        ("total forwarding timeout", format_time(max::FORWARD_TIME_MAX)),
+        ("concurrent upstream queries", format_count(max::FORWARDS_MAX)),
+        (
+            "client queries awaiting an upstream response",
+            format_count(max::DNS_QUERIES_WAITING_MAX),
+        ),
+        ("recursor cache", format_bytes(to_usize(max::FORWARD_CACHE_BYTES_MAX))),
+        ("cache TTL", seconds(max::FORWARD_TTL_MAX_SECS)),
+        ("negative cache TTL", seconds(max::FORWARD_NEGATIVE_TTL_MAX_SECS)),
+        ("serving expired answers", format_time(max::FORWARD_STALE_MAX)),
+    ]
+}
+
+fn zone_limits() -> Vec<(&'static str, String)> {
+    vec![
+        ("zone, with included files", format_bytes(max::ZONE_BYTES_MAX)),
+        ("records per zone", format_count(max::ZONE_RECORDS_MAX)),
+        ("record types per name", format_count(max::ZONE_NAME_TYPES_MAX)),
+        ("CNAMEs followed within a zone", format_count(max::ZONE_CNAME_CHAIN_MAX)),
+        ("`$INCLUDE` depth", format_count(max::ZONE_INCLUDE_DEPTH_MAX)),
+        ("`$GENERATE` steps", format_count(to_usize(max::GENERATE_STEPS_MAX.into()))),
+        ("RRset to sign, in bytes", format_count(max::SIGNED_RRSET_BYTES_MAX)),
+        ("NSEC3 iterations", format_count(max::NSEC3_ITERATIONS_MAX.into())),
+    ]
+}
+
+fn primary_limits() -> Vec<(&'static str, String)> {
+    let fudge = Duration::from_secs(max::TSIG_FUDGE_SECONDS.into());
+    vec![
+        ("records per dynamic zone", format_count(max::DYNAMIC_ZONE_RECORDS_MAX)),
+        ("data per dynamic zone", format_bytes(max::DYNAMIC_ZONE_BYTES_MAX)),
+        ("records per dynamic name or RRset", format_count(max::DYNAMIC_NAME_RECORDS_MAX)),
+        ("data per dynamic name", format_bytes(max::DYNAMIC_NAME_BYTES_MAX)),
+        ("update message", format_bytes(1 << u16::BITS)),
+        ("seed file of a dynamic zone", format_bytes(max::IMPORT_BYTES_MAX)),
+        ("updates per key per second", format_count(to_usize(max::UPDATES_PER_SECOND_MAX.into()))),
+        ("concurrent signed messages and transfers", format_count(max::PRIMARY_REQUESTS_MAX)),
+        ("concurrent transfers", format_count(max::TRANSFERS_MAX)),
+        ("concurrent transfers per address", format_count(max::TRANSFERS_PER_CLIENT_MAX)),
+        ("service RRset in a transfer", format_bytes(max::TRANSFER_RRSET_BYTES_MAX)),
+        ("transfer timeout", format_time(max::TRANSFER_TIMEOUT)),
+        ("TSIG clock skew", format_time(fudge)),
+    ]
+}
+
+fn http_limits() -> Vec<(&'static str, String)> {
+    let config = Config::new(false);
+    vec![
+        (
+            "connections per client address",
+            format_count(to_usize(config.limits.http_max_conns_per_client.into())),
+        ),
+        ("request line and headers", format_bytes(config.http.header_bytes_max)),
+        (
+            "concurrent requests per HTTP/2 connection",
+            format_count(max::HTTP2_STREAMS_MAX as usize),
+        ),
+        (
+            "concurrent HTTP/2 requests per client address",
+            format_count(max::HTTP2_CLIENT_STREAMS_MAX as usize),
+        ),
+        ("concurrent HTTP/2 requests of all clients", format_count(max::HTTP2_TOTAL_STREAMS_MAX)),
+        (
+            "unread body of one HTTP/2 request",
+            format_bytes(max::HTTP2_STREAM_WINDOW_BYTES as usize),
+        ),
+        ("HTTP/2 resets per connection and second", format_count(max::HTTP2_RESETS_MAX as usize)),
+        ("rows that a small read visits", format_count(max::SMALL_READ_ROWS_MAX)),
+        (
+            "waiting large reads per client address",
+            format_count(max::CLIENT_LARGE_READS_QUEUED_MAX),
+        ),
+        ("waiting large reads of all clients", format_count(max::LARGE_READS_QUEUED_MAX)),
+        ("request body, except KV values", format_bytes(max::HTTP_BODY_BYTES_MAX)),
+        ("file in `ui_config.dir`", format_bytes(max::UI_FILE_BYTES_MAX.try_into().unwrap())),
+        ("blocking query wait", format_time(config.max_query_time)),
+        ("idle timeout", format_time(max::HTTP_IDLE_TIMEOUT)),
+        ("header read timeout", format_time(max::HTTP_HEAD_READ_TIMEOUT)),
+        ("body read timeout", format_time(max::HTTP_BODY_TIMEOUT)),
+        ("write timeout", format_time(max::HTTP_WRITE_TIMEOUT)),
+        ("linger timeout", format_time(max::HTTP_LINGER_TIMEOUT)),
+        ("input discarded while lingering", format_bytes(to_usize(max::HTTP_LINGER_BYTES_MAX))),
+        ("request bodies in memory", format_bytes(max::HTTP_BODIES_BUFFERED_BYTES_MAX)),
+        (
+            "unread responses per client address",
+            format_bytes(to_usize(max::HTTP_CLIENT_UNREAD_BYTES_MAX)),
+        ),
+        ("unread responses of all clients", format_bytes(to_usize(max::HTTP_UNREAD_BYTES_MAX))),
+        ("`filter` expression", format_bytes(max::FILTER_BYTES_MAX)),
+        ("filter nesting depth", format_count(max::FILTER_DEPTH_MAX)),
+        ("comparisons per filter", format_count(max::FILTER_COMPARISONS_MAX)),
+        ("regexes per filter", format_count(max::FILTER_PATTERNS_MAX)),
+        ("compiled filter regex", format_bytes(max::FILTER_PATTERN_BYTES_MAX)),
+        ("client-supplied names in metrics", format_count(max::METRIC_LABEL_VALUES_MAX)),
+    ]
+}
+
+fn open_file_limits() -> Vec<(&'static str, String)> {
+    let (few, many) = (OpenFileBudget::from_limit(1_024), OpenFileBudget::from_limit(20_000));
+    vec![
+        ("HTTP connections with 1,024 files", format_count(few.http_connections)),
+        ("HTTP connections with 20,000 files", format_count(many.http_connections)),
+        ("DNS TCP connections with 1,024 files", format_count(few.dns_connections)),
+        ("agent RPC connections with 1,024 files", format_count(few.rpc_connections)),
+        ("upstream queries with 1,024 files", format_count(few.forwarded_queries)),
+        ("script checks with 1,024 files", format_count(few.checks.scripts_max)),
+        ("other checks with 1,024 files", format_count(few.checks.sockets_max)),
+    ]
+}
+
+fn agent_limits() -> Vec<(&'static str, String)> {
+    let milliseconds = |time_ms: u64| format_time(Duration::from_millis(time_ms));
+    vec![
+        ("stored check output", format_bytes(Config::new(false).check_output_max_size)),
+        ("check name or notes", format_bytes(max::CHECK_TEXT_BYTES_MAX)),
+        ("other field of a check definition", format_bytes(max::CHECK_FIELD_BYTES_MAX)),
+        ("strings per list of a check definition", format_count(max::CHECK_FIELD_STRINGS_MAX)),
+        ("concurrent script checks", format_count(max::SCRIPTS_RUNNING_MAX)),
+        ("other concurrent checks", format_count(max::NETWORK_PROBES_RUNNING_MAX)),
+        ("concurrent host name lookups", format_count(max::LOOKUPS_RUNNING_MAX)),
+        ("services per container", format_count(max::CONTAINER_SERVICES_MAX)),
+        ("check timeout from a container", format_time(max::CONTAINER_CHECK_TIMEOUT_MAX)),
+        (
+            "nodes that the alias checks of a client agent mirror",
+            format_count(max::ALIASED_NODES_MAX),
+        ),
+        ("minimum check interval", milliseconds(max::CHECK_INTERVAL_MIN_MS)),
+        ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
+        ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),
+        ("queued log lines", format_count(max::LOG_LINES_QUEUED_MAX)),
+        (
+            "consecutive lines per check or service",
+            format_count(to_usize(max::REPEATS_LOGGED_MAX.into())),
+        ),
+        ("delay before a summary", format_time(max::REPEATS_SUMMARY_INTERVAL)),
+        ("log field", format!("{} characters", format_count(max::LOG_FIELD_CHARS_MAX))),
+        ("`monitor` clients per agent", format_count(max::MONITORS_MAX)),
+        ("queued lines per `monitor` client", format_count(max::MONITOR_LINES_MAX)),
+    ]
+}
+
+fn file_limits() -> Vec<(&'static str, String)> {
+    // These values duplicate `FREE_BYTES_MIN` in `raft::health` and `HANG_THRESHOLD` in
+    // `raft::stall`, which are not exported.
+    let [free_bytes_min, disk_time_max] =
+        [format_bytes(4 * max::PROPOSED_BYTES_MAX), format_time(Duration::from_secs(60))];
+    vec![
+        ("configuration file", format_bytes(to_usize(max::CONFIG_FILE_BYTES_MAX))),
+        ("files per configuration directory", format_count(max::CONFIG_FILES_MAX)),
+        ("address template", format_bytes(max::TEMPLATE_BYTES_MAX)),
+        ("template nesting depth", format_count(max::TEMPLATE_DEPTH_MAX)),
+        ("interface addresses visible to templates", format_count(max::INTERFACE_ADDRESSES_MAX)),
+        (
+            "snapshot to restore, compressed or uncompressed",
+            format_bytes(to_usize(max::SNAPSHOT_STATE_BYTES_MAX)),
+        ),
+        ("trailing snapshot padding", format_bytes(to_usize(max::SNAPSHOT_PADDING_BYTES_MAX))),
+        ("snapshot record", format_bytes(to_usize(max::SNAPSHOT_RECORD_BYTES_MAX))),
+        ("concurrent snapshots", format_count(max::SNAPSHOTS_RUNNING_MAX)),
+        ("snapshot timeout per 64 KiB", format_time(max::SNAPSHOT_CHUNK_TIMEOUT)),
+        ("snapshot upload timeout", format_time(max::SNAPSHOT_BODY_TIMEOUT)),
+        ("retention of an interrupted restore", format_time(max::STAGED_RESTORE_IDLE_MAX)),
+        ("grace period after a restore", format_time(max::RESTORED_NODE_GRACE)),
+        ("minimum free disk space", free_bytes_min),
+        ("disk stall timeout", disk_time_max),
+    ]
+}
+
+/// Formats a number with thousands separators, such as `65,536`.
+fn format_count(number: usize) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (index, digit) in digits.chars().enumerate() {
+        if 0 < index && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+fn format_bytes(bytes: usize) -> String {
+    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    let unit = units.into_iter().find(|(_, size)| bytes != 0 && bytes.is_multiple_of(*size));
+    let (name, size) = unit.unwrap_or(("bytes", 1));
+    format!("{} {name}", format_count(bytes / size))
+}
+
+fn format_time(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let units = [("h", 3_600), ("min", 60)];
+    let unit = units.into_iter().find(|(_, size)| seconds != 0 && seconds.is_multiple_of(*size));
+    let (name, size) = unit.unwrap_or(("s", 1));
+    format!("{} {name}", seconds / size)
+}
+
+fn to_usize(number: u64) -> usize {
+    usize::try_from(number).expect("usize has 64 bits")
+}
