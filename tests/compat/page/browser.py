@@ -26,6 +26,9 @@ PAGES = {"overview": "may fail", "services": "v2", "services/web": "are in DNS",
          "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "failure tolerance", "dig?name=web.service.consul": "NOERROR",
          "sessions": "No sessions", "acls/tokens": "Access", "settings": "Login"}
 
+TEXT_WITHOUT_HISTORY = """[...document.querySelectorAll('[data-polled]')].reduce(
+  (text, section) => text.replace(section.innerText.trim(), ''), document.title + ' ' + document.body.innerText)"""
+
 # The title and every node of the document, one per line. Omits what the user expanded, and what changes without a write:
 # ages, replication figures, the query rate and toasts. Unless the argument is true, also omits the history, which is
 # polled and so lags behind the rest.
@@ -92,6 +95,8 @@ class Browser:
         """
         live, url = self.send("/window", "GET"), self.send("/url", "GET")
         self.sees(*texts)
+        # The history is polled separately, and can show a text before the rest of the page does.
+        until(lambda: all(text in " ".join(self.run(TEXT_WITHOUT_HISTORY).split()) for text in texts), str(texts))
         first = texts and self.snapshot(live, False)
 
         def shown():
