@@ -343,10 +343,10 @@ const SKIPPED_SETTINGS: &[&str] = &[
     "services",
 ];
 
-/// Expands to the quoted path of a file in `tests/tls`.
+/// Expands to the quoted path of a file in `tests/fixtures/tls`.
 macro_rules! pem {
     ($name:literal) => {
-        concat!("\"", env!("CARGO_MANIFEST_DIR"), "/tests/tls/", $name, "\"")
+        concat!("\"", env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls/", $name, "\"")
     };
 }
 

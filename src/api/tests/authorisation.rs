@@ -1,4 +1,4 @@
-//! Complements `tests/acl/endpoints.txt`, the table of expected HTTP statuses per endpoint and
+//! Complements `tests/fixtures/acl/endpoints.txt`, the table of expected HTTP statuses per endpoint and
 //! token. Tests that the table lists every route, and that a caller without permissions can neither
 //! read nor change any data.
 
@@ -11,9 +11,9 @@ use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 
 use crate::fixture::{TestApi, render_response, test_api_with_acls};
 
-const TABLE: &str = include_str!("../../../tests/acl/endpoints.txt");
+const TABLE: &str = include_str!("../../../tests/fixtures/acl/endpoints.txt");
 
-/// Splits each line of `tests/acl/endpoints.txt` into its leading columns (the expected statuses,
+/// Splits each line of `tests/fixtures/acl/endpoints.txt` into its leading columns (the expected statuses,
 /// or `first` for a setup request) and its request (`METHOD PATH < BODY`).
 fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
@@ -22,7 +22,7 @@ fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// Returns the test rows of `tests/acl/endpoints.txt`, skipping the setup requests.
+/// Returns the test rows of `tests/fixtures/acl/endpoints.txt`, skipping the setup requests.
 fn table_rows() -> impl Iterator<Item = (&'static str, &'static str)> {
     table_requests().filter(|(prefix, _)| !prefix.starts_with("first"))
 }

@@ -14,11 +14,11 @@ use crate::zone::{
     NoIncludes, Rrset, format_rdata, parse_zone_file, parse_zone_name, type_mnemonic,
 };
 
-const ZONE: &str = include_str!("../../../tests/dnssec/example.test.zone");
+const ZONE: &str = include_str!("../../../tests/fixtures/dnssec/example.test.zone");
 
-const P256_KEY: &str = include_str!("../../../tests/dnssec/p256.key");
+const P256_KEY: &str = include_str!("../../../tests/fixtures/dnssec/p256.key");
 
-const ED25519_KEY: &str = include_str!("../../../tests/dnssec/ed25519.key");
+const ED25519_KEY: &str = include_str!("../../../tests/fixtures/dnssec/ed25519.key");
 
 /// 2026-01-01T12:00:00Z, on day 20,454.
 const NOON: Now = Now(1_767_268_800_000);

@@ -11,7 +11,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "operating"))
 from place import LICTOR, ROOT, SERVER, Place, address, dig, manual, short, until  # noqa: E402
 from machines import PATIENCE  # noqa: E402
 
-ZONE = Path(ROOT, "tests/dnssec/example.test.zone").read_text()
+ZONE = Path(ROOT, "tests/fixtures/dnssec/example.test.zone").read_text()
 ALGORITHMS = ["EC -pkeyopt ec_paramgen_curve:P-256", "ed25519"]
 SECONDARY = address(53)
 

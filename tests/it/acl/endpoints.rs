@@ -1,5 +1,5 @@
 //! Checks the status that every endpoint returns for each kind of token against
-//! `tests/acl/endpoints.txt`.
+//! `tests/fixtures/acl/endpoints.txt`.
 //!
 //! `UPDATE_EXPECT=1` updates the cells that differ. With `LICTOR_HTTP_ADDR=127.0.0.1:8500`, the
 //! test queries a running Consul instead and compares Consul's half of each cell. That Consul must

@@ -24,7 +24,7 @@ use crate::harness::TestAgent;
 use crate::tls::can_resolve_consul_service;
 use crate::transcript::repository_root;
 
-/// A request from `tests/acl/endpoints.txt`, the table of all endpoints.
+/// A request from `tests/fixtures/acl/endpoints.txt`, the table of all endpoints.
 #[derive(Clone, Debug)]
 struct EndpointRequest {
     method: String,
@@ -78,7 +78,7 @@ impl<'a> EndpointRow<'a> {
     }
 }
 
-/// The text of `tests/acl/endpoints.txt`, and the IDs of the objects created by its setup lines.
+/// The text of `tests/fixtures/acl/endpoints.txt`, and the IDs of the objects created by its setup lines.
 struct EndpointTable {
     text: String,
     ids: BTreeMap<String, String>,
@@ -86,7 +86,7 @@ struct EndpointTable {
 
 impl EndpointTable {
     fn path() -> PathBuf {
-        repository_root().join("tests/acl/endpoints.txt")
+        repository_root().join("tests/fixtures/acl/endpoints.txt")
     }
 
     /// Loads the table and sends its setup requests, which are the lines that start with `first`.

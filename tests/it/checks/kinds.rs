@@ -76,11 +76,12 @@ async fn serve_grpc_health(
     }
 }
 
-const CERTIFICATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example.pem");
-const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example.key");
+const CERTIFICATE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls/probe.example.pem");
+const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls/probe.example.key");
 
 /// Contains a fake `systemctl` that reports a unit's name as its state.
-const FAKE_SYSTEMCTL_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/systemctl");
+const FAKE_SYSTEMCTL_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/systemctl");
 
 fn tls_acceptor() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_file(CERTIFICATE).unwrap();

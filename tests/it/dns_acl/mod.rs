@@ -271,7 +271,7 @@ fn as_client_agent(server: &TestAgent, node: &str, agent: AgentBuilder) -> Agent
 
 /// Enables ACLs, all DNS transports and two dynamic zones, and denies queries from `denied`.
 fn with_all_transports(agent: AgentBuilder, denied: IpAddr) -> AgentBuilder {
-    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example");
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls/probe.example");
     let config = format!(
         r#"cert_file = "{files}.pem"
            key_file = "{files}.key"

@@ -422,7 +422,7 @@ fn decode_chunked(mut rest: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 const HTTPS_SETTINGS: &str = r#"ports { https = 0 }
-    tls { https { cert_file = "tests/tls/probe.example.pem" key_file = "tests/tls/probe.example.key" } }"#;
+    tls { https { cert_file = "tests/fixtures/tls/probe.example.pem" key_file = "tests/fixtures/tls/probe.example.key" } }"#;
 
 const CLOSE_HEADER: &str = "Connection: close\r\n";
 

@@ -125,7 +125,7 @@ fn header_map(headers: &[(&'static str, &'static str)]) -> HeaderMap {
 }
 
 fn tls_acceptor(protocols: &[&[u8]]) -> TlsAcceptor {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/tls/probe.example");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/tls/probe.example");
     let certificate = CertificateDer::from_pem_file(format!("{dir}.pem")).unwrap();
     let key = PrivateKeyDer::from_pem_file(format!("{dir}.key")).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -8,7 +8,8 @@ use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe_with, timing};
 use crate::probe::{NetworkProber, ProbeResult};
 
 /// A fake `systemctl` that reports the unit's name as its state.
-const SYSTEMCTL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/systemctl/systemctl");
+const SYSTEMCTL: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/systemctl/systemctl");
 
 async fn probe_unit(systemctl: &str, unit: &str, timeout: Duration) -> ProbeResult {
     let prober = NetworkProber::with_connector("", systemctl, ProbeConnector::default());

@@ -195,7 +195,7 @@ fn provider_offers_only_configured_key_exchange_groups() {
 #[test]
 fn consul_ca_can_issue_certificates() {
     let fixture = tempfile::tempdir().unwrap();
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/tls");
+    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/tls");
     let (ca, key) = (here.join("consul-agent-ca.pem"), here.join("consul-agent-ca-key.pem"));
     let authority = CertificateAuthority::read(&ca, &key).unwrap();
     let subject = CertificateSubject {

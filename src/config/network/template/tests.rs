@@ -1,5 +1,5 @@
 //! Tests template rendering with fixed interfaces against Consul's results in
-//! `tests/templates/*.txt`.
+//! `tests/fixtures/templates/*.txt`.
 //!
 //! Each template is followed by its output with whitespace collapsed, or by `!` and the error
 //! message.
@@ -52,7 +52,7 @@ fn render_outcome(template: &str, interfaces: &NetworkInterfaces) -> String {
 
 #[test]
 fn templates_render_like_consul() {
-    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates");
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/templates");
     let mut count = 0;
     for entry in fs::read_dir(dir).unwrap() {
         let file = entry.unwrap().path();
@@ -73,7 +73,8 @@ fn templates_render_like_consul() {
 /// Any input either renders or returns an error.
 #[test]
 fn truncated_templates_do_not_panic() {
-    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates/busy.txt");
+    let file =
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/templates/busy.txt");
     let text = fs::read_to_string(file).unwrap();
     let interfaces = parse_interfaces("interface eth0 up 10.0.0.5/24 fd00::5/64\ndefault eth0");
     let mut rejected = 0;
