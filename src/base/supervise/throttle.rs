@@ -4,8 +4,8 @@ use std::sync::Mutex;
 
 use tokio::time::Instant;
 
-use crate::model::config::request_rates::TokenBucket;
 use crate::util::lock::lock;
+use crate::util::rate::TokenBucket;
 
 /// A [`TokenBucket`] on the runtime's clock.
 #[derive(Debug)]

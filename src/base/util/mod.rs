@@ -2,6 +2,7 @@
 
 pub mod config_error;
 pub mod lock;
+pub mod rate;
 pub mod redact;
 pub mod secret_name;
 pub mod terminal;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
-use lictor_base::model::config::request_rates::TokenBucket;
 use lictor_base::model::limits::{
     CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PRIMARY_TOKENS_MAX,
     RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::Throttle;
+use lictor_base::util::rate::TokenBucket;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey, View};
 use lictor_state::cluster::RpcError;

@@ -29,7 +29,7 @@ mod seeds;
 
 pub(crate) mod discovery;
 
-mod autopilot;
+mod peer_addresses;
 
 mod disconnects;
 
@@ -56,7 +56,6 @@ use tokio_util::sync::CancellationToken;
 use crate::ServerError;
 use crate::api_backend::MainLoopRequest;
 use crate::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
-use crate::cluster::autopilot::AutopilotRunner;
 use crate::cluster::bootstrap::BootstrapCoordinator;
 use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
@@ -68,6 +67,7 @@ use crate::cluster::sockets::ClusterSockets;
 use crate::dns::DnsServer;
 use crate::enrolment::CertificateIssuer;
 use crate::leader::acl_replication::AclReplicator;
+use crate::leader::autopilot::AutopilotRunner;
 use crate::leader::liveness::LivenessMonitor;
 use crate::process::open_files::OpenFileBudget;
 use crate::relay::RelayHandler;
@@ -347,7 +347,7 @@ fn spawn_server_or_client_tasks(
     spawn_with_restart_on_panic("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
     let (raft, reader, pool_handle) = (raft.clone(), catalog.reader.clone(), lan_pool.clone());
     spawn_with_restart_on_panic("addresses of servers", stop, tasks, move |stop| {
-        autopilot::sync_peer_addresses(raft.clone(), reader.clone(), pool_handle.clone(), stop)
+        peer_addresses::sync_peer_addresses(raft.clone(), reader.clone(), pool_handle.clone(), stop)
     });
     role
 }

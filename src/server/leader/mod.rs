@@ -3,5 +3,6 @@
 pub(crate) mod acl_replication;
 pub(crate) mod liveness;
 
+pub(crate) mod autopilot;
 pub(crate) mod deadlines;
 pub(crate) mod duties;

@@ -5,9 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use lictor_base::model::config::request_rates::TokenBucket;
 use lictor_base::model::limits::HTTP2_RESETS_MAX;
 use lictor_base::supervise::Throttle;
+use lictor_base::util::rate::TokenBucket;
 use tokio::io::AsyncRead;
 use tokio_util::codec::{Decoder, FramedRead};
 use tokio_util::io::StreamReader;

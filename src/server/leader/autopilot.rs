@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::cluster::member::ClusterTag;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_cluster::leader::{AutopilotPlanner, admitted_members, alive_servers};
+use lictor_cluster::leader::{AutopilotPlanner, admitted_members};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer};
@@ -19,7 +18,7 @@ use crate::clock;
 use crate::cluster::pool::PoolHandle;
 use crate::start::settings::AgentIdentity;
 
-pub(super) struct AutopilotRunner {
+pub(crate) struct AutopilotRunner {
     node: NodeName,
     datacenter: Datacenter,
     pool: PoolHandle,
@@ -28,7 +27,7 @@ pub(super) struct AutopilotRunner {
 }
 
 impl AutopilotRunner {
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &Config,
         identity: &AgentIdentity,
         members: &PoolHandle,
@@ -45,7 +44,7 @@ impl AutopilotRunner {
     }
 
     /// Runs autopilot until `stop` is cancelled.
-    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.pool.clone();
         let mut clock = AutopilotPlanner::default();
         let mut last_step_down = None;
@@ -115,34 +114,6 @@ impl AutopilotRunner {
                 return;
             }
             tracing::info!("{description}");
-        }
-    }
-}
-
-/// Passes the servers' addresses from the gossip pool to Raft whenever the members change.
-///
-/// This is a separate task, because [`AutopilotRunner::run`] may wait for a leader, and none can be
-/// elected until the servers can reach each other.
-pub(super) async fn sync_peer_addresses(
-    raft: RaftNode,
-    reader: ViewReader,
-    mut members: PoolHandle,
-    stop: CancellationToken,
-) {
-    loop {
-        let mut announced: Vec<_> =
-            members.members().iter().filter(|it| it.is_server()).cloned().collect();
-        // A server that was recovered from a copied data dir has the Raft ID of its original.
-        announced.retain(|server| match (server.tags.cluster(), raft.cluster_id()) {
-            (ClusterTag::Id(other), Some(own)) => other == own,
-            _ => true,
-        });
-        let servers = alive_servers(&admitted_members(&reader.load(), &announced));
-        raft.update_peer_addresses(&servers);
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = members.changed() => {}
         }
     }
 }
