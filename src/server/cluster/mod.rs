@@ -66,8 +66,6 @@ use crate::cluster::rpc_handler::ServerRpcHandler;
 use crate::cluster::sockets::ClusterSockets;
 use crate::dns::DnsServer;
 use crate::enrolment::CertificateIssuer;
-use crate::leader::acl_replication::AclReplicator;
-use crate::leader::autopilot::AutopilotRunner;
 use crate::leader::liveness::LivenessMonitor;
 use crate::process::open_files::OpenFileBudget;
 use crate::relay::RelayHandler;
@@ -151,7 +149,7 @@ pub(crate) struct ClusterService {
     /// the HTTP API has started.
     pub(crate) relay_handler: Arc<RelayHandler>,
     pub(crate) role: ClusterRole,
-    /// It runs only on a server, beside the leader loop.
+    /// It runs only on the leader.
     pub(crate) liveness: Arc<LivenessMonitor>,
     rpc_limiter: Option<Arc<ConnectionLimiter>>,
     backend: CatalogBackend,
@@ -247,7 +245,10 @@ impl ClusterService {
             joiner.clone().run(stop)
         });
         let role = spawn_server_or_client_tasks(context, &lan_pool, &stop, &mut tasks);
-        spawn_acl_replication(config, catalog, &stop, &mut tasks);
+        if let Some(primary) = catalog.primary_cache.clone() {
+            let run = move |stop| primary.clone().run(stop);
+            spawn_with_restart_on_panic("tokens of the primary datacenter", &stop, &mut tasks, run);
+        }
         let servers = match (server, &catalog.datacenters) {
             (Some(server), Some(datacenters)) => {
                 let pool = sockets.wan;
@@ -322,10 +323,10 @@ impl ClusterService {
     }
 }
 
-/// Spawns the bootstrap and autopilot tasks on a server, or the catalog cache tasks on a client
+/// Spawns the bootstrap and address tasks on a server, or the catalog cache tasks on a client
 /// agent.
 fn spawn_server_or_client_tasks(
-    ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
+    ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
     lan_pool: &PoolHandle,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -343,31 +344,11 @@ fn spawn_server_or_client_tasks(
     spawn_with_restart_on_panic("bootstrap", stop, tasks, move |stop| {
         Arc::clone(&bootstrap).run(stop)
     });
-    let servers = Arc::new(AutopilotRunner::new(config, identity, lan_pool, raft, &catalog.reader));
-    spawn_with_restart_on_panic("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
     let (raft, reader, pool_handle) = (raft.clone(), catalog.reader.clone(), lan_pool.clone());
     spawn_with_restart_on_panic("addresses of servers", stop, tasks, move |stop| {
         peer_addresses::sync_peer_addresses(raft.clone(), reader.clone(), pool_handle.clone(), stop)
     });
     role
-}
-
-/// In a secondary datacenter, spawns the tasks that track the primary's tokens, policies and roles.
-fn spawn_acl_replication(
-    config: &Config,
-    catalog: &CatalogAccess,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-) {
-    if let Some(primary) = catalog.primary_cache.clone() {
-        let run = move |stop| primary.clone().run(stop);
-        spawn_with_restart_on_panic("tokens of the primary datacenter", stop, tasks, run);
-    }
-    if let Some(replicator) = AclReplicator::new(config, catalog) {
-        spawn_with_restart_on_panic("ACL replication", stop, tasks, move |stop| {
-            replicator.clone().run(stop)
-        });
-    }
 }
 
 /// Spawns the tasks that join the WAN pool and track the servers of other datacenters.

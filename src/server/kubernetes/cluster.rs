@@ -18,7 +18,7 @@ use lictor_state::catalog::command::{NodeAttributes, Registration, Transaction};
 use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, Reply};
-use lictor_state::cluster::ReadConsistency;
+use lictor_state::cluster::{Proposer as _, ReadConsistency};
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use crate::kubernetes::client::{KubeClient, KubeError};
@@ -28,9 +28,11 @@ use crate::kubernetes::plan::{
     CHECK_ID, build_check, find_recorded_version, plan_changes, register,
 };
 use crate::kubernetes::{KubernetesSync, NODE_META_KEY, is_cluster_node};
+use crate::leader::LeaderTerm;
 
 pub(super) struct ClusterSync<'a> {
     shared: &'a KubernetesSync,
+    term: &'a LeaderTerm,
     config: &'a KubernetesConfig,
     /// The errors of invalid Services, by key.
     skipped: BTreeMap<String, String>,
@@ -44,9 +46,14 @@ pub(super) struct ClusterSync<'a> {
 }
 
 impl<'a> ClusterSync<'a> {
-    pub(super) fn new(shared: &'a KubernetesSync, config: &'a KubernetesConfig) -> Self {
+    pub(super) fn new(
+        shared: &'a KubernetesSync,
+        term: &'a LeaderTerm,
+        config: &'a KubernetesConfig,
+    ) -> Self {
         Self {
             shared,
+            term,
             config,
             skipped: BTreeMap::new(),
             audited: None,
@@ -183,7 +190,7 @@ impl<'a> ClusterSync<'a> {
     /// Returns the cluster's node, and creates it if necessary.
     async fn claim_node(&self, host: &Address) -> Result<NodeEntry, String> {
         // A new leader may not have applied its predecessor's writes yet.
-        let barrier = self.shared.leader.proposer.read_barrier(ReadConsistency::Lease);
+        let barrier = self.term.raft.read_barrier(ReadConsistency::Lease);
         barrier.await.map_err(|error| error.to_string())?;
         let name = &self.config.node;
         if self.load_node().is_none_or(|it| is_cluster_node(&it) && it.node.address != *host) {
@@ -223,13 +230,12 @@ impl<'a> ClusterSync<'a> {
 
     /// Writes as the leader, because removals must continue after the ACL token is revoked.
     async fn write(&self, operations: Vec<TxnOperation>) -> Result<(), String> {
-        let leader = &self.shared.leader;
         let mut rest = operations.into_iter();
-        // A deposed leader would forward outdated changes to its successor.
-        while rest.len() != 0 && leader.term_as_leader().is_some() {
+        while rest.len() != 0 && self.term.is_current() {
             let operations = rest.by_ref().take(BATCH_OPERATIONS_MAX).collect();
-            let reply = leader
-                .proposer
+            let reply = self
+                .term
+                .raft
                 .propose(&Principal::Agent, Command::Transact(Transaction { operations }));
             if let Reply::Aborted(failures) = reply.await.map_err(|error| error.to_string())? {
                 return Err(failures.first().map(|it| it.conflict.to_string()).unwrap_or_default());
@@ -239,12 +245,7 @@ impl<'a> ClusterSync<'a> {
     }
 
     fn load_node(&self) -> Option<NodeEntry> {
-        self.shared
-            .leader
-            .reader
-            .load()
-            .node(self.config.node.folded())
-            .map(|it| NodeEntry::clone(it))
+        self.term.reader.load().node(self.config.node.folded()).map(|it| NodeEntry::clone(it))
     }
 
     /// Publishes the cluster's problems. `failure` has a cause and a next step.

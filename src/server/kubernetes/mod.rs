@@ -32,60 +32,52 @@ use lictor_config::KubernetesConfig;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
-use tokio_util::sync::CancellationToken;
 
 use self::cluster::ClusterSync;
 use crate::catalog_access::CatalogAccess;
-use crate::leader::duties::LeaderLoop;
+use crate::leader::{LeaderTask, LeaderTerm};
 
 pub(crate) struct KubernetesSync {
     clusters: Vec<KubernetesConfig>,
-    leader: Arc<LeaderLoop>,
+
     tokens: Arc<dyn TokenResolver>,
     problems: ProblemList,
     /// The problems of each cluster. `None` has those of the clusters without a block.
     reported: Mutex<BTreeMap<Option<NodeName>, Vec<AgentProblem>>>,
 }
 
-impl KubernetesSync {
-    pub(crate) fn new(
-        clusters: Vec<KubernetesConfig>,
-        leader: Arc<LeaderLoop>,
-        catalog: &CatalogAccess,
-    ) -> Self {
-        let (tokens, problems) = (Arc::clone(&catalog.resolver), catalog.problems.clone());
-        Self { clusters, leader, tokens, problems, reported: Mutex::default() }
+impl LeaderTask for KubernetesSync {
+    const NAME: &'static str = "kubernetes";
+
+    async fn run(&self, term: &LeaderTerm) {
+        let clusters = self.clusters.iter().map(|it| ClusterSync::new(self, term, it).run());
+        join(join_all(clusters), self.report_clusters_without_block(term)).await;
     }
 
-    /// Syncs the clusters whenever this server is the leader, until `stop` is cancelled.
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        loop {
-            let term = self.leader.term_as_leader();
-            let clusters =
-                join_all(self.clusters.iter().map(|it| ClusterSync::new(&self, it).run()));
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = self.leader.wait_for_leadership_change(term) => {}
-                _ = join(clusters, self.report_clusters_without_block()), if term.is_some() => {}
-            }
-            lock(&self.reported).clear();
-            self.problems.set(ProblemSource::Kubernetes, []);
-        }
+    fn clean_up(&self) {
+        lock(&self.reported).clear();
+        self.problems.set(ProblemSource::Kubernetes, []);
+    }
+}
+
+impl KubernetesSync {
+    pub(crate) fn new(clusters: Vec<KubernetesConfig>, catalog: &CatalogAccess) -> Self {
+        let (tokens, problems) = (Arc::clone(&catalog.resolver), catalog.problems.clone());
+        Self { clusters, tokens, problems, reported: Mutex::default() }
     }
 
     /// Never returns.
-    async fn report_clusters_without_block(&self) {
-        let mut nodes = self.leader.reader.register_waiter(vec![Topic::Nodes]);
+    async fn report_clusters_without_block(&self, term: &LeaderTerm) {
+        let mut nodes = term.reader.register_waiter(vec![Topic::Nodes]);
         loop {
-            self.report(None, self.find_clusters_without_block());
+            self.report(None, self.find_clusters_without_block(term));
             tokio::time::sleep(NODE_SCAN_INTERVAL).await;
             nodes.changed().await;
         }
     }
 
-    fn find_clusters_without_block(&self) -> Vec<AgentProblem> {
-        let view = self.leader.reader.load();
+    fn find_clusters_without_block(&self, term: &LeaderTerm) -> Vec<AgentProblem> {
+        let view = term.reader.load();
         let names = view.nodes().filter(|it| is_cluster_node(it)).map(|it| &it.node.name);
         let unknown = names.filter(|name| self.clusters.iter().all(|it| it.node != **name));
         let problems = unknown.map(|name| {

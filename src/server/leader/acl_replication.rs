@@ -12,51 +12,26 @@ use lictor_cluster::remote::{ReplicationClient, ServerRoute};
 use lictor_config::Config;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Proposer, ReadConsistency, RpcTransport};
-use lictor_state::publish::ViewReader;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::catalog_access::CatalogAccess;
+use crate::leader::{LeaderTask, LeaderTerm};
 
-#[derive(Clone)]
 pub(crate) struct AclReplicator {
-    reader: ViewReader,
-    proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
     initial_management: Option<TokenSecret>,
     problems: ProblemList,
 }
 
-impl AclReplicator {
-    /// Returns `None` unless this agent is a server in a secondary datacenter.
-    pub(crate) fn new(config: &Config, catalog: &CatalogAccess) -> Option<Self> {
-        let datacenters = catalog.datacenters.as_ref()?;
-        Some(Self {
-            reader: catalog.reader.clone(),
-            proposer: Arc::clone(&catalog.proposer),
-            transport: datacenters.transport(),
-            route: datacenters.route_to_primary_datacenter()?,
-            initial_management: config.acl.tokens.initial_management.clone(),
-            problems: catalog.problems.clone(),
-        })
-    }
+impl LeaderTask for AclReplicator {
+    const NAME: &'static str = "ACL replication";
 
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.replicate_while_leader()).await;
-    }
-
-    async fn replicate_while_leader(&self) {
+    async fn run(&self, term: &LeaderTerm) {
         let mut client = ReplicationClient::new(Arc::clone(&self.transport), self.route.clone());
         let (mut wait, mut failures) = (Duration::ZERO, 0_u32);
         loop {
-            if !self.proposer.cluster_status().is_leader {
-                failures = 0;
-                self.problems.set(ProblemSource::AclReplication, []);
-                sleep(RETRY_DELAY).await;
-                continue;
-            }
-            match self.replicate_once(&mut client, wait).await {
+            match self.replicate_once(term, &mut client, wait).await {
                 Ok(has_changed) => {
                     failures = 0;
                     self.problems.set(ProblemSource::AclReplication, []);
@@ -81,27 +56,42 @@ impl AclReplicator {
         }
     }
 
+    fn clean_up(&self) {
+        self.problems.set(ProblemSource::AclReplication, []);
+    }
+}
+
+impl AclReplicator {
+    /// Returns `None` unless this agent is a server in a secondary datacenter.
+    pub(crate) fn new(config: &Config, catalog: &CatalogAccess) -> Option<Self> {
+        let datacenters = catalog.datacenters.as_ref()?;
+        Some(Self {
+            transport: datacenters.transport(),
+            route: datacenters.route_to_primary_datacenter()?,
+            initial_management: config.acl.tokens.initial_management.clone(),
+            problems: catalog.problems.clone(),
+        })
+    }
+
     /// Fetches the primary's policies and roles and applies the differences. Returns whether there
     /// were any.
     async fn replicate_once(
         &self,
+        term: &LeaderTerm,
         client: &mut ReplicationClient,
         wait: Duration,
     ) -> Result<bool, String> {
         let primary = client.fetch_acls(wait).await.map_err(|error| error.to_string())?;
-        self.proposer
-            .read_barrier(ReadConsistency::Lease)
-            .await
-            .map_err(|error| error.to_string())?;
-        let planned = self.reader.load_full();
+        term.raft.read_barrier(ReadConsistency::Lease).await.map_err(|error| error.to_string())?;
+        let planned = term.reader.load_full();
         let mut commands =
             primary.map(|it| leader::plan_acl_replication(&planned, it)).unwrap_or_default();
         commands
             .extend(leader::plan_global_token_cleanup(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
         for command in commands {
-            if !self.proposer.cluster_status().is_leader
-                || would_undo_newer_change(&command, &planned, &self.reader.load())
+            if !term.is_current()
+                || would_undo_newer_change(&command, &planned, &term.reader.load())
             {
                 return Ok(true);
             }
@@ -109,7 +99,7 @@ impl AclReplicator {
                 Command::AclTokenDelete(delete) => planned.acl_token(&delete.id),
                 _ => None,
             };
-            let reply = self.proposer.propose(&Principal::Agent, command).await;
+            let reply = term.raft.propose(&Principal::Agent, command).await;
             reply
                 .map_err(|error| error.to_string())?
                 .into_result()

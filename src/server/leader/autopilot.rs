@@ -1,96 +1,78 @@
 //! Runs autopilot on the leader: adds, promotes and removes Raft peers as the gossip pool's members
 //! change.
 
-use std::sync::Arc;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
+use lictor_base::util::lock::lock;
 use lictor_cluster::leader::{AutopilotPlanner, admitted_members};
-use lictor_cluster::raft::RaftNode;
-use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer};
-use lictor_state::publish::ViewReader;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
+use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
-use crate::start::settings::AgentIdentity;
+use crate::leader::{LeaderTask, LeaderTerm};
 
-pub(crate) struct AutopilotRunner {
+pub(super) struct AutopilotRunner {
     node: NodeName,
     datacenter: Datacenter,
     pool: PoolHandle,
-    raft: RaftNode,
-    reader: ViewReader,
+    /// Limits the rate of transfers, which do not help if every server's disk is full.
+    last_step_down: Mutex<Option<Instant>>,
+}
+
+impl LeaderTask for AutopilotRunner {
+    const NAME: &'static str = "servers";
+
+    async fn run(&self, term: &LeaderTerm) {
+        let (mut members, mut planner) = (self.pool.clone(), AutopilotPlanner::default());
+        while term.is_current() {
+            self.step_down_if_disk_full(term).await;
+            self.reconcile_raft_peers(term, &mut planner).await;
+            _ = tokio::time::timeout(RECONCILE_INTERVAL, members.changed()).await;
+        }
+    }
 }
 
 impl AutopilotRunner {
-    pub(crate) fn new(
-        config: &Config,
-        identity: &AgentIdentity,
-        members: &PoolHandle,
-        raft: &RaftNode,
-        reader: &ViewReader,
-    ) -> Self {
+    pub(super) fn new(context: ClusterContext<'_>, pool: &PoolHandle) -> Self {
         Self {
-            node: identity.node.clone(),
-            datacenter: config.datacenter.clone(),
-            pool: members.clone(),
-            raft: raft.clone(),
-            reader: reader.clone(),
-        }
-    }
-
-    /// Runs autopilot until `stop` is cancelled.
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut members = self.pool.clone();
-        let mut clock = AutopilotPlanner::default();
-        let mut last_step_down = None;
-        loop {
-            self.step_down_if_disk_full(&mut last_step_down).await;
-            self.reconcile_raft_peers(&mut clock).await;
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = members.changed() => {}
-                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
-            }
+            node: context.identity.node.clone(),
+            datacenter: context.config.datacenter.clone(),
+            pool: pool.clone(),
+            last_step_down: Mutex::default(),
         }
     }
 
     /// Transfers leadership if this server's disk is full, because a leader without disk space
-    /// rejects all writes. `last_step_down` is the time of the previous transfer. It limits the
-    /// rate, since transfers do not help if every server's disk is full.
-    async fn step_down_if_disk_full(&self, last_step_down: &mut Option<Instant>) {
-        let cluster = self.raft.cluster_status();
+    /// rejects all writes.
+    async fn step_down_if_disk_full(&self, term: &LeaderTerm) {
+        let cluster = term.raft.cluster_status();
         let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
-        let is_due = last_step_down.is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
-        if !cluster.is_leader || !has_others || !is_due || self.raft.has_free_space() {
+        let is_due = lock(&self.last_step_down).is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
+        if !has_others || !is_due || term.raft.has_free_space() {
             return;
         }
-        *last_step_down = Some(Instant::now());
+        *lock(&self.last_step_down) = Some(Instant::now());
         tracing::warn!("this server's disk is full; transferring leadership to another server");
         let transferred =
-            self.raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+            term.raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
         if let Err(error) = transferred {
             tracing::warn!(error = %error, "cannot transfer leadership to another server");
         }
     }
 
     /// Adds, promotes and removes servers one at a time, while this server is the leader.
-    async fn reconcile_raft_peers(&self, servers: &mut AutopilotPlanner) {
-        loop {
-            let cluster = self.raft.cluster_status();
-            if !cluster.is_leader {
-                *servers = AutopilotPlanner::default();
-                return;
-            }
-            let settings = self.reader.load().autopilot_settings();
+    async fn reconcile_raft_peers(&self, term: &LeaderTerm, servers: &mut AutopilotPlanner) {
+        while term.is_current() {
+            let cluster = term.raft.cluster_status();
+            let settings = term.reader.load().autopilot_settings();
             let local = (&self.node, &self.datacenter);
-            let members = cluster.confirmed_servers(&self.reader.load(), &self.pool.members());
-            let members = admitted_members(&self.reader.load(), &members);
+            let members = cluster.confirmed_servers(&term.reader.load(), &self.pool.members());
+            let members = admitted_members(&term.reader.load(), &members);
             let Some(change) = servers.plan_next_membership_change(
                 clock::now(),
                 &cluster,
@@ -101,7 +83,7 @@ impl AutopilotRunner {
                 return;
             };
             if let PeerChange::Add(peer) = &change
-                && let Err(reason) = self.raft.check_can_join(peer).await
+                && let Err(reason) = term.raft.check_can_join(peer).await
             {
                 if servers.record_join_refusal(clock::now(), peer.id) {
                     tracing::error!(%reason, "server `{}` is not added: {SEPARATE_CLUSTERS_HINT}", peer.node);
@@ -109,7 +91,7 @@ impl AutopilotRunner {
                 continue;
             }
             let description = describe_peer_change(&change, &cluster);
-            if let Err(error) = self.raft.change_raft_peers(&Principal::Agent, change).await {
+            if let Err(error) = term.raft.change_raft_peers(&Principal::Agent, change).await {
                 tracing::warn!(error = %error, "cannot change the Raft peers: {description}");
                 return;
             }

@@ -2,7 +2,6 @@
 //! sessions. The `leader` module computes the commands, and this loop proposes them periodically
 //! and after catalog changes.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,127 +14,100 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper};
+use lictor_cluster::leader::{self, SessionTimers};
+use lictor_cluster::raft::RaftNode;
+use lictor_config::Config;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::{Proposer, ReadConsistency, SessionRenewals};
+use lictor_state::cluster::{Proposer, ReadConsistency};
 use lictor_state::publish::{TopicWaiter, ViewReader};
-use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::clock;
+use crate::cluster::ClusterService;
 use crate::cluster::pool::PoolHandle;
-use crate::diagnostics::reachability::find_leader_outside_gossip;
 use crate::leader::liveness::LivenessMonitor;
+use crate::leader::{LeaderTask, LeaderTerm};
 
 /// The task that performs a server's leader duties.
-pub(crate) struct LeaderLoop {
-    pub(crate) reader: ViewReader,
-    pub(crate) proposer: Arc<dyn Proposer>,
-    pub(crate) members: PoolHandle,
-    pub(crate) liveness: Arc<LivenessMonitor>,
+pub(super) struct LeaderDuties {
+    members: PoolHandle,
+    liveness: Arc<LivenessMonitor>,
     /// Initial autopilot settings for a new cluster.
-    pub(crate) autopilot: AutopilotConfig,
-    pub(crate) datacenter: Datacenter,
+    autopilot: AutopilotConfig,
+    datacenter: Datacenter,
     /// Secret of the initial management token, which the leader creates.
-    pub(crate) initial_management: Option<TokenSecret>,
-    /// Session renewals received by this server.
-    pub(crate) renewals: SessionRenewals,
-    pub(crate) data_dir: Option<PathBuf>,
+    initial_management: Option<TokenSecret>,
 }
 
 /// Session TTL timers for the current leadership term.
 struct LeaderTimers {
     sessions: SessionTimers,
-    /// The Raft term in which the timers were started. `None` if this server is not the leader.
-    term: Option<u64>,
     /// The instant that the session timers treat as time zero.
     started: std::time::Instant,
 }
 
-impl LeaderLoop {
-    /// Performs the leader duties whenever this server is the leader, until `stop` is cancelled.
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut members = self.members.clone();
-        let mut changed = self.register_member_node_waiter();
-        let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);
-        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut tombstones = TombstoneReaper::default();
-        let mut sessions_changed = self.reader.register_waiter(vec![Topic::Sessions]);
-        let mut timers = LeaderTimers::default();
-        let mut staging = StagedRestoreReaper::default();
+impl LeaderTask for LeaderDuties {
+    const NAME: &'static str = "leader";
+
+    async fn run(&self, term: &LeaderTerm) {
+        let (mut members, renewals) = (self.members.clone(), term.raft.renewals());
+        let mut changed = register_member_node_waiter(&term.reader, &members);
+        let mut sessions_changed = term.reader.register_waiter(vec![Topic::Sessions]);
+        let mut timers =
+            LeaderTimers { sessions: SessionTimers::default(), started: clock::monotonic() };
         let mut verdicts = self.liveness.subscribe();
-        loop {
-            let term = self.term_as_leader();
-            if term.is_some() && term != timers.term {
-                // After a restart, the catalog is complete only once the log has been applied.
-                stop.run_until_cancelled(self.proposer.read_barrier(ReadConsistency::Lease)).await;
+        // After a restart, the catalog is complete only once the log has been applied.
+        _ = term.raft.read_barrier(ReadConsistency::Lease).await;
+        while term.is_current() {
+            self.sync_catalog_with_gossip_members(term).await;
+            // Clients may have been unable to renew their sessions, so the timers must restart.
+            if !term.is_current() {
+                return;
             }
-            self.sync_catalog_with_gossip_members().await;
-            self.destroy_expired_sessions(&mut timers).await;
-            let is_gossip_blocked = self.liveness.is_gossip_blocked();
+            timers.destroy_expired_sessions(term).await;
+            let interval = if self.liveness.is_gossip_blocked() {
+                NEW_NODE_POLL_INTERVAL
+            } else {
+                leader::SAMPLE_INTERVAL
+            };
             tokio::select! {
-                // Priority order: shutdown, catalog reconciliation, then removing old tombstones
-                // and unfinished snapshot uploads.
                 biased;
-                () = stop.cancelled() => return,
                 () = changed.changed() => {}
-                () = members.changed() => changed = self.register_member_node_waiter(),
-                Ok(()) = verdicts.changed() => {}
-                () = tokio::time::sleep(NEW_NODE_POLL_INTERVAL), if is_gossip_blocked => {}
-                () = sessions_changed.changed() => {}
-                () = self.renewals.wait_for_renewal() => {}
-                () = timers.wait_for_session_expiry() => {}
-                () = self.wait_for_leadership_change(term) => {}
-                _ = clock.tick() => {
-                    let now = clock::now();
-                    let reap_tombstones = tombstones.plan_tombstone_removal(now, &self.reader.load());
-                    let abort_staged = staging.plan_abort_of_stalled_restore(now, &self.reader.load());
-                    let is_leader = self.proposer.cluster_status().is_leader;
-                    for command in [reap_tombstones, abort_staged].into_iter().flatten().filter(|_| is_leader) {
-                        self.propose(command).await;
-                    }
+                () = members.changed() => {
+                    changed = register_member_node_waiter(&term.reader, &members);
                 }
+                Ok(()) = verdicts.changed() => {}
+                () = sessions_changed.changed() => {}
+                () = renewals.wait_for_renewal() => {}
+                () = timers.wait_for_session_expiry() => {}
+                () = tokio::time::sleep(interval) => {}
             }
         }
     }
+}
 
-    /// Returns the current Raft term if this server is the leader.
-    pub(crate) fn term_as_leader(&self) -> Option<u64> {
-        let cluster = self.proposer.cluster_status();
-        cluster.is_leader.then_some(cluster.term)
-    }
-
-    /// Waits until `term_as_leader` differs from `term`. An election changes neither the catalog nor
-    /// the members, but its winner must catch up on all duties.
-    pub(crate) async fn wait_for_leadership_change(&self, term: Option<u64>) {
-        while self.term_as_leader() == term {
-            tokio::time::sleep(LEADERSHIP_POLL_INTERVAL).await;
+impl LeaderDuties {
+    pub(super) fn new(config: &Config, cluster: &ClusterService) -> Self {
+        Self {
+            members: cluster.lan_pool.clone(),
+            liveness: Arc::clone(&cluster.liveness),
+            autopilot: config.autopilot.clone(),
+            datacenter: config.datacenter.clone(),
+            initial_management: config.acl.tokens.initial_management.clone(),
         }
-    }
-
-    /// Returns a waiter that wakes when the catalog entry of any gossip pool member changes, or
-    /// when a machine is enrolled or removed.
-    fn register_member_node_waiter(&self) -> TopicWaiter {
-        let members = self.members.members();
-        let nodes = members.iter().map(|member| Topic::Node(member.name.clone()));
-        self.reader.register_waiter(nodes.chain([Topic::Pki]).collect())
     }
 
     /// Registers pool members that are missing from the catalog, and updates the health of the
     /// others.
-    async fn sync_catalog_with_gossip_members(&self) {
-        if !self.proposer.cluster_status().is_leader {
-            return self.introduce_members_to_leader().await;
-        }
+    async fn sync_catalog_with_gossip_members(&self, term: &LeaderTerm) {
         let started = clock::monotonic();
-        let view = self.reader.load_full();
+        let view = term.reader.load_full();
         let autopilot = leader::plan_initial_autopilot_config(&view, &self.autopilot);
         let members = self.members.members();
         let verdicts = self.liveness.verdicts();
         let absent = leader::find_absent_agents(&view, &members, clock::now());
-        let own = leader::exclude_foreign_servers(&members, &self.proposer.cluster_status().peers);
+        let own = leader::exclude_foreign_servers(&members, &term.raft.cluster_status().peers);
         let mut commands = leader::reconcile(&view, &own, &verdicts, &self.datacenter);
         commands.extend(leader::plan_absent_agent_health(&view, &absent, &verdicts));
         self.liveness.absent_agents.send_replace(absent);
@@ -153,28 +125,17 @@ impl LeaderLoop {
             {
                 continue;
             }
-            if self.propose(command).await
+            if term.propose(command).await
                 && let Some((member, status)) = member
             {
                 log_member_change(&member, status);
             }
         }
         for command in forgotten.into_iter().chain(tokens).chain(stale_imports) {
-            self.propose(command).await;
+            term.propose(command).await;
         }
         let elapsed_ms = (clock::monotonic() - started).as_secs_f64() * 1_000.0;
         metrics::histogram!("consul.leader.reconcile").record(elapsed_ms);
-    }
-
-    /// On a follower, gives new members their `serfHealth` while gossip does not reach the leader.
-    async fn introduce_members_to_leader(&self) {
-        let members = self.members.members();
-        if find_leader_outside_gossip(&*self.proposer, &members).is_some() {
-            let commands = leader::plan_missing_serf_health(&self.reader.load(), &members);
-            for command in commands {
-                self.propose(command).await;
-            }
-        }
     }
 
     /// Returns the commands that delete expired tokens and create the initial management token.
@@ -186,37 +147,23 @@ impl LeaderLoop {
             .and_then(|(secret, id)| leader::plan_initial_management_token(view, secret, id, now));
         leader::plan_expired_token_deletion(view, now).into_iter().chain(initial).collect()
     }
+}
 
-    /// Destroys the sessions whose TTL has expired.
-    async fn destroy_expired_sessions(&self, timers: &mut LeaderTimers) {
-        let term = self.term_as_leader();
-        // Empty the queue of session renewals even as a follower. Otherwise old renewals would be
-        // applied when this server later becomes the leader.
-        let renewed = self.renewals.take_renewed_sessions();
-        if timers.term != term {
-            *timers = LeaderTimers { term, ..LeaderTimers::default() };
-        }
-        if term.is_none() {
-            return;
-        }
-        let commands = timers.sessions.poll(timers.now(), &self.reader.load(), renewed);
-        let expiries = futures_util::stream::iter(commands);
-        expiries
-            .for_each_concurrent(CONCURRENT_EXPIRIES_MAX, |command| self.propose(command).map(drop))
-            .await;
-        timers.update_session_ttl_gauge();
-    }
+/// Returns a waiter that wakes when the catalog entry of any gossip pool member changes, or when a
+/// machine is enrolled or removed.
+pub(super) fn register_member_node_waiter(reader: &ViewReader, pool: &PoolHandle) -> TopicWaiter {
+    let members = pool.members();
+    let nodes = members.iter().map(|member| Topic::Node(member.name.clone()));
+    reader.register_waiter(nodes.chain([Topic::Pki]).collect())
+}
 
-    /// Proposes a command. Returns `true` if it was accepted.
-    pub(crate) async fn propose(&self, command: Command) -> bool {
-        match self.proposer.propose(&Principal::Agent, command).await {
-            Ok(_) => true,
-            Err(error) => {
-                tracing::warn!(error = %error, "a command proposed by the leader was not accepted");
-                false
-            }
-        }
+/// Returns whether the command was accepted.
+pub(super) async fn propose_or_warn(raft: &RaftNode, command: Command) -> bool {
+    let result = raft.propose(&Principal::Agent, command).await;
+    if let Err(error) = &result {
+        tracing::warn!(%error, "a command proposed by the leader was not accepted");
     }
+    result.is_ok()
 }
 
 /// Returns the commands that mark nodes imported from Consul as stale once `lictor import -follow`
@@ -252,13 +199,16 @@ fn log_member_change(member: &NodeName, status: HealthStatus) {
     }
 }
 
-impl Default for LeaderTimers {
-    fn default() -> Self {
-        Self { sessions: SessionTimers::default(), term: None, started: clock::monotonic() }
-    }
-}
-
 impl LeaderTimers {
+    async fn destroy_expired_sessions(&mut self, term: &LeaderTerm) {
+        let renewed = term.raft.renewals().take_renewed_sessions();
+        let commands = self.sessions.poll(self.now(), &term.reader.load(), renewed);
+        futures_util::stream::iter(commands)
+            .for_each_concurrent(CONCURRENT_EXPIRIES_MAX, |command| term.propose(command).map(drop))
+            .await;
+        self.update_session_ttl_gauge();
+    }
+
     /// Returns the monotonic time, so that a wall-clock adjustment cannot expire a session.
     fn now(&self) -> Now {
         Now::default().after(clock::monotonic() - self.started)
@@ -281,8 +231,6 @@ impl LeaderTimers {
 
 /// While gossip is blocked, no change of the members announces a new node.
 const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The resolution of `Now` timestamps.
 const TICK: Duration = Duration::from_millis(1);

@@ -19,15 +19,14 @@ use lictor_cluster::leader::{
 };
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
-use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::contacts::{AgentContacts, ContactAges};
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, RpcEndpoint};
 use crate::diagnostics::reachability::describe_unreachable_members;
+use crate::leader::{LeaderTask, LeaderTerm};
 
 pub(crate) struct LivenessMonitor {
     /// The leader loop sends the absent agents after each pass, which also wakes this task.
@@ -36,7 +35,6 @@ pub(crate) struct LivenessMonitor {
     verdicts: watch::Sender<(u64, Verdicts)>,
     timeouts: LivenessTimeouts,
     pool: PoolHandle,
-    reader: ViewReader,
     proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
     contacts: AgentContacts,
@@ -52,6 +50,50 @@ enum ProbeResult {
 
 type RunningProbes<'a> = FuturesUnordered<BoxFuture<'a, ProbeResult>>;
 
+impl LeaderTask for LivenessMonitor {
+    const NAME: &'static str = "liveness";
+
+    /// Runs a new judge until the term ends or the quorum is lost.
+    async fn run(&self, term: &LeaderTerm) {
+        let (mut judge, mut probes) = (LivenessJudge::new(self.timeouts), RunningProbes::new());
+        let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
+        let mut suspects = pool.watch_suspects();
+        while let Some(cluster) = self.status_with_quorum().filter(|it| it.term == term.number) {
+            let nodes = NodeSources {
+                view: &term.reader.load(),
+                members: &pool.members(),
+                suspects: &suspects.borrow_and_update(),
+                absent: &absent.borrow_and_update(),
+                peers: &cluster.peers,
+            }
+            .list_nodes();
+            let plan = judge.poll(self.now(), nodes);
+            self.start_probes(&plan, &cluster, &probes);
+            let delay = plan.next_poll.map(|delay| delay.saturating_sub(POLL_INTERVAL_MIN));
+            self.publish(term.number, plan);
+            let next_poll = async {
+                sleep(POLL_INTERVAL_MIN).await;
+                tokio::select! {
+                    biased;
+                    () = pool.changed() => {}
+                    Ok(()) = suspects.changed() => {}
+                    Ok(()) = absent.changed() => {}
+                    () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.record_results(&mut probes, &mut judge) => {}
+                () = next_poll => {}
+            }
+        }
+    }
+
+    fn clean_up(&self) {
+        self.publish(0, LivenessPlan::default());
+    }
+}
+
 impl LivenessMonitor {
     pub(crate) fn new(
         ClusterContext { config, catalog, .. }: ClusterContext<'_>,
@@ -66,7 +108,6 @@ impl LivenessMonitor {
                 mass_failure_grace: config.settings.mass_failure_grace,
             },
             pool: pool.clone(),
-            reader: catalog.reader.clone(),
             proposer: Arc::clone(&catalog.proposer),
             transport: Arc::clone(&endpoint.transport),
             contacts: endpoint.contacts.clone(),
@@ -98,59 +139,6 @@ impl LivenessMonitor {
     /// Returns a receiver that is notified when the verdicts change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<impl Send + Sync + use<>> {
         self.verdicts.subscribe()
-    }
-
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let work = async {
-            let mut passes = self.absent_agents.subscribe();
-            loop {
-                while self.proposer.cluster_status().is_leader {
-                    self.judge_while_leading().await;
-                    self.publish(0, LivenessPlan::default());
-                    sleep(QUORUM_POLL_INTERVAL).await;
-                }
-                // `self` has the sender, so the channel stays open.
-                let _ = passes.changed().await;
-            }
-        };
-        stop.run_until_cancelled(work).await;
-    }
-
-    /// Runs a new judge until the term ends or the quorum is lost.
-    async fn judge_while_leading(&self) {
-        let term = self.proposer.cluster_status().term;
-        let (mut judge, mut probes) = (LivenessJudge::new(self.timeouts), RunningProbes::new());
-        let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
-        let mut suspects = pool.watch_suspects();
-        while let Some(cluster) = self.status_with_quorum().filter(|it| it.term == term) {
-            let nodes = NodeSources {
-                view: &self.reader.load(),
-                members: &pool.members(),
-                suspects: &suspects.borrow_and_update(),
-                absent: &absent.borrow_and_update(),
-                peers: &cluster.peers,
-            }
-            .list_nodes();
-            let plan = judge.poll(self.now(), nodes);
-            self.start_probes(&plan, &cluster, &probes);
-            let delay = plan.next_poll.map(|delay| delay.saturating_sub(POLL_INTERVAL_MIN));
-            self.publish(term, plan);
-            let next_poll = async {
-                sleep(POLL_INTERVAL_MIN).await;
-                tokio::select! {
-                    biased;
-                    () = pool.changed() => {}
-                    Ok(()) = suspects.changed() => {}
-                    Ok(()) = absent.changed() => {}
-                    () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
-                }
-            };
-            tokio::select! {
-                biased;
-                () = self.record_results(&mut probes, &mut judge) => {}
-                () = next_poll => {}
-            }
-        }
     }
 
     /// Returns the cluster's status if this server is the leader, and a quorum has recently responded.
@@ -236,8 +224,6 @@ impl LivenessMonitor {
 /// A leader without a quorum for this long may be isolated, so it discards its evidence. This is
 /// less than any `node_failure_timeout`.
 const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
-
-const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Limits the work in a large pool, because each poll visits every member.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);

@@ -20,7 +20,7 @@ use lictor_base::accept::ConnectionLimiter;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_base::tls::AgentTls;
-use lictor_cluster::raft::{DataDir, RaftNode};
+use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
 use lictor_state::publish::ViewReader;
@@ -40,8 +40,6 @@ use crate::dns::secondaries::SecondaryNotifier;
 use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
 use crate::host::{Host, ProcessResources};
 use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
-use crate::kubernetes::KubernetesSync;
-use crate::leader::duties::LeaderLoop;
 use crate::process::banner::Banner;
 use crate::process::open_files::OpenFileBudget;
 use crate::process::pid_file::PidFile;
@@ -131,7 +129,7 @@ async fn start_components(
     let handle =
         build_agent_handle(context, &agent, &cluster, metrics, guard, &log_level, request_sender);
     let rules = share_http_rules(&config, &backend);
-    let mut tasks = spawn_maintenance_tasks(&handle, &backend, &tls, &shutdown.http);
+    let mut tasks = spawn_monitoring_tasks(&handle, &backend, &tls, &shutdown.http);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
         tasks.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
@@ -228,7 +226,7 @@ fn build_agent_handle(
 
 /// Spawns the background tasks for metrics, user events, member history, duplicate clusters,
 /// problems, the DNS overlay and certificate expiry.
-fn spawn_maintenance_tasks(
+fn spawn_monitoring_tasks(
     handle: &RunningAgentHandle,
     backend: &CatalogBackend,
     tls: &AgentTls,
@@ -267,11 +265,12 @@ fn spawn_maintenance_tasks(
 /// Spawns the background tasks that read or write the catalog, such as the leader loop. The local
 /// agent's service sync and the HTTP API are started separately.
 fn spawn_catalog_tasks(
-    ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
+    context: ClusterContext<'_>,
     cluster: &ClusterService,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
+    let ClusterContext { config, identity, catalog, dns } = context;
     let (node, responder, members) = (&identity.node, &dns.handler.responder, &cluster.lan_pool);
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     if !config.settings.disable_coordinates {
@@ -327,35 +326,10 @@ fn spawn_catalog_tasks(
     spawn_with_restart_on_panic("age of the catalog", stop, tasks, move |stop| {
         Arc::clone(&age).track_time_since_leader_contact(stop)
     });
-    let leader_loop = Arc::new(build_leader_loop(config, cluster, &reader, raft));
-    let clusters = config.kubernetes.clone();
-    let kubernetes = Arc::new(KubernetesSync::new(clusters, Arc::clone(&leader_loop), catalog));
-    spawn_with_restart_on_panic("kubernetes", stop, tasks, move |stop| {
-        Arc::clone(&kubernetes).run(stop)
-    });
-    spawn_leader_tasks(leader_loop, stop, tasks);
+    crate::leader::spawn_tasks(context, cluster, raft, stop, tasks);
     let node = node.clone();
     spawn_with_restart_on_panic("log of the catalog", stop, tasks, move |stop| {
         CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
-    });
-}
-
-fn spawn_leader_tasks(
-    leader_loop: Arc<LeaderLoop>,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-) {
-    let liveness = Arc::clone(&leader_loop.liveness);
-    spawn_with_restart_on_panic("liveness", stop, tasks, move |stop| {
-        Arc::clone(&liveness).run(stop)
-    });
-    let expiry = Arc::clone(&leader_loop);
-    spawn_with_restart_on_panic("end of maintenance", stop, tasks, move |stop| {
-        let expiry = Arc::clone(&expiry);
-        async move { _ = stop.run_until_cancelled(crate::leader::deadlines::run(&expiry)).await }
-    });
-    spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
-        Arc::clone(&leader_loop).run(stop)
     });
 }
 
@@ -381,25 +355,6 @@ fn spawn_supervised(
         let mut supervisor = TaskSupervisor::new(name, &stop);
         while supervisor.run_and_back_off_on_panic(run(stop.clone())).await {}
     }));
-}
-
-fn build_leader_loop(
-    config: &Config,
-    cluster: &ClusterService,
-    reader: &ViewReader,
-    raft: &RaftNode,
-) -> LeaderLoop {
-    LeaderLoop {
-        reader: reader.clone(),
-        proposer: Arc::new(raft.clone()),
-        members: cluster.lan_pool.clone(),
-        liveness: Arc::clone(&cluster.liveness),
-        autopilot: config.autopilot.clone(),
-        datacenter: config.datacenter.clone(),
-        initial_management: config.acl.tokens.initial_management.clone(),
-        renewals: raft.renewals(),
-        data_dir: config.data_dir.clone(),
-    }
 }
 
 fn build_banner<'a>(

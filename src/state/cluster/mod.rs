@@ -26,8 +26,8 @@ pub use self::health::ClusterHealth;
 pub use self::propose::{ProposeError, ProposeFuture, Proposer};
 pub use self::renewals::SessionRenewals;
 pub use self::status::{
-    ClusterIdentity, ClusterStatus, LeaderContact, LineageReport, PeerChange, PeerReport, RaftPeer,
-    ReadConsistency,
+    ClusterIdentity, ClusterStatus, LeaderContact, Leadership, LineageReport, PeerChange,
+    PeerReport, RaftPeer, ReadConsistency,
 };
 pub use self::transport::{
     NullTransport, RpcCall, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod, RpcTransport,

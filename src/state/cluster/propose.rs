@@ -7,9 +7,11 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::acl::Denial;
 use crate::catalog::{Command, CommandLevel, Reply};
+use crate::cluster::Leadership;
 use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
 
 /// The future that a `Proposer` method returns, which completes when the servers have handled the
@@ -62,6 +64,12 @@ pub trait Proposer: Send + Sync + 'static {
     /// blocking queries wait at a server.
     fn wait_for_leader_loss(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Subscribes to elections and to the loss of the leader. The loss of a quorum can take a second
+    /// to appear. On a client agent, the value is `None` and the channel is closed.
+    fn watch_leadership(&self) -> watch::Receiver<Option<Leadership>> {
+        watch::channel(None).1
     }
 
     /// Returns the servers, the current leader and the progress of their logs.

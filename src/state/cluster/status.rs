@@ -137,6 +137,16 @@ pub struct ClusterStatus {
     pub reports: Vec<PeerReport>,
 }
 
+/// A leader with which this server is in contact, which may be the server itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader's Raft ID.
+    pub leader: u64,
+    pub term: u64,
+    /// Whether this server is the leader.
+    pub is_own: bool,
+}
+
 /// The local agent's contact with the leader, which every read response reports in its headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderContact {

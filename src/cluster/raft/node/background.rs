@@ -20,7 +20,7 @@ use crate::raft::health::DiskRecovery;
 use crate::raft::node::command_queue::{CommandReceiver, submit_queued_commands};
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::failover::{campaign, election_delay, fail_over_on_leader_disconnect};
-use crate::raft::node::leader_loss::report_leader_loss;
+use crate::raft::node::leadership::track_leadership;
 use crate::raft::node::shedding::shed_load_while_disk_unhealthy;
 use crate::raft::node::start::{initialize_and_enable_elections, open_storage_async};
 use crate::raft::node::{RaftNode, RaftNodeInner};
@@ -60,7 +60,7 @@ impl RaftNode {
         let mut tasks = lock(&self.inner.tasks);
         tasks.spawn(in_current_sim_process(supervise_consensus(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_sim_process(report_leader_loss(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(track_leadership(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(fail_over_on_leader_disconnect(Arc::downgrade(
             &self.inner,
         ))));

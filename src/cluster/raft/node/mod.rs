@@ -29,7 +29,7 @@ mod stored_catalog;
 
 mod failover;
 
-mod leader_loss;
+mod leadership;
 
 mod shedding;
 
@@ -63,8 +63,8 @@ use lictor_base::util::lock::lock;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{
-    ClusterStatus, LeaderContact, PeerChange, PeerReport, ProposeError, ProposeFuture, Proposer,
-    RaftPeer, ReadConsistency, RpcTransport, SessionRenewals,
+    ClusterStatus, LeaderContact, Leadership, PeerChange, PeerReport, ProposeError, ProposeFuture,
+    Proposer, RaftPeer, ReadConsistency, RpcTransport, SessionRenewals,
 };
 use lictor_state::publish::ViewPublisher;
 use openraft::RaftMetrics;
@@ -140,6 +140,7 @@ struct RaftNodeInner {
     lost_leader: Arc<Notify>,
     /// Wakes the blocking queries, repeatedly, while this server is cut off from a quorum.
     cut_off: Notify,
+    leadership: watch::Sender<Option<Leadership>>,
     bootstrapper: ClusterBootstrapper,
     /// Held for the duration of a membership change.
     membership_lock: Arc<tokio::sync::Mutex<()>>,
@@ -427,6 +428,10 @@ impl Proposer for RaftNode {
             self.authorize_after_barrier(principal, |writer, _| writer.require_operator()).await?;
             self.send_to_leader(&PeerChangeRequest(change)).await
         })
+    }
+
+    fn watch_leadership(&self) -> watch::Receiver<Option<Leadership>> {
+        self.inner.leadership.subscribe()
     }
 
     fn cluster_status(&self) -> ClusterStatus {

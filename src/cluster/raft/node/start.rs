@@ -174,6 +174,7 @@ pub(in crate::raft) async fn start_with_storage(
             quorum_age: QuorumAge::default(),
             lost_leader: Arc::default(),
             cut_off: tokio::sync::Notify::new(),
+            leadership: tokio::sync::watch::Sender::default(),
             bootstrapper,
             membership_lock: Arc::default(),
             transfer_term: AtomicU64::new(0),

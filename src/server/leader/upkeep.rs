@@ -1,0 +1,95 @@
+//! Runs the duties in which followers take part, and which therefore outlast a term.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use lictor_cluster::leader::{self, StagedRestoreReaper, TombstoneReaper};
+use lictor_cluster::raft::{RECOVERY_MARKER_FILE, RaftNode};
+use lictor_state::catalog::CommandLevel;
+use lictor_state::catalog::command::FailoverAction;
+use lictor_state::cluster::{Proposer as _, ReadConsistency};
+use lictor_state::publish::ViewReader;
+use tokio::time::sleep;
+
+use crate::clock;
+use crate::cluster::pool::PoolHandle;
+use crate::diagnostics::reachability::find_leader_outside_gossip;
+use crate::leader::duties::{propose_or_warn, register_member_node_waiter};
+
+#[derive(Clone)]
+pub(super) struct Upkeep {
+    pub(super) raft: RaftNode,
+    pub(super) reader: ViewReader,
+    pub(super) members: PoolHandle,
+    pub(super) data_dir: Option<PathBuf>,
+}
+
+impl Upkeep {
+    pub(super) async fn run(self) {
+        tokio::join!(self.report_recovery(), self.reap(), self.introduce_members_to_leader());
+    }
+
+    /// Marks the failover records as unconfirmed, because the lost servers may have had newer ones.
+    async fn report_recovery(&self) {
+        let marker = self.data_dir.as_ref().map(|dir| dir.join(RECOVERY_MARKER_FILE));
+        let Some(marker) = marker.filter(|marker| marker.exists()) else { return };
+        loop {
+            if self.raft.read_barrier(ReadConsistency::Lease).await.is_ok() {
+                let is_needed = !self.reader.load().failover_records().is_empty()
+                    && CommandLevel::FAILOVER <= self.raft.command_level();
+                if !is_needed
+                    || propose_or_warn(&self.raft, FailoverAction::MarkUnconfirmed.into()).await
+                {
+                    break;
+                }
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        if let Err(error) = fs_err::remove_file(marker) {
+            tracing::warn!(%error, "the next start will report the recovery again");
+        }
+    }
+
+    /// Removes old tombstones and unfinished snapshot uploads. Followers measure their age too, so
+    /// that elections do not postpone the removal.
+    async fn reap(&self) {
+        let (mut tombstones, mut uploads) =
+            (TombstoneReaper::default(), StagedRestoreReaper::default());
+        loop {
+            let commands = [
+                tombstones.plan_tombstone_removal(clock::now(), &self.reader.load()),
+                uploads.plan_abort_of_stalled_restore(clock::now(), &self.reader.load()),
+            ];
+            let is_leader = self.raft.leadership().is_some_and(|it| it.is_own);
+            for command in commands.into_iter().flatten().filter(|_| is_leader) {
+                propose_or_warn(&self.raft, command).await;
+            }
+            sleep(leader::SAMPLE_INTERVAL).await;
+        }
+    }
+
+    /// Gives new members their `serfHealth` while gossip does not reach the leader.
+    async fn introduce_members_to_leader(&self) {
+        let (mut pool, mut leadership) = (self.members.clone(), self.raft.watch_leadership());
+        let mut changed = register_member_node_waiter(&self.reader, &pool);
+        loop {
+            let members = pool.members();
+            let is_needed = find_leader_outside_gossip(&self.raft, &members).is_some();
+            if is_needed {
+                let commands = leader::plan_missing_serf_health(&self.reader.load(), &members);
+                for command in commands {
+                    propose_or_warn(&self.raft, command).await;
+                }
+            }
+            tokio::select! {
+                biased;
+                () = pool.changed() => changed = register_member_node_waiter(&self.reader, &pool),
+                Ok(()) = leadership.changed() => {}
+                () = changed.changed(), if is_needed => {}
+                () = sleep(leader::SAMPLE_INTERVAL) => {}
+            }
+        }
+    }
+}
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
