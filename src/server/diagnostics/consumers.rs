@@ -24,13 +24,20 @@ impl ClusterDiagnostics {
     /// Records the queued DNS lookups until `stop` is cancelled. A client agent also reports them.
     pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName, stop: CancellationToken) {
         let Some(log) = &self.consumers else { return };
-        let mut report_at = Instant::now();
-        while stop.run_until_cancelled(sleep(QUEUE_POLL_INTERVAL)).await.is_some() {
+        let (mut report_at, mut is_reported) = (Instant::now(), true);
+        let wait = async |is_idle| {
+            if is_idle {
+                log.wait_for_lookup().await;
+            }
+            sleep(QUEUE_POLL_INTERVAL).await;
+        };
+        while stop.run_until_cancelled(wait(is_reported)).await.is_some() {
             self.store_queued_lookups(&node);
             if self.is_server || Instant::now() < report_at {
+                is_reported = self.is_server;
                 continue;
             }
-            let mut is_reported = true;
+            is_reported = true;
             for records in log.list(|_| true, clock::now()).chunks(SERVICE_CONSUMERS_MAX) {
                 let report = DiagnosticsRequest::Lookups(records.to_vec());
                 is_reported = is_reported

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::NodeName;
@@ -33,6 +32,7 @@ impl ClusterDiagnostics {
             time: self.started,
             ..HistoryEntry::for_node(&local_node, STARTED)
         }]);
+        let mut leadership = self.proposer.watch_leadership();
         let (mut list, mut leader) = (members.members(), None);
         loop {
             let entry = |node, state| HistoryEntry {
@@ -53,7 +53,8 @@ impl ClusterDiagnostics {
                 self.member_history.extend(changed.map(|it| entry(&it.name, it.status.as_str())));
             }
             let cluster = self.proposer.cluster_status();
-            let leading = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader);
+            let elected = leadership.borrow_and_update().map(|it| it.leader);
+            let leading = cluster.peers.iter().find(|peer| Some(peer.id) == elected);
             if let Some(peer) = leading
                 && leader.replace(peer.id).is_some_and(|old| old != peer.id)
             {
@@ -62,9 +63,11 @@ impl ClusterDiagnostics {
                     ..entry(&peer.node, "elected")
                 }]);
             }
-            let waiting = tokio::time::timeout(LEADER_POLL_INTERVAL, members.changed());
-            if stop.run_until_cancelled(waiting).await.is_none() {
-                return;
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = members.changed() => {}
+                Ok(()) = leadership.changed() => {}
             }
         }
     }
@@ -130,5 +133,3 @@ fn merge_histories(
 }
 
 const STARTED: &str = "started";
-
-const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -215,6 +215,10 @@ impl DnsServer {
             if self.zone_files.needs_renewal(now) {
                 return;
             }
+            if self.zone_files.remaining_validity(now).is_none() {
+                // No zone is signed. Only a reload changes that, and it cancels this call.
+                std::future::pending::<()>().await;
+            }
         }
     }
 

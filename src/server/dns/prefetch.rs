@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::{CatalogCache, PrefetchScope};
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
@@ -35,11 +36,14 @@ impl PrefetchSelector {
         let local_node = Topic::Node(responder.config.load().node.clone());
         let mut changed = responder.reader.register_waiter(vec![Topic::Acl, local_node]);
         loop {
+            let token_change = responder.token.tokens().watch_token(&Principal::Dns);
             let authorizer = resolve_dns_authorizer(responder.token.tokens()).await;
             let interval = match authorizer {
                 Err(TokenError::Unknown) => UNKNOWN_TOKEN_INTERVAL,
-                Ok(_) | Err(TokenError::Denied) => POLL_INTERVAL,
+                Err(TokenError::Denied) => RETRY_INTERVAL,
+                Ok(_) => REFRESH_INTERVAL,
             };
+            let token_change = OptionFuture::from(token_change.filter(|_| authorizer.is_ok()));
             // `Denied` means that no server could resolve the DNS token, so leave the prefetched
             // services as they are. This exposes nothing, because the token is checked again for
             // every answer.
@@ -52,7 +56,12 @@ impl PrefetchSelector {
                     agent_count: u32::try_from(members.members().len()).unwrap_or(u32::MAX),
                 });
             }
-            let _ = timeout(interval, changed.changed()).await;
+            tokio::select! {
+                biased;
+                _ = timeout(interval, changed.changed()) => {}
+                () = responder.reconfigured.notified() => {}
+                Some(()) = token_change => {}
+            }
         }
     }
 }
@@ -72,9 +81,9 @@ async fn resolve_dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer
     tokens.authorizer(&Principal::Dns)
 }
 
-/// Interval for checking the DNS token and settings, because reloads and token replacements send no
-/// notification.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Keeps the DNS token cached, and the number of agents roughly current.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Poll interval for a token that does not exist. It is longer because every check is an RPC to a
 /// server.

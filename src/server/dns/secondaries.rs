@@ -86,7 +86,7 @@ impl SecondaryNotifier {
                 schedule.pending.extend(changes.updated);
                 import_zone_files(&self.responder, &mut imports).await;
                 self.bump_serial_on_settings_change(&**proposer, digests, &mut settings).await;
-                let due = if proposer.cluster_status().is_leader {
+                let due = if proposer.watch_leadership().borrow().is_some_and(|it| it.is_own) {
                     self.build_due_notifications(&mut schedule)
                 } else {
                     Vec::new()

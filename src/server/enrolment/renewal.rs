@@ -198,7 +198,7 @@ impl CertificateRenewer {
 
     /// On the leader, stores the CA and the machine that `-init` has created.
     async fn store_new_cluster(&mut self) {
-        if !self.catalog.proposer.cluster_status().is_leader {
+        if !self.catalog.proposer.watch_leadership().borrow().is_some_and(|it| it.is_own) {
             return;
         }
         let view = self.catalog.reader.load_full();

@@ -2,8 +2,8 @@
 //! locks.
 //!
 //! Changes to this agent's own node are logged by the local agent, which also knows what caused
-//! them. This module polls once per second, so that a busy catalog costs at most one comparison per
-//! second.
+//! them. A comparison follows a second after a change, so that a busy catalog costs at most one
+//! per second.
 
 mod diff;
 
@@ -12,22 +12,23 @@ use std::time::Duration;
 
 use lictor_agent::CheckStatusChange;
 use lictor_base::model::limits::LOCKS_LISTED_MAX;
+use lictor_base::model::name::KvPrefix;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_state::catalog::View;
-use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause};
+use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause, Topic};
 use lictor_state::cluster::{ClusterStatus, Proposer};
 use lictor_state::publish::ViewReader;
-use tokio::time::MissedTickBehavior;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use crate::clock;
 use crate::telemetry::catalog_log::diff::{CatalogChange, diff_views};
 
-/// Polls the catalog and the cluster status, and logs their changes.
+/// Logs the changes of the catalog and of the leader.
 pub(crate) struct CatalogChangeLogger {
     node: NodeName,
     reader: ViewReader,
@@ -62,14 +63,36 @@ impl CatalogChangeLogger {
         }
     }
 
-    /// Polls for changes and logs them until `stop` is cancelled.
+    /// Logs changes until `stop` is cancelled.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let started = clock::monotonic();
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.log_changes_since_last_poll(Now::default().after(clock::monotonic() - started));
-        }
+        let mut leadership = self.proposer.watch_leadership();
+        // Keys are not logged, but `last_view` would keep their old values in memory.
+        let keys = Topic::KeyPrefix(KvPrefix::new(b""));
+        let mut changed = self.reader.register_waiter(vec![
+            Topic::Nodes,
+            Topic::Services,
+            Topic::Checks,
+            Topic::Sessions,
+            keys,
+        ]);
+        let work = async {
+            loop {
+                self.log_changes_since_last_poll(
+                    Now::default().after(clock::monotonic() - started),
+                );
+                if self.repeats.next_deadline().is_none() {
+                    tokio::select! {
+                        biased;
+                        () = changed.changed() => {}
+                        Ok(()) = leadership.changed() => {}
+                        () = sleep(VIEW_AGE_MAX) => {}
+                    }
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        stop.run_until_cancelled(work).await;
     }
 
     fn log_changes_since_last_poll(&mut self, now: Now) {
@@ -199,6 +222,8 @@ fn log_repeat_summary(summary: &RepeatSummary<LogSubject>) {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Releases the old rows of the tables that wake no waiter of this module.
+const VIEW_AGE_MAX: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
 use foldhash::quality::FixedState;
+use futures_util::task::AtomicWaker;
 use serde::{Deserialize, Serialize};
 
 use self::table::ConsumerTable;
@@ -110,6 +112,9 @@ pub struct ReportedConsumer {
 pub struct ConsumerLog {
     known: Partition,
     unknown: Partition,
+    /// Whether a lookup was queued since the last `wait_for_lookup`.
+    has_queued: AtomicBool,
+    waker: AtomicWaker,
 }
 
 struct Partition {
@@ -139,6 +144,8 @@ impl Default for ConsumerLog {
         Self {
             known: Partition::new(KNOWN_QUEUED_MAX, CONSUMER_RECORDS_MAX),
             unknown: Partition::new(UNKNOWN_QUEUED_MAX, UNKNOWN_NAME_RECORDS_MAX),
+            has_queued: false.into(),
+            waker: AtomicWaker::new(),
         }
     }
 }
@@ -160,6 +167,18 @@ impl ConsumerLog {
         if lock(&partition.table).record(name, consumer, time, watches) {
             partition.mark_truncated();
         }
+    }
+
+    /// Waits until a DNS lookup has been queued. Only one task may wait.
+    pub fn wait_for_lookup(&self) -> impl Future<Output = ()> {
+        std::future::poll_fn(|context| {
+            self.waker.register(context.waker());
+            if self.has_queued.swap(false, Ordering::AcqRel) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
     }
 
     /// Takes the DNS lookups that are waiting to be recorded, each with its client.
@@ -210,6 +229,9 @@ impl LookupRecorder {
         let partition = self.log.partition(is_known);
         if partition.sender.try_send((name.clone(), client)).is_ok() {
             *set = [fingerprint, set[0], set[1], set[2]];
+            if !self.log.has_queued.swap(true, Ordering::AcqRel) {
+                self.log.waker.wake();
+            }
         } else {
             partition.mark_truncated();
         }
