@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
+use lictor_base::util::backoff::Backoff;
 
 /// Tracks when the next repair is due.
 ///
@@ -13,7 +14,9 @@ pub(super) struct RepairSchedule {
     due: Option<Now>,
     repaired_at: Now,
     /// The minimum time from `repaired_at` to the next repair.
-    backoff: Duration,
+    delay: Duration,
+    /// The number of repairs since the entry was last stable.
+    repairs: u32,
     /// The time of the first difference since the entry was last stable.
     conflict_started: Now,
 }
@@ -27,14 +30,16 @@ impl RepairSchedule {
     /// conflict that persists.
     pub(super) fn schedule(&mut self, now: Now) -> bool {
         if STABLE_AFTER <= now.since(self.repaired_at) {
-            (self.backoff, self.conflict_started) = (Duration::ZERO, now);
+            (self.delay, self.conflict_started) = (Duration::ZERO, now);
+            self.repairs = 0;
         }
-        self.due = Some(now.max(self.repaired_at.after(self.backoff)));
+        self.due = Some(now.max(self.repaired_at.after(self.delay)));
         if now.since(self.conflict_started) < PERSISTENT_AFTER {
-            self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            self.delay = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).peek(self.repairs);
+            self.repairs += 1;
             return false;
         }
-        std::mem::replace(&mut self.backoff, PERSISTENT_AFTER) != PERSISTENT_AFTER
+        std::mem::replace(&mut self.delay, PERSISTENT_AFTER) != PERSISTENT_AFTER
     }
 
     /// Records the end of a sync. Every sync includes the scheduled repair, whatever triggered it.

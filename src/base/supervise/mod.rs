@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::model::time::GoDuration;
+use crate::util::backoff::Backoff;
 use crate::util::lock::lock;
 
 pub use self::log_throttle::LogThrottle;
@@ -39,8 +40,7 @@ pub use self::throttle::Throttle;
 /// Tracks the panics of a long-running component and paces its restarts.
 pub struct TaskSupervisor {
     stop: CancellationToken,
-    /// Delay before the next restart.
-    backoff: Duration,
+    backoff: Backoff,
     /// The status of this component, as listed by `supervised_tasks`.
     task: Arc<SupervisedTask>,
 }
@@ -72,7 +72,7 @@ impl TaskSupervisor {
         let mut tasks = lock(&TASKS);
         tasks.retain(|entry| 0 < entry.strong_count());
         tasks.push(Arc::downgrade(&task));
-        Self { stop: stop.clone(), backoff: BACKOFF_MIN, task }
+        Self { stop: stop.clone(), backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX), task }
     }
 
     /// Runs `work`, and returns `true` if it panicked and should be restarted.
@@ -99,8 +99,10 @@ impl TaskSupervisor {
 
     /// Logs a panic and returns the delay before the restart.
     fn log_panic_and_compute_backoff(&mut self, panic: &CaughtPanic, uptime: Duration) -> Duration {
-        let backoff = if BACKOFF_RESET_AFTER <= uptime { BACKOFF_MIN } else { self.backoff };
-        self.backoff = (backoff * 2).min(BACKOFF_MAX);
+        if BACKOFF_RESET_AFTER <= uptime {
+            self.backoff.reset();
+        }
+        let backoff = self.backoff.next_delay();
         self.task.panics.fetch_add(1, Ordering::Relaxed);
         let CaughtPanic { reason, location } = panic;
         tracing::error!(

@@ -1,5 +1,6 @@
 //! Provides small utilities that know nothing of service discovery, and do no I/O.
 
+pub mod backoff;
 pub mod config_error;
 pub mod lock;
 pub mod rate;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use lictor_base::model::limits::{EXCERPT_IDLE_MAX, SUBSCRIPTION_WAIT_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::spawn_blocking;
+use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -28,6 +29,7 @@ impl CatalogCache {
     async fn run_subscription(&self) {
         let (mut behind, mut stuck_count) = (0, 0);
         let mut delay = POLL_DELAY_MIN;
+        let mut backoff = Backoff::new(2 * POLL_DELAY_MIN, POLL_DELAY_MAX);
         let mut is_resubscribing = false;
         loop {
             if self.is_switching_cluster() {
@@ -88,6 +90,7 @@ impl CatalogCache {
                     if stuck_count == STUCK_RESPONSES_MAX {
                         tracing::warn!("the catalog cache keeps rejecting the servers' updates");
                     }
+                    backoff.reset();
                     let is_useful = is_current && stuck_count < STUCK_RESPONSES_MAX;
                     delay = if is_useful { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
                     if is_current && allows_burst && !is_stuck {
@@ -97,7 +100,7 @@ impl CatalogCache {
                 Err(error) => {
                     tracing::debug!(error = %error, "a catalog subscription call failed");
                     self.record_disconnect();
-                    delay = (delay * 2).min(POLL_DELAY_MAX);
+                    delay = delay.max(backoff.next_delay());
                 }
             }
             // The delay batches frequent changes into fewer responses.

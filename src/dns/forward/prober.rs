@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hickory_proto::rr::{Name, RecordType};
+use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use tokio::time::sleep;
 
@@ -23,30 +24,23 @@ use crate::responder::upstream::UpstreamQuery;
 
 /// Probes the recursors periodically until cancelled.
 pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
-    let mut pause = PAUSE_MIN;
+    // A recursor that stays down keeps triggering probes, and must not be probed constantly.
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         probe_all_recursors(Arc::clone(&shared)).await;
-        sleep(pause).await;
+        sleep(backoff.next_delay()).await;
         let is_any_unhealthy = shared.upstreams.load().is_any_recursor_unhealthy();
         let interval =
             if is_any_unhealthy { PAUSE_UNHEALTHY } else { shared.options.probe_interval };
         // Wait until a failing or looping recursor triggers a probe, or until the interval elapses.
-        let is_triggered = tokio::select! {
+        tokio::select! {
             biased;
-            () = shared.probe_trigger.notified() => true,
-            () = sleep(interval) => false,
-            () = shared.wait_for_system_change() => false,
-        };
-        pause = next_probe_delay(pause, is_triggered);
+            () = shared.probe_trigger.notified() => {}
+            () = sleep(interval) => backoff.reset(),
+            () = shared.wait_for_system_change() => backoff.reset(),
+        }
         shared.refresh_recursor_addresses().await;
     }
-}
-
-/// Returns the minimum delay before the next round of probes. `is_triggered` means that a recursor
-/// failure or a suspected loop started this round, and not the timer. The delay then doubles, so
-/// that a recursor that stays down is not probed constantly; otherwise it is reset.
-fn next_probe_delay(pause: Duration, is_triggered: bool) -> Duration {
-    if is_triggered { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN }
 }
 
 /// Probes all recursors once, concurrently.
@@ -163,19 +157,3 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Interval between probes while a recursor is unhealthy, unless `probe_trigger` requests one
 /// earlier.
 const PAUSE_UNHEALTHY: Duration = Duration::from_secs(2);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn probe_interval_backs_off() {
-        let mut pause = PAUSE_MIN;
-        let mut seconds = Vec::new();
-        for is_triggered in [true, true, true, true, true, false, true] {
-            pause = next_probe_delay(pause, is_triggered);
-            seconds.push(pause.as_secs());
-        }
-        assert_eq!(seconds, [2, 4, 8, 10, 10, 1, 2]);
-    }
-}

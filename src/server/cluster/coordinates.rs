@@ -10,6 +10,7 @@ use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
+use lictor_base::util::backoff::Backoff;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::CoordinateUpdate;
 use lictor_state::catalog::reply::Topic;
@@ -44,8 +45,9 @@ impl CoordinateReporter {
         let mut changed = self.reader.register_waiter(topics);
         // A coordinate stored by a previous run is more accurate than this run's first
         // measurements.
-        let mut delay = if self.stored_coordinate().is_some() { PERIOD_MIN } else { INITIAL_DELAY };
+        let delay = if self.stored_coordinate().is_some() { PERIOD_MIN } else { INITIAL_DELAY };
         let mut next = Instant::now() + delay;
+        let mut backoff = Backoff::new(2 * delay, Duration::MAX);
         // The last coordinate sent. Only client agents need it, because they cannot read their
         // coordinate back from the catalog.
         let mut last = None;
@@ -58,7 +60,8 @@ impl CoordinateReporter {
             let should_report =
                 reported.is_none_or(|reported| is_due && has_coordinate_moved(&reported, &current));
             if is_due {
-                delay = (delay * 2).min(min_update_interval(self.members.members().len()));
+                let delay =
+                    backoff.next_delay().min(min_update_interval(self.members.members().len()));
                 next = Instant::now()
                     + align_delay_to_batch_period(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::util::backoff::Backoff;
 use lictor_config::{JoinSettings, SeedAddress};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -132,7 +133,7 @@ impl PoolJoiner {
             } else {
                 tracing::debug!(reason, "cannot join {entries} yet");
             }
-            sleep(delays.next().unwrap_or_default()).await;
+            sleep(delays.next_delay()).await;
         }
     }
 
@@ -144,7 +145,7 @@ impl PoolJoiner {
             if let Err(reason) = self.try_join(discovery).await {
                 tracing::debug!(reason, "no other server is at {entries} yet");
             }
-            sleep(delays.next().unwrap_or_default()).await;
+            sleep(delays.next_delay()).await;
         }
     }
 
@@ -189,9 +190,8 @@ impl PoolJoiner {
 }
 
 /// Returns the exponentially growing delays between join attempts.
-fn backoff_delays(retry_interval: Duration) -> impl Iterator<Item = Duration> {
-    let next = move |delay: &Duration| Some((*delay * 2).min(RETRY_DELAY_MAX).min(retry_interval));
-    std::iter::successors(Some(RETRY_DELAY_MIN.min(retry_interval)), next)
+fn backoff_delays(retry_interval: Duration) -> Backoff {
+    Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX.min(retry_interval))
 }
 
 /// Finds this datacenter's other servers in the LAN pool and joins them in the WAN pool too.

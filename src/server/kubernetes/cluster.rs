@@ -12,6 +12,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::supervise::process::block_in_place;
+use lictor_base::util::backoff::Backoff;
 use lictor_config::KubernetesConfig;
 use lictor_state::acl::TokenWatch;
 use lictor_state::catalog::command::{NodeAttributes, Registration, Transaction};
@@ -66,11 +67,13 @@ impl<'a> ClusterSync<'a> {
     /// Never returns.
     pub(super) async fn run(mut self) {
         let mut delay = Duration::ZERO;
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
             let started = Instant::now();
             let result = self.follow().await;
             if self.failing_since.is_none() && RETRY_DELAY_MAX < started.elapsed() {
                 delay = Duration::ZERO;
+                backoff.reset();
             }
             if let Err(error) = result {
                 let since = *self.failing_since.get_or_insert_with(Instant::now);
@@ -82,7 +85,7 @@ impl<'a> ClusterSync<'a> {
                     self.mark_node_critical().await;
                 }
                 sleep(delay).await;
-                delay = (2 * delay).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+                delay = backoff.next_delay();
             }
         }
     }

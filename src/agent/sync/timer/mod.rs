@@ -4,15 +4,16 @@
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
+use lictor_base::util::backoff::Backoff;
 
 /// Tracks when the next full sync is due.
 #[derive(Debug)]
 pub(super) struct SyncTimer {
     due: Now,
     /// The delay before the next retry if there is still no leader.
-    no_leader_backoff: Duration,
+    no_leader_backoff: Backoff,
     /// The minimum delay before the next retry if a write is refused.
-    refusal_backoff: Duration,
+    refusal_backoff: Backoff,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +29,8 @@ impl SyncTimer {
     pub(super) fn new(now: Now) -> Self {
         Self {
             due: now,
-            no_leader_backoff: NO_LEADER_BACKOFF_MIN,
-            refusal_backoff: REFUSAL_BACKOFF_MIN,
+            no_leader_backoff: Backoff::new(NO_LEADER_BACKOFF_MIN, NO_LEADER_BACKOFF_MAX),
+            refusal_backoff: Backoff::new(REFUSAL_BACKOFF_MIN, REFUSAL_BACKOFF_MAX),
         }
     }
 
@@ -53,17 +54,15 @@ impl SyncTimer {
                     + FULL_SYNC_INTERVAL.mul_f64(rng.f64())
                         * jitter_factor_for_cluster_size(node_count)
             }
-            SyncOutcome::Refused => self.refusal_backoff.mul_f64(1.0 + rng.f64()),
-            SyncOutcome::NoLeader => self.no_leader_backoff,
+            SyncOutcome::Refused => self.refusal_backoff.next_delay().mul_f64(1.0 + rng.f64()),
+            SyncOutcome::NoLeader => self.no_leader_backoff.next_delay(),
         };
-        self.no_leader_backoff = match outcome {
-            SyncOutcome::NoLeader => (self.no_leader_backoff * 2).min(NO_LEADER_BACKOFF_MAX),
-            SyncOutcome::InSync | SyncOutcome::Refused => NO_LEADER_BACKOFF_MIN,
-        };
-        self.refusal_backoff = match outcome {
-            SyncOutcome::Refused => (self.refusal_backoff * 2).min(REFUSAL_BACKOFF_MAX),
-            SyncOutcome::InSync | SyncOutcome::NoLeader => REFUSAL_BACKOFF_MIN,
-        };
+        if outcome != SyncOutcome::NoLeader {
+            self.no_leader_backoff.reset();
+        }
+        if outcome != SyncOutcome::Refused {
+            self.refusal_backoff.reset();
+        }
         self.due = now.after(wait);
     }
 }

@@ -8,6 +8,7 @@ use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::limits::MEMBERS_PERSISTED_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
+use lictor_base::util::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
@@ -25,7 +26,7 @@ pub(in crate::gossip) struct SavedMember {
 pub(super) struct PreviousMembers {
     members: BTreeMap<NodeName, SocketAddr>,
     /// The delay after the next rejoin attempt.
-    backoff: Duration,
+    backoff: Backoff,
     /// When to stop contacting these members. The timeout is the same as for failed members
     /// (`failed_retention`).
     expires_at: Now,
@@ -36,11 +37,11 @@ impl PreviousMembers {
     pub(super) fn new(members: Vec<SavedMember>, local_name: &NodeName, expires_at: Now) -> Self {
         let others = members.into_iter().filter(|member| member.name != *local_name);
         let members = others.map(|member| (member.name, member.address)).collect();
-        Self { members, backoff: BACKOFF_MIN, expires_at }
+        Self { members, backoff: Backoff::new(BACKOFF_MIN, Duration::MAX), expires_at }
     }
 
     pub(super) fn backoff(&self) -> Duration {
-        self.backoff
+        self.backoff.peek(0)
     }
 
     /// Chooses the addresses for one attempt to rejoin.
@@ -55,8 +56,7 @@ impl PreviousMembers {
 
     /// Schedules the next attempt, with exponential backoff.
     pub(super) fn schedule_retry(&mut self, outbox: &mut SwimOutbox) {
-        outbox.schedule(TimerEvent::Rejoin, self.backoff);
-        self.backoff *= 2;
+        outbox.schedule(TimerEvent::Rejoin, self.backoff.next_delay());
     }
 
     /// Returns the addresses of the members saved before the restart that this agent has not seen

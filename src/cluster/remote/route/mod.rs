@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::sync::watch;
@@ -177,7 +178,7 @@ impl ServerRoute {
     ) -> Result<T, RemoteQueryError> {
         let started = Instant::now();
         let mut reason = "no server is known".to_owned();
-        let mut delay = RETRY_DELAY;
+        let mut backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX);
         loop {
             let is_lost = fail_fast && lock(&self.shared.state).should_fail_fast();
             let time_limit = if is_lost { time_limit.min(OUTAGE_TIMEOUT) } else { time_limit };
@@ -190,9 +191,8 @@ impl ServerRoute {
             if deadline <= Instant::now() {
                 return Err(RemoteQueryError::Unreachable(reason));
             }
-            sleep_until(deadline.min(Instant::now() + delay)).await;
             // Back off, so that servers that all refuse the request are not flooded with retries.
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            sleep_until(deadline.min(Instant::now() + backoff.next_delay())).await;
         }
     }
 

@@ -11,6 +11,7 @@ use lictor_base::network::{Network, TcpConnection};
 use lictor_base::platform::net::set_tcp_user_timeout;
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::{AgentConnection, AgentTls};
+use lictor_base::util::backoff::Backoff;
 use lictor_state::cluster::RpcLane;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -114,7 +115,7 @@ pub(super) async fn connect_with_retry<D: Dialer>(
     limit_warning: &LogThrottle,
     queue: &CallQueue,
 ) -> Option<D::Stream> {
-    let mut delay = RETRY_DELAY_MIN;
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     while !queue.is_empty() {
         match connect_and_handshake(dialer, to, hello, limit_warning, || !queue.is_empty()).await {
             Ok(stream) => {
@@ -129,8 +130,7 @@ pub(super) async fn connect_with_retry<D: Dialer>(
                 queue.record_connect_result(Some(reason));
             }
         }
-        sleep(delay).await;
-        delay = (delay * 2).min(RETRY_DELAY_MAX);
+        sleep(backoff.next_delay()).await;
     }
     None
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lictor_base::model::config::forward::RecursorStrategy;
 use lictor_base::model::time::Now;
+use lictor_base::util::backoff::Backoff;
 
 use crate::forward::health::{RecursorDefect, RecursorHealth};
 use crate::forward::wire::{EdnsMode, QnameCase, QueryFormat, QueryTransport};
@@ -206,9 +207,9 @@ impl RecursorSelector {
     /// the recursor for longer.
     pub(in crate::forward) fn record_failure(&mut self, address: SocketAddr, now: Now) {
         self.update_recursor(address, |recursor| {
-            let doublings = recursor.failures.min(LAME_DOUBLINGS_MAX);
+            let period = Backoff::new(LAME_PERIOD_MIN, LAME_PERIOD_MAX).peek(recursor.failures);
             recursor.failures = recursor.failures.saturating_add(1);
-            recursor.lame_until = now.after(LAME_PERIOD_MIN * 2_u32.pow(doublings));
+            recursor.lame_until = now.after(period);
         });
     }
 
@@ -307,9 +308,7 @@ pub(in crate::forward) const INITIAL_FORMAT: QueryFormat = QueryFormat {
 /// How long a recursor is moved to the end of the query order after its first failure. The period
 /// is short, because that recursor may be the only one that can resolve some internal names.
 const LAME_PERIOD_MIN: Duration = Duration::from_secs(2);
-
-/// Maximum number of times that `LAME_PERIOD_MIN` doubles.
-const LAME_DOUBLINGS_MAX: u32 = 3;
+const LAME_PERIOD_MAX: Duration = Duration::from_secs(16);
 
 #[cfg(test)]
 mod tests;

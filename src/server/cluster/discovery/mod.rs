@@ -16,6 +16,7 @@ mod sigv4;
 use std::time::Duration;
 
 use lictor_base::supervise::process::new_rng;
+use lictor_base::util::backoff::Backoff;
 use lictor_config::{JoinProvider, JoinSettings, SeedAddress};
 use tokio::time::{Instant, timeout};
 
@@ -30,7 +31,7 @@ struct CachedProvider {
     provider: JoinProvider,
     /// When the latest query ended.
     queried_at: Option<Instant>,
-    backoff: Backoff,
+    backoff: QueryPacing,
     /// The result of the latest successful query, which stays in use while the provider fails.
     seeds: Vec<SeedAddress>,
     /// Why the latest query yielded no address.
@@ -42,7 +43,7 @@ impl SeedDiscovery {
         let providers = settings.providers.iter().map(|provider| CachedProvider {
             provider: provider.clone(),
             queried_at: None,
-            backoff: Backoff::default(),
+            backoff: QueryPacing::default(),
             seeds: Vec::new(),
             error: None,
         });
@@ -99,23 +100,23 @@ impl CachedProvider {
         self.error = error;
         self.queried_at = Some(Instant::now());
         let doublings = if resets_backoff { 0 } else { self.backoff.doublings.saturating_add(1) };
-        self.backoff = Backoff { doublings, jitter: new_rng().f64() };
+        self.backoff = QueryPacing { doublings, jitter: new_rng().f64() };
     }
 }
 
 /// Spaces out the queries of a provider. A cloud account's rate limit is shared by all its agents.
 #[derive(Clone, Copy, Default)]
-struct Backoff {
+struct QueryPacing {
     /// The number of consecutive queries that failed or returned the previous addresses.
     doublings: u32,
     /// From 0 to 1. Drawn once per query, so that frequent polling does not select a low value.
     jitter: f64,
 }
 
-impl Backoff {
+impl QueryPacing {
     /// Returns the time between two queries. `min` takes precedence over `max`.
     fn interval(self, min: Duration, max: Duration) -> Duration {
-        let interval = min.saturating_mul(2_u32.saturating_pow(self.doublings)).min(max);
+        let interval = Backoff::new(min, max).peek(self.doublings);
         interval.saturating_sub((interval / JITTER_DIVISOR).mul_f64(self.jitter)).max(min)
     }
 }
@@ -179,7 +180,7 @@ mod tests {
         let intervals = |min, jitter| {
             let (min, max) = (Duration::from_secs(min), Duration::from_secs(30));
             [0, 1, 2, 3, 4, u32::MAX]
-                .map(|doublings| Backoff { doublings, jitter }.interval(min, max).as_millis())
+                .map(|doublings| QueryPacing { doublings, jitter }.interval(min, max).as_millis())
         };
         assert_eq!(intervals(3, 0.0), [3_000, 6_000, 12_000, 24_000, 30_000, 30_000]);
         assert_eq!(intervals(3, 1.0), [3_000, 4_500, 9_000, 18_000, 22_500, 22_500]);
