@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use lictor_base::model::limits::{CHECK_BODY_READ_BYTES_MAX, ENGINE_RESPONSE_BYTES_MAX};
+use lictor_base::util::error_chain::root_cause_message;
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
-use crate::probe::http::root_cause_message;
 use crate::probe::resolver::ProbeResolver;
 
 /// A client for a container engine.

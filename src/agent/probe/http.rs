@@ -5,7 +5,6 @@
 //! reqwest cannot send a TLS server name other than the URL's host.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::time::Duration;
@@ -22,6 +21,7 @@ use lictor_base::model::limits::{
     CHECK_BODY_READ_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_REDIRECTS_MAX,
 };
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::error_chain::root_cause_message;
 use tokio::time::{Instant, timeout_at};
 
 use crate::probe::ProbeResult;
@@ -172,13 +172,4 @@ async fn read_body(mut body: Incoming, tail: &mut OutputTail) {
             tail.push(chunk);
         }
     }
-}
-
-/// Returns the message of the innermost source of `error`. The outer errors only repeat the URL.
-pub(super) fn root_cause_message(error: &dyn Error) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }

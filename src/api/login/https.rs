@@ -1,6 +1,7 @@
 //! Sends JSON requests to an identity provider, with a timeout.
 
 use lictor_base::tls::{TrustRoots, client_config};
+use lictor_base::util::error_chain::root_cause_message;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method};
 use rustls::pki_types::CertificateDer;
@@ -121,15 +122,6 @@ fn build_client(
     let config = client_config(roots, None).map_err(|error| root_cause_message(&error))?;
     let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(policy);
     builder.tls_backend_preconfigured(config).build().map_err(|error| root_cause_message(&error))
-}
-
-/// Returns the innermost error message, because the outer ones repeat the URL.
-fn root_cause_message(error: &dyn std::error::Error) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }
 
 /// Response size limit. The key sets of the largest providers take a few kilobytes.

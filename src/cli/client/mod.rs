@@ -8,6 +8,7 @@ use clap::Args;
 use lictor_base::model::http::{HINT_HEADER, UNKNOWN_PATH_MESSAGE};
 use lictor_base::model::limits;
 use lictor_base::model::report::consumers::TOOL_HEADER;
+use lictor_base::util::error_chain::root_cause_message;
 use lictor_base::util::redact::redact;
 use reqwest::Method;
 
@@ -424,16 +425,6 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
 
 fn hint_header(response: &reqwest::Response) -> Option<String> {
     response.headers().get(HINT_HEADER)?.to_str().ok().map(str::to_owned)
-}
-
-/// Returns the message of the innermost source of a reqwest error, such as "Connection refused".
-/// The outer errors only report that the request could not be sent.
-fn root_cause_message(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    cause.to_string()
 }
 
 /// Response header that reports whether ACLs filtered the results.

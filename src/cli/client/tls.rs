@@ -6,10 +6,11 @@ use std::path::Path;
 use lictor_base::tls::{
     TlsError, TrustRoots, client_config, read_ca_certificates, read_certificate_and_key,
 };
+use lictor_base::util::error_chain::format_error_chain;
 use reqwest::ClientBuilder;
 
 use crate::client::endpoint::{AgentEndpoint, ClientTlsOptions};
-use crate::error::{CliError, format_error_chain};
+use crate::error::CliError;
 
 /// Builds the HTTP client, applying the endpoint's socket and TLS settings.
 pub(super) fn build_http_client(

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::config::watch::{KV_ROUTE, WatchProgress, WatchQuery};
+use lictor_base::util::error_chain::format_error_chain;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
@@ -15,7 +16,7 @@ use tokio::io::AsyncWriteExt;
 use crate::arguments::parse_go_bool;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint};
 use crate::coordination::kv::key_url_path;
-use crate::error::{self, CliError};
+use crate::error::CliError;
 use crate::output::Output;
 use crate::process::child::{self, ChildProcess, ShellFlags};
 use crate::process::signals::SignalListener;
@@ -100,7 +101,7 @@ async fn watch_loop(
             Err(error) => {
                 failures += 1;
                 let wait = retry_delay(failures);
-                let text = error::format_error_chain(&error);
+                let text = format_error_chain(&error);
                 output.print_diagnostic(&format!("{text}; retrying in {} s", wait.as_secs()));
                 tokio::select! {
                     // A signal takes priority over the retry delay.

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
+use lictor_base::util::error_chain::format_error_chain;
 use lictor_base::util::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
 
@@ -208,21 +209,6 @@ fn escape_config_errors(load: &ConfigLoadError) -> ConfigLoadError {
         error
     });
     ConfigLoadError { errors: errors.collect() }
-}
-
-/// Formats an error and its causes, skipping any cause that the message already contains.
-pub(super) fn format_error_chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        let cause_message = next.to_string();
-        if !text.contains(&cause_message) {
-            text.push_str(": ");
-            text.push_str(&cause_message);
-        }
-        cause = next.source();
-    }
-    text
 }
 
 fn parenthesize_unless_empty(body: &str) -> String {

@@ -6,6 +6,8 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
+use lictor_base::util::error_chain::causes;
+
 use crate::raft::health::is_storage_full;
 use crate::raft::log::entry::EntryDecodeError;
 use crate::raft::watermark::WatermarkError;
@@ -80,14 +82,7 @@ impl RaftNodeError {
         if let Self::Io(error) = self {
             return is_storage_full(error);
         }
-        let mut cause = self.source();
-        while let Some(fault) = cause {
-            if fault.downcast_ref().is_some_and(is_storage_full) {
-                return true;
-            }
-            cause = fault.source();
-        }
-        false
+        causes(self).any(|cause| cause.downcast_ref().is_some_and(is_storage_full))
     }
 
     /// Returns whether the error indicates corrupt data. An I/O error such as "permission denied"

@@ -11,6 +11,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::limits::{KUBERNETES_OBJECTS_MAX, KUBERNETES_RESPONSE_BYTES_MAX};
 use lictor_base::supervise::process::block_in_place;
 use lictor_base::tls::{TrustRoots, client_config};
+use lictor_base::util::error_chain::root_cause_message;
 use lictor_base::util::text::decode_lossy;
 use lictor_config::KubernetesConfig;
 use reqwest::{Client, Response, Url, redirect};
@@ -52,10 +53,8 @@ impl KubeError {
 }
 
 impl From<reqwest::Error> for KubeError {
-    /// Keeps the innermost message, because the outer ones repeat the URL.
     fn from(error: reqwest::Error) -> Self {
-        let causes = std::iter::successors(Some::<&dyn Error>(&error), |it| (*it).source());
-        Self::Unreachable(causes.last().map(ToString::to_string).unwrap_or_default())
+        Self::Unreachable(root_cause_message(&error))
     }
 }
 

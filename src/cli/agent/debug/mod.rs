@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use lictor_base::model::time::{GoDuration, parse_duration};
+use lictor_base::util::error_chain::format_error_chain;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::debug::bundle::DebugBundle;
 use crate::arguments::reject_extra_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::error::{self, CliError};
+use crate::error::CliError;
 use crate::output::Output;
 use crate::process::signals::SignalListener;
 use crate::security::tls::unix_time;
@@ -168,10 +169,9 @@ impl DebugCapture<'_> {
         match result {
             Ok(()) | Err(CliError::System { .. }) => result,
             Err(error) => {
-                self.missing.borrow_mut().push(redact::redact_lines(&format!(
-                    "{file}: {}",
-                    error::format_error_chain(&error)
-                )));
+                self.missing
+                    .borrow_mut()
+                    .push(redact::redact_lines(&format!("{file}: {}", format_error_chain(&error))));
                 Ok(())
             }
         }

@@ -15,12 +15,13 @@ use clap::Args;
 use lictor_base::model::name::normalize_key_path;
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::parse_duration;
+use lictor_base::util::error_chain::format_error_chain;
 use nix::sys::signal::Signal;
 
 use crate::client::{AgentClient, ClientFlags};
 use crate::coordination::lock::prefix_lock::PrefixLock;
 use crate::coordination::session::CliSession;
-use crate::error::{self, CliError};
+use crate::error::CliError;
 use crate::output::Output;
 use crate::process::child::{self, ChildProcess, ShellFlags};
 use crate::process::signals::SignalListener;
@@ -195,7 +196,7 @@ async fn acquire_lock_and_run_program(
                 .map(|reason| format!("Error running handler: {reason}")),
             has_exited_itself,
         ),
-        Err(error) => (Some(error::format_error_chain(&error)), true),
+        Err(error) => (Some(format_error_chain(&error)), true),
     };
     let Some(failure) = failure else { return Ok(()) };
     job.output.print_diagnostic(&failure);

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use arc_swap::ArcSwap;
+use lictor_base::util::error_chain::causes;
 use lictor_state::cluster::SessionRenewals;
 use lictor_state::publish::ViewPublisher;
 use openraft::ChangeMembers;
@@ -301,8 +302,7 @@ async fn update_own_membership_entry(node: &RaftNode, running: &Consensus) {
 /// Formats the causes of `error` on one line. Omits the message of `error` itself, because it
 /// contains recovery advice that applies only if the server cannot start.
 fn format_error_sources(error: &RaftNodeError) -> String {
-    let sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
-    sources.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    causes(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 pub(super) fn consensus_error(

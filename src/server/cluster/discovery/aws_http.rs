@@ -4,6 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use lictor_base::tls::{TrustRoots, client_config};
+use lictor_base::util::error_chain::root_cause_message;
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, RequestBuilder, StatusCode, Url};
 
@@ -17,35 +18,26 @@ pub(super) async fn build_client(builder: ClientBuilder, url: &Url) -> Result<Cl
         let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = if is_https {
             let config = client_config(TrustRoots::System, None);
-            builder.tls_backend_preconfigured(config.map_err(|error| root_cause(&error))?)
+            builder.tls_backend_preconfigured(config.map_err(|error| root_cause_message(&error))?)
         } else {
             builder.tls_certs_only([])
         };
-        builder.build().map_err(|error| root_cause(&error))
+        builder.build().map_err(|error| root_cause_message(&error))
     });
     built.await.map_err(|error| error.to_string())?
 }
 
 /// Sends a request, and returns the response's status and body.
 pub(super) async fn fetch(request: RequestBuilder) -> Result<(StatusCode, String), String> {
-    let mut response = request.send().await.map_err(|error| root_cause(&error))?;
+    let mut response = request.send().await.map_err(|error| root_cause_message(&error))?;
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause_message(&error))? {
         if RESPONSE_BYTES_MAX < body.len() + chunk.len() {
             return Err(format!("the response exceeds {RESPONSE_BYTES_MAX} bytes"));
         }
         body.extend_from_slice(&chunk);
     }
     Ok((response.status(), String::from_utf8_lossy(&body).into_owned()))
-}
-
-/// Returns the innermost error message, because the outer ones only repeat the URL.
-fn root_cause(error: &dyn Error) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
