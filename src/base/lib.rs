@@ -19,6 +19,7 @@ pub mod durable;
 
 pub mod platform;
 
+pub mod http_client;
 pub mod tls;
 
 pub mod fixture;

@@ -25,6 +25,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("accept", &["model", "supervise"]),
     ("network", &[]),
     ("durable", &[]),
+    ("http_client", &[]),
     ("platform", &["model"]),
     ("fixture", &[]),
     ("acl", &["model"]),
@@ -46,6 +47,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         "agent",
         &[
             "model",
+            "http_client",
             "supervise",
             "problems",
             "network",
@@ -64,6 +66,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         "api",
         &[
             "model",
+            "http_client",
             "supervise",
             "problems",
             "acl",
@@ -80,6 +83,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         "server",
         &[
             "model",
+            "http_client",
             "supervise",
             "problems",
             "accept",
@@ -128,7 +132,18 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ),
     (
         "cli",
-        &["model", "platform", "signer", "acl", "catalog", "responder", "forward", "tls", "config"],
+        &[
+            "model",
+            "http_client",
+            "platform",
+            "signer",
+            "acl",
+            "catalog",
+            "responder",
+            "forward",
+            "tls",
+            "config",
+        ],
     ),
     ("recover", &["model", "catalog", "raft", "server", "cli"]),
 ];

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use lictor_base::http_client::{BodyError, BodyReader};
 use lictor_base::model::config::containers::ContainerConfig;
 use lictor_base::model::limits::ENGINE_RESPONSE_BYTES_MAX;
 use lictor_base::model::name::NodeName;
@@ -188,7 +189,7 @@ impl EngineWatcher {
                     self.inventory.expire_registered();
                     schedule.list_within(Duration::ZERO);
                 }
-                Some(batch) = OptionFuture::from(events.as_mut().map(EventStream::next_batch)) => {
+                Some(batch) = OptionFuture::from(events.as_mut().map(read_events)) => {
                     if !self.record_events(&batch?) {
                         continue;
                     }
@@ -298,14 +299,14 @@ pub(super) fn default_sockets(runtime_dir: Option<PathBuf>) -> Vec<PathBuf> {
     sockets
 }
 
-async fn subscribe(client: &EngineClient, api: &EngineApi) -> Result<EventStream, String> {
+async fn subscribe(client: &EngineClient, api: &EngineApi) -> Result<BodyReader, String> {
     let request = client.get(join_url(&api.root, &["events"]));
     let response = match api.kind {
         EngineKind::Docker => within_timeout(request).await?,
         // Podman 5.1 and 5.2 send the headers only with the first event.
         EngineKind::Podman => request.await?,
     };
-    Ok(EventStream { response, buffer: Vec::new() })
+    Ok(BodyReader::new(response, ENGINE_RESPONSE_BYTES_MAX))
 }
 
 async fn list_containers(
@@ -359,30 +360,15 @@ async fn within_timeout<T>(request: impl Future<Output = Result<T, String>>) -> 
     result.unwrap_or_else(|_| Err(format!("no response within {}", GoDuration(REQUEST_TIMEOUT))))
 }
 
-/// The response to `GET /events`, which has one JSON object per line.
-struct EventStream {
-    response: Response,
-    /// The start of the next line.
-    buffer: Vec<u8>,
-}
-
-impl EventStream {
-    /// Returns the events that the next chunk completes. Cancel safe.
-    async fn next_batch(&mut self) -> Result<Vec<EngineEvent>, String> {
-        let chunk = self.response.chunk().await.ok().flatten();
-        let chunk = chunk.ok_or("it closed the event stream")?;
-        self.buffer.extend_from_slice(&chunk);
-        if ENGINE_RESPONSE_BYTES_MAX < self.buffer.len() {
-            return Err("an event is too large".to_owned());
-        }
-        let Some(rest) = chunk.iter().rev().position(|byte| *byte == b'\n') else {
-            return Ok(Vec::new());
-        };
-        let rest = self.buffer.split_off(self.buffer.len() - rest);
-        let lines = std::mem::replace(&mut self.buffer, rest);
-        let lines = lines.split(|byte| *byte == b'\n');
-        Ok(lines.filter_map(|line| serde_json::from_slice(line).ok()).collect())
-    }
+/// Waits for an event, and returns all that have arrived. This function is cancel safe.
+async fn read_events(stream: &mut BodyReader) -> Result<Vec<EngineEvent>, String> {
+    let first = match stream.read_line().await {
+        Ok(Some(line)) => line,
+        Ok(None) | Err(BodyError::Read(_)) => return Err("it closed the event stream".into()),
+        Err(BodyError::TooLarge(_)) => return Err("an event is too large".into()),
+    };
+    let lines = std::iter::successors(Some(first), |_| stream.take_buffered_line());
+    Ok(lines.filter_map(|line| serde_json::from_slice(&line).ok()).collect())
 }
 
 /// Delay between an event and the list request, so that one list covers a burst of events.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
 use lictor_base::model::limits::{CHECK_BODY_READ_BYTES_MAX, ENGINE_RESPONSE_BYTES_MAX};
 use lictor_base::util::error_chain::root_cause_message;
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
@@ -124,17 +125,13 @@ impl EngineClient {
     /// Reads the response body, up to a size limit, and parses it as JSON.
     pub(crate) async fn read_json<T: DeserializeOwned>(
         &self,
-        mut response: Response,
+        response: Response,
     ) -> Result<T, String> {
-        let mut bytes = Vec::new();
-        while let Some(chunk) =
-            response.chunk().await.map_err(|error| self.describe_error(&error))?
-        {
-            bytes.extend_from_slice(&chunk);
-            if self.response_bytes_max < bytes.len() {
-                return Err("the response is too large for a Docker API response".to_owned());
-            }
-        }
+        let body = BodyReader::new(response, self.response_bytes_max).read_to_end().await;
+        let bytes = body.map_err(|error| match error {
+            BodyError::Read(error) => self.describe_error(&error),
+            BodyError::TooLarge(_) => "the response is too large for a Docker API response".into(),
+        })?;
         serde_json::from_slice(&bytes)
             .map_err(|_| "the response is not a valid Docker API response".to_owned())
     }
@@ -167,15 +164,11 @@ fn format_api_error(code: StatusCode, message: &str) -> String {
 }
 
 fn build_client(host: &str, resolver: &ProbeResolver) -> Result<(Client, Url), String> {
-    // reqwest needs a process-wide rustls crypto provider. Ignore the error if one is already
-    // installed: all of lictor installs the same one.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let builder = Client::builder()
+    let builder = http_client::builder(None, ProxyUse::Never)
+        // Docker redirects a path that is not canonical, such as one with the name `/web`.
+        .redirect(reqwest::redirect::Policy::default())
         .pool_max_idle_per_host(0)
-        .no_proxy()
-        .dns_resolver(resolver.clone())
-        // The Docker client does not use TLS, so skip loading root certificates.
-        .tls_certs_only([]);
+        .dns_resolver(resolver.clone());
     let (builder, root) = match parse_docker_host(host)? {
         // With a Unix socket, the hostname is used only for the `Host` header.
         DockerAddress::Unix(path) => (builder.unix_socket(path), "http://docker/".to_owned()),

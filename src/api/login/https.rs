@@ -1,5 +1,6 @@
 //! Sends JSON requests to an identity provider, with a timeout.
 
+use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
 use lictor_base::tls::{TrustRoots, client_config};
 use lictor_base::util::error_chain::root_cause_message;
 use reqwest::redirect::Policy;
@@ -74,7 +75,7 @@ impl HttpsClient {
         if let Some(body) = request.body {
             builder = builder.header("Content-Type", "application/json").body(body.to_string());
         }
-        let mut response = builder
+        let response = builder
             .send()
             .await
             .map_err(|error| provider_unavailable_error(root_cause_message(&error)))?;
@@ -83,18 +84,11 @@ impl HttpsClient {
             let reason = format!("the server returned {status}");
             return Err(FetchError { reason, is_unavailable: status.is_server_error() });
         }
-        let mut body = Vec::new();
-        while let Some(chunk) = response
-            .chunk()
-            .await
-            .map_err(|error| provider_unavailable_error(root_cause_message(&error)))?
-        {
-            body.extend_from_slice(&chunk);
-            if RESPONSE_BYTES_MAX < body.len() {
-                let reason = format!("the response is larger than {RESPONSE_BYTES_MAX} bytes");
-                return Err(FetchError { reason, is_unavailable: false });
-            }
-        }
+        let body = BodyReader::new(response, RESPONSE_BYTES_MAX).read_to_end().await;
+        let body = body.map_err(|error| FetchError {
+            is_unavailable: matches!(error, BodyError::Read(_)),
+            ..error.to_string().as_str().into()
+        })?;
         serde_json::from_slice(&body).map_err(|_| "the response is not valid JSON".into())
     }
 
@@ -114,14 +108,15 @@ fn build_client(
     ca_certs: Vec<CertificateDer<'static>>,
     redirects_max: usize,
 ) -> Result<Client, String> {
-    // Fails only if a rustls crypto provider is already installed. That is harmless, because lictor
-    // always installs `ring`.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let policy = if redirects_max == 0 { Policy::none() } else { Policy::limited(redirects_max) };
     let roots = if ca_certs.is_empty() { TrustRoots::System } else { TrustRoots::Custom(ca_certs) };
     let config = client_config(roots, None).map_err(|error| root_cause_message(&error))?;
-    let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(policy);
-    builder.tls_backend_preconfigured(config).build().map_err(|error| root_cause_message(&error))
+    let builder = http_client::builder(Some(config), ProxyUse::FromEnvironment);
+    builder
+        .timeout(REQUEST_TIMEOUT)
+        .redirect(policy)
+        .build()
+        .map_err(|error| root_cause_message(&error))
 }
 
 /// Response size limit. The key sets of the largest providers take a few kilobytes.

@@ -187,11 +187,10 @@ impl AgentClient {
             .enable_all()
             .build()
             .map_err(|source| CliError::System { context: "start the HTTP client", source })?;
-        let builder = reqwest::Client::builder()
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT);
-        let http = tls::build_http_client(set_timeout(builder), &endpoint)?;
+        let http = tls::build_http_client(
+            |it| set_timeout(it.connect_timeout(CONNECT_TIMEOUT)),
+            &endpoint,
+        )?;
         let datacenter = flags.datacenter.clone();
         let (stale, is_filtered) = (flags.stale, Cell::new(false));
         Ok(Self { runtime, http, endpoint, stale, datacenter, is_filtered })

@@ -3,6 +3,7 @@
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
+use lictor_base::http_client::{self, ProxyUse};
 use lictor_base::tls::{
     TlsError, TrustRoots, client_config, read_ca_certificates, read_certificate_and_key,
 };
@@ -14,29 +15,22 @@ use crate::error::CliError;
 
 /// Builds the HTTP client, applying the endpoint's socket and TLS settings.
 pub(super) fn build_http_client(
-    mut builder: ClientBuilder,
+    configure: impl FnOnce(ClientBuilder) -> ClientBuilder,
     endpoint: &AgentEndpoint,
 ) -> Result<reqwest::Client, CliError> {
-    // This fails only if the provider is already installed, which is harmless.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = configure(match &endpoint.tls {
+        Some(tls) => configure_tls(tls)?,
+        None => http_client::builder(None, ProxyUse::Never),
+    });
     if let Some(path) = &endpoint.socket {
         builder = builder.unix_socket(path.clone());
     }
-    builder = match &endpoint.tls {
-        Some(tls) => configure_tls(builder, tls)?,
-        // Load no root certificates for plain HTTP, because reading the system's trust store takes
-        // longer than the request itself.
-        None => builder.tls_certs_only([]),
-    };
     builder.build().map_err(|error| {
         CliError::Message(format!("cannot prepare TLS: {}", format_error_chain(&error)))
     })
 }
 
-fn configure_tls(
-    mut builder: ClientBuilder,
-    tls: &ClientTlsOptions,
-) -> Result<ClientBuilder, CliError> {
+fn configure_tls(tls: &ClientTlsOptions) -> Result<ClientBuilder, CliError> {
     let refused = |error: TlsError| CliError::Message(format_error_chain(&error));
     let trusted = if !tls.verify {
         TrustRoots::SkipVerify
@@ -58,7 +52,8 @@ fn configure_tls(
             ));
         }
     };
-    builder = builder.tls_backend_preconfigured(client_config(trusted, identity).map_err(refused)?);
+    let config = client_config(trusted, identity).map_err(refused)?;
+    let mut builder = http_client::builder(Some(config), ProxyUse::Never);
     // With `-tls-server-name`, request URLs use that name as their host. Override its DNS
     // resolution, so that connections still reach the agent's real address.
     if let Some((name, address)) = &tls.server_name_override {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
 use lictor_base::model::address::Address;
 use lictor_base::model::limits::{KUBERNETES_OBJECTS_MAX, KUBERNETES_RESPONSE_BYTES_MAX};
 use lictor_base::supervise::process::block_in_place;
@@ -14,7 +14,7 @@ use lictor_base::tls::{TrustRoots, client_config};
 use lictor_base::util::error_chain::root_cause_message;
 use lictor_base::util::text::decode_lossy;
 use lictor_config::KubernetesConfig;
-use reqwest::{Client, Response, Url, redirect};
+use reqwest::{Client, Url};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
@@ -55,6 +55,17 @@ impl KubeError {
 impl From<reqwest::Error> for KubeError {
     fn from(error: reqwest::Error) -> Self {
         Self::Unreachable(root_cause_message(&error))
+    }
+}
+
+impl From<BodyError> for KubeError {
+    fn from(error: BodyError) -> Self {
+        match error {
+            BodyError::Read(error) => error.into(),
+            BodyError::TooLarge(max) => {
+                Self::Response(format!("a page or event of more than {max} bytes"))
+            }
+        }
     }
 }
 
@@ -166,9 +177,9 @@ impl KubeClient {
             None => TrustRoots::System,
         };
         let tls = client_config(roots, None).map_err(|error| invalid("ca_file", &error))?;
-        let builder = Client::builder().no_proxy().redirect(redirect::Policy::none());
+        let builder = http_client::builder(Some(tls), ProxyUse::Never);
         let builder = builder.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
-        let http = builder.user_agent("lictor").tls_backend_preconfigured(tls).build()?;
+        let http = builder.user_agent("lictor").build()?;
         Ok(Self { http, server, host, token_file: config.token_file.clone() })
     }
 
@@ -201,7 +212,7 @@ impl KubeClient {
         for _ in 0..PAGES_MAX {
             let response =
                 self.get(path, &[("limit", PAGE_ITEMS), ("continue", &next_page)]).await?;
-            let body = read_body(response).await?;
+            let body = response.read_to_end().await?;
             let ListPage { metadata, items } = block_in_place(|| decode(&body))?;
             for item in items {
                 WatchEvent::Modified(wrap(item)).apply_to(inventory)?;
@@ -223,17 +234,10 @@ impl KubeClient {
             ("timeoutSeconds", WATCH_SECONDS),
         ];
         let response = self.get(path, &query).await?;
-        Ok(Watch {
-            client: self,
-            path,
-            version,
-            response,
-            buffer: BytesMut::new(),
-            opened: Instant::now(),
-        })
+        Ok(Watch { client: self, path, version, response, opened: Instant::now() })
     }
 
-    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Response, KubeError> {
+    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<BodyReader, KubeError> {
         let mut url = self.server.clone();
         url.set_path(&format!("{}{path}", self.server.path()));
         url.query_pairs_mut().extend_pairs(query);
@@ -250,10 +254,12 @@ impl KubeClient {
             request = request.bearer_auth(token.trim());
         }
         let response = request.send().await?;
-        match response.status().as_u16() {
-            200 => Ok(response),
+        let code = response.status().as_u16();
+        let body = BodyReader::new(response, KUBERNETES_RESPONSE_BYTES_MAX);
+        match code {
+            200 => Ok(body),
             code => {
-                Err(Status { code, ..decode(&read_body(response).await?).unwrap_or_default() }
+                Err(Status { code, ..decode(&body.read_to_end().await?).unwrap_or_default() }
                     .into())
             }
         }
@@ -265,8 +271,7 @@ struct Watch<'a> {
     path: &'static str,
     /// The version from which the next request resumes.
     version: String,
-    response: Response,
-    buffer: BytesMut,
+    response: BodyReader,
     opened: Instant,
 }
 
@@ -274,39 +279,16 @@ impl Watch<'_> {
     /// Resumes only after a complete response. After a connection error, etcd may have been
     /// restored, and a watch from a version that it has not reached stays silent.
     async fn next_event(&mut self) -> Result<WatchEvent, KubeError> {
-        let mut searched = 0;
         loop {
-            if let Some(offset) = self.buffer.iter().skip(searched).position(|it| *it == b'\n') {
-                let event: WatchEvent = decode(&self.buffer.split_to(searched + offset + 1))?;
+            if let Some(line) = self.response.read_line().await? {
+                let event: WatchEvent = decode(&line)?;
                 event.version().clone_into(&mut self.version);
                 return Ok(event);
             }
-            searched = self.buffer.len();
-            if !read_chunk(&mut self.response, &mut self.buffer).await? {
-                sleep_until(self.opened + WATCH_INTERVAL_MIN).await;
-                *self = self.client.watch(self.path, self.version.clone()).await?;
-                searched = 0;
-            }
+            sleep_until(self.opened + WATCH_INTERVAL_MIN).await;
+            *self = self.client.watch(self.path, self.version.clone()).await?;
         }
     }
-}
-
-/// Returns `false` at the end of the response.
-async fn read_chunk(response: &mut Response, buffer: &mut BytesMut) -> Result<bool, KubeError> {
-    if KUBERNETES_RESPONSE_BYTES_MAX < buffer.len() {
-        return Err(KubeError::Response(format!(
-            "a page or event of more than {KUBERNETES_RESPONSE_BYTES_MAX} bytes"
-        )));
-    }
-    let Some(chunk) = response.chunk().await? else { return Ok(false) };
-    buffer.extend_from_slice(&chunk);
-    Ok(true)
-}
-
-async fn read_body(mut response: Response) -> Result<BytesMut, KubeError> {
-    let mut body = BytesMut::new();
-    while read_chunk(&mut response, &mut body).await? {}
-    Ok(body)
 }
 
 fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, KubeError> {

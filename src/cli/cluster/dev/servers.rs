@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lictor_base::http_client::{self, ProxyUse};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -88,10 +89,7 @@ impl DevCluster {
         flags: &[OsString],
         tasks: &mut JoinSet<Result<(), CliError>>,
     ) -> Result<Self, CliError> {
-        // This fails only if the provider is already installed, which is harmless.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let http =
-            reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(RESPONSE_TIMEOUT);
+        let http = http_client::builder(None, ProxyUse::Never).timeout(RESPONSE_TIMEOUT);
         let http = http.build().map_err(|error| CliError::Message(error.to_string()))?;
         let servers = all_addresses.iter().map(|addresses| {
             let (actions, receiver) = mpsc::channel(1);

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use lictor_base::http_client::ProxyUse;
 use lictor_config::{AwsAddressType, AwsProvider, SeedAddress};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Client, Url};
+use reqwest::Url;
 use roxmltree::{Document, Node};
 
 use crate::clock;
@@ -17,7 +18,7 @@ pub(super) async fn find_instances(provider: &AwsProvider) -> Result<Vec<SeedAdd
     let credentials = find_credentials(provider).await?;
     let endpoint = provider.endpoint.clone().unwrap_or_else(|| default_endpoint(&region));
     let url = Url::parse(&endpoint).map_err(|error| format!("`endpoint` is invalid: {error}"))?;
-    let client = build_client(Client::builder(), &url).await?;
+    let client = build_client(&url, ProxyUse::FromEnvironment, None).await?;
     let (mut seeds, mut next_token) = (Vec::new(), None::<String>);
     for _ in 0..PAGES_MAX {
         let body = encode_form(provider, next_token.as_deref());

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lictor_base::http_client::ProxyUse;
 use lictor_config::{AwsCredentials, AwsProvider};
 use reqwest::{Client, StatusCode, Url};
 use serde_json::Value;
@@ -103,8 +104,7 @@ impl MetadataSession {
         let url = Url::parse(&format!("{endpoint}/latest/api/token"))
             .map_err(|error| format!("its address is invalid: {error}"))?;
         // A proxy would see the credentials, and reach the metadata of its own instance.
-        let builder = Client::builder().no_proxy().timeout(METADATA_TIMEOUT);
-        let client = build_client(builder, &url).await?;
+        let client = build_client(&url, ProxyUse::Never, Some(METADATA_TIMEOUT)).await?;
         let request = client.put(url).header("x-aws-ec2-metadata-token-ttl-seconds", "60");
         // As in the AWS SDK, every failure except status 400 leads to IMDSv1. With a hop limit of
         // 1, for example, the response to this request does not reach a container.
