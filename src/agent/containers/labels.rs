@@ -15,6 +15,7 @@ use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::service::CONSUL_SERVICE;
+use lictor_base::model::service::split_tags;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use serde_json::{Value, json};
 
@@ -363,7 +364,7 @@ impl ServiceSource<'_> {
 
     fn tags(&self) -> Vec<String> {
         let config = &self.context.config;
-        let mut tags = split_tags(self.settings.text("tags").unwrap_or_default());
+        let mut tags: Vec<_> = split_tags(self.settings.text("tags").unwrap_or_default()).collect();
         tags.extend(config.tags.iter().cloned());
         tags.extend(self.endpoint.port.is_udp.then(|| "udp".to_owned()));
         for (name, text) in self.container.config.labels.iter().flatten() {
@@ -474,22 +475,6 @@ fn extend_objects(objects: &mut [Value], fields: &Value) {
     for object in objects.iter_mut().filter_map(Value::as_object_mut) {
         object.extend(fields.as_object().cloned().unwrap_or_default());
     }
-}
-
-/// Splits a list at commas. `\,` is a literal comma.
-fn split_tags(list: &str) -> Vec<String> {
-    let (mut tags, mut tag) = (Vec::new(), String::new());
-    for part in list.split(',') {
-        tag.push_str(part);
-        if tag.ends_with('\\') {
-            tag.pop();
-            tag.push(',');
-        } else {
-            tags.push(std::mem::take(&mut tag));
-        }
-    }
-    tags.push(tag);
-    tags.iter().map(|tag| tag.trim().to_owned()).filter(|tag| !tag.is_empty()).collect()
 }
 
 /// The keys that may follow `SERVICE_CHECK_`. `deregister_after` has no effect, because a service

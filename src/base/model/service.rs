@@ -145,6 +145,13 @@ pub struct Service {
     pub modify_revision: Revision,
 }
 
+/// Splits the list of tags in a label or an annotation at commas. `\,` is a literal comma.
+pub fn split_tags(text: &str) -> impl Iterator<Item = String> {
+    let mut previous = ' ';
+    let parts = text.split(move |it| std::mem::replace(&mut previous, it) != '\\' && it == ',');
+    parts.map(|tag| tag.trim().replace("\\,", ",")).filter(|tag| !tag.is_empty())
+}
+
 impl Service {
     /// Returns whether this is the `consul` service that the leader maintains on a server's node.
     /// An agent may register another service with the same ID.

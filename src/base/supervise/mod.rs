@@ -16,6 +16,7 @@ mod panic;
 
 pub mod process;
 
+mod rate_window;
 mod throttle;
 
 mod log_throttle;
@@ -35,6 +36,7 @@ use crate::util::lock::lock;
 pub use self::log_throttle::LogThrottle;
 pub use self::panic::{CaughtPanic, catch_panic, catch_panic_async, intercept_panic};
 pub use self::process::{block_in_place, in_current_sim_process, spawn_blocking};
+pub use self::rate_window::RateWindow;
 pub use self::throttle::Throttle;
 
 /// Tracks the panics of a long-running component and paces its restarts.

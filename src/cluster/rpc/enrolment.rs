@@ -3,21 +3,19 @@
 //! After the TLS and RPC handshakes, a connection carries one request and one response. Each is a
 //! big-endian length of 4 bytes, followed by the body.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::accept::ByteStream;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
+use lictor_base::supervise::RateWindow;
 use lictor_base::tls::{self, AgentConnection, ServerTrust};
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::RpcLane;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::rpc::client::{Dialer as _, TcpDialer};
 use crate::rpc::handshake::{HandshakeError, RpcHello};
@@ -124,28 +122,12 @@ fn check_length(bytes: usize, bytes_max: usize) -> io::Result<()> {
 
 /// Limits the enrolment requests of each address in fixed windows of time.
 #[derive(Default)]
-pub(in crate::rpc) struct EnrolmentRateLimiter(Mutex<RateWindow>);
-
-#[derive(Default)]
-struct RateWindow {
-    start: Option<Instant>,
-    requests: HashMap<IpAddr, u32>,
-}
+pub(in crate::rpc) struct EnrolmentRateLimiter(RateWindow<IpAddr>);
 
 impl EnrolmentRateLimiter {
     /// Counts a request, and returns whether it is within the limit.
     pub(in crate::rpc) fn try_admit(&self, address: IpAddr) -> bool {
-        let mut window = lock(&self.0);
-        // A full table starts a new window: refusing new addresses would let a host with many
-        // addresses block all renewals.
-        if window.start.is_none_or(|start| RATE_WINDOW <= start.elapsed())
-            || ADDRESSES_MAX <= window.requests.len()
-        {
-            *window = RateWindow { start: Some(Instant::now()), requests: HashMap::new() };
-        }
-        let count = window.requests.entry(address.to_canonical()).or_default();
-        *count = count.saturating_add(1);
-        *count <= REQUESTS_PER_WINDOW_MAX
+        self.0.count(address.to_canonical(), RATE_WINDOW) <= REQUESTS_PER_WINDOW_MAX
     }
 }
 
@@ -160,8 +142,6 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// High enough for many machines that start together behind one NAT address.
 const REQUESTS_PER_WINDOW_MAX: u32 = 100;
-
-const ADDRESSES_MAX: usize = 65_536;
 
 #[cfg(test)]
 mod tests {

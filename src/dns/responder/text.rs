@@ -16,6 +16,7 @@
 use std::cmp::Ordering;
 use std::fmt::Write;
 
+use data_encoding::HEXLOWER;
 use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::rdata::opt::EdnsOption;
 use hickory_proto::rr::{RData, Record, RecordType};
@@ -175,7 +176,12 @@ fn format_edns(text: &mut String, edns: &Edns) {
                 let mut data = Vec::new();
                 // Encoding cannot fail, since the option was parsed from a message.
                 let _ = other.emit(&mut BinEncoder::new(&mut data));
-                writeln!(text, "option {} {}", u16::from(*code), none_if_empty(&to_hex(&data)))
+                writeln!(
+                    text,
+                    "option {} {}",
+                    u16::from(*code),
+                    none_if_empty(&HEXLOWER.encode(&data))
+                )
             }
         };
     }
@@ -189,7 +195,7 @@ fn format_question(query: &Query) -> String {
 /// Formats an Extended DNS Error option (RFC 8914 §2) as its code, name and text.
 fn format_ede(data: &[u8]) -> String {
     let Some((code, words)) = data.split_first_chunk::<2>() else {
-        return format!("option {OPTION_EXTENDED_ERROR} {}", none_if_empty(&to_hex(data)));
+        return format!("option {OPTION_EXTENDED_ERROR} {}", none_if_empty(&HEXLOWER.encode(data)));
     };
     let code = u16::from_be_bytes(*code);
     let words = escape_zone_text(words);
@@ -233,18 +239,11 @@ fn escape_zone_text(bytes: &[u8]) -> String {
     text
 }
 
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 fn format_hex_dump(message: &[u8], reason: &str) -> String {
     let reason = escape_zone_text(reason.as_bytes());
     let mut text = format!("unreadable, {} bytes: {reason}\n", message.len());
     for line in message.chunks(HEX_LINE_BYTES) {
-        let _ = writeln!(text, "hex {}", to_hex(line));
+        let _ = writeln!(text, "hex {}", HEXLOWER.encode(line));
     }
     text
 }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::BASE32_DNSSEC;
+use data_encoding::HEXUPPER_PERMISSIVE;
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
 use crate::zone::field::TokenCursor;
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
-use crate::zone::{layout, presentation, rare_fields, token};
+use crate::zone::{layout, rare_fields, token};
 
 /// Parses a record type mnemonic and appends its 16-bit code.
 pub(super) fn encode_record_type(
@@ -94,7 +95,7 @@ pub(super) fn format_timestamp(seconds: u32) -> String {
 pub(super) fn encode_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let salt = match token.raw {
         "-" => Some(Vec::new()),
-        digits => presentation::decode_hex(digits.as_bytes()),
+        digits => HEXUPPER_PERMISSIVE.decode(digits.as_bytes()).ok(),
     };
     let invalid = || {
         ZoneSyntaxError::new(
@@ -112,7 +113,7 @@ pub(super) fn encode_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<()
 /// Formats a length-prefixed salt in hexadecimal, or as `-` if it is empty.
 pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
     let (_, salt) = wire.split_first()?;
-    Some(if salt.is_empty() { "-".to_owned() } else { presentation::encode_hex(salt) })
+    Some(if salt.is_empty() { "-".to_owned() } else { HEXUPPER_PERMISSIVE.encode(salt) })
 }
 
 /// Parses a base32 hash and appends it with a length prefix.
@@ -146,7 +147,6 @@ fn append_length_prefixed(bytes: &[u8], wire: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::zone::presentation;
 
     const RRSIG: u16 = 46;
 
@@ -161,7 +161,7 @@ mod tests {
         let digits: Vec<u8> = hex.bytes().filter(|byte| *byte != b' ').collect();
         let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
         let wire: Vec<u8> = digits.chunks(2).map(byte).collect();
-        assert_eq!(presentation::format_rdata(type_code, &wire), expected);
+        assert_eq!(crate::zone::presentation::format_rdata(type_code, &wire), expected);
     }
 
     #[test]

@@ -4,11 +4,11 @@
 //! The output matches that of other DNS tools and parses back to the same bytes. Unknown types and
 //! malformed data use the generic format of RFC 3597 §5.
 
-use std::fmt::Write;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXUPPER_PERMISSIVE;
 
 use crate::zone::field::CERT_TYPES;
 use crate::zone::layout::{self, RdataField};
@@ -19,10 +19,7 @@ use crate::zone::{dnssec_fields, loc, rare_fields, svc_params, token, wire};
 #[must_use]
 pub fn format_rdata(type_code: u16, wire: &[u8]) -> String {
     format_fields(type_code, wire).unwrap_or_else(|| {
-        let digits = wire.iter().fold(String::new(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        });
+        let digits = data_encoding::HEXLOWER.encode(wire);
         format!("\\# {} {digits}", wire.len()).trim_end().to_owned()
     })
 }
@@ -73,7 +70,7 @@ fn format_field(field: RdataField, bytes: &[u8]) -> Option<String> {
         }
         RdataField::CaaTag => String::from_utf8(bytes.get(1..)?.to_vec()).ok()?,
         RdataField::Text => token::quote_string(bytes),
-        RdataField::Hex => encode_hex(bytes),
+        RdataField::Hex => HEXUPPER_PERMISSIVE.encode(bytes),
         RdataField::Base64 => STANDARD.encode(bytes),
         RdataField::Eui(_) => {
             let pairs: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -106,21 +103,6 @@ fn split_strings(bytes: &[u8]) -> Option<Vec<&[u8]>> {
         rest = after;
     }
     Some(strings)
-}
-
-pub(super) fn encode_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02X}");
-        text
-    })
-}
-
-pub(super) fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
-    let byte = |pair: &[u8]| {
-        let pair = std::str::from_utf8(pair).ok().filter(|pair| !pair.starts_with('+'))?;
-        u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2)
-    };
-    digits.chunks(2).map(byte).collect()
 }
 
 /// Formats a type bitmap as mnemonics in ascending type order (RFC 4034 §4.1.2).

@@ -6,11 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXUPPER_PERMISSIVE;
 use hickory_proto::rr::Name;
 
 use crate::zone::field::{TokenCursor, encode_remaining_base64_tokens};
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
-use crate::zone::{layout, presentation, token, wire};
+use crate::zone::{layout, token, wire};
 
 /// Parses and appends zero or more `[!]FAMILY:ADDRESS/PREFIX` items (RFC 3123 §5).
 pub(super) fn encode_apl_prefixes(
@@ -166,12 +167,12 @@ pub(super) fn encode_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<()
     };
     let digits = digits.filter(|digits| !digits.is_empty()).ok_or_else(invalid)?;
     let digits: Vec<u8> = digits.bytes().filter(|digit| *digit != b'.').collect();
-    wire.extend(presentation::decode_hex(&digits).ok_or_else(invalid)?);
+    wire.extend(HEXUPPER_PERMISSIVE.decode(&digits).map_err(|_| invalid())?);
     Ok(())
 }
 
 pub(super) fn format_nsap(wire: &[u8]) -> String {
-    format!("0x{}", presentation::encode_hex(wire))
+    format!("0x{}", HEXUPPER_PERMISSIVE.encode(wire))
 }
 
 /// Parses and appends the protocol and port bitmap of a WKS record (RFC 1035 §3.4.2).

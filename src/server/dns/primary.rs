@@ -4,15 +4,16 @@
 //! The protocol logic is in the `dns` crate's `primary` module. This module adds the async work,
 //! the limits and the logging.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::{PRIMARY_REQUESTS_MAX, UPDATES_PER_SECOND_MAX};
 use lictor_base::model::zone_update::ZoneUpdate;
+use lictor_base::supervise::RateWindow;
 use lictor_base::supervise::repeats::RepeatSuppressor;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::lock::lock;
@@ -272,21 +273,15 @@ impl DnsPrimary {
     }
 }
 
-/// The current Unix time in seconds, and the number of updates per TSIG key in that second.
+/// Limits the updates of each TSIG key.
 #[derive(Default)]
-struct UpdateRateLimiter(Mutex<(u64, HashMap<String, u32>)>);
+struct UpdateRateLimiter(RateWindow<String>);
 
 impl UpdateRateLimiter {
     fn check(&self, key: &str) -> Result<(), PrimaryError> {
-        let ((second, counts), now) = (&mut *lock(&self.0), clock::now().0 / 1_000);
-        if std::mem::replace(second, now) != now {
-            counts.clear();
-        }
-        let count = counts.entry(key.to_owned()).or_default();
-        *count += 1;
         let cause =
             || format!("key `{key}` sends more than {UPDATES_PER_SECOND_MAX} updates a second");
-        if *count <= UPDATES_PER_SECOND_MAX {
+        if self.0.count(key.to_owned(), Duration::from_secs(1)) <= UPDATES_PER_SECOND_MAX {
             Ok(())
         } else {
             Err(PrimaryError::new(ResponseCode::Refused, cause()))
@@ -297,7 +292,7 @@ impl UpdateRateLimiter {
 #[cfg(test)]
 mod tests {
     use lictor_base::supervise::process::SimProcess;
-    use tokio::time::{Duration, Instant, sleep};
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 

@@ -12,6 +12,7 @@ use lictor_base::model::name::{ServiceId, ServiceName};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::service::split_tags;
 use lictor_base::model::service::{
     CONSUL_SERVICE, KUBERNETES_NAMESPACE_META_KEY, Service, parse_tags,
 };
@@ -219,13 +220,6 @@ impl<'a> Template<'a> {
         let zone = zones.into_iter().flatten().find(|it| !it.is_empty());
         Locality::new(region, zone.map_or("", String::as_str)).ok()?
     }
-}
-
-/// Splits at each comma that does not follow a backslash.
-fn split_tags(text: &str) -> impl Iterator<Item = String> {
-    let mut previous = ' ';
-    let parts = text.split(move |it| std::mem::replace(&mut previous, it) != '\\' && it == ',');
-    parts.map(|tag| tag.trim().replace("\\,", ",")).filter(|tag| !tag.is_empty())
 }
 
 /// Separates the Service's key from the address in an instance's ID.

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufReader, Read};
 
+use data_encoding::HEXLOWER;
 use flate2::bufread::GzDecoder;
 use lictor_base::model::limits::{
     SNAPSHOT_META_BYTES_MAX, SNAPSHOT_PADDING_BYTES_MAX, SNAPSHOT_STATE_BYTES_MAX,
@@ -10,7 +11,7 @@ use lictor_base::model::number::Revision;
 use sha2::{Digest, Sha256};
 
 use crate::catalog::archive::records::{self, AclRuleParser, ArchiveProvenance};
-use crate::catalog::archive::trailer::{TrailerReader, to_hex};
+use crate::catalog::archive::trailer::TrailerReader;
 use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
 use crate::catalog::backup;
 use crate::catalog::state::Catalog;
@@ -185,7 +186,11 @@ fn read_state_file(entry: &mut impl Read, rule_parser: AclRuleParser) -> io::Res
         return Err(io::Error::other(error));
     }
     io::copy(&mut hashing, &mut io::sink())?;
-    Ok(StateFile { content, size: hashing.count, checksum: to_hex(&hashing.hash.finalize()) })
+    Ok(StateFile {
+        content,
+        size: hashing.count,
+        checksum: HEXLOWER.encode(&hashing.hash.finalize()),
+    })
 }
 
 fn too_large_error(name: &str, bytes_max: u64) -> ArchiveError {
@@ -202,7 +207,7 @@ impl SnapshotFiles {
         let sums = self.sums.ok_or_else(|| missing(SUMS_FILE))?;
         let sums = String::from_utf8_lossy(&sums);
         for (name, sum) in
-            [(META_FILE, to_hex(&Sha256::digest(&meta_json))), (STATE_FILE, state_sum)]
+            [(META_FILE, HEXLOWER.encode(&Sha256::digest(&meta_json))), (STATE_FILE, state_sum)]
         {
             if !sums.lines().any(|line| line == format!("{sum}  {name}")) {
                 return Err(ArchiveError::Hash(name));

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 
+use data_encoding::HEXLOWER;
 use expect_test::{Expect, expect};
 use fastrand::Rng;
 use flate2::Compression;
@@ -85,7 +86,7 @@ fn pack_files(files: &[(&str, &[u8])]) -> Vec<u8> {
 /// Builds a snapshot from `meta.json` and `state.bin`, with a matching `SHA256SUMS`.
 fn pack_with_checksums(meta: &[u8], state: &[u8]) -> Vec<u8> {
     use sha2::{Digest, Sha256};
-    let hex = |bytes: &[u8]| crate::catalog::archive::trailer::to_hex(&Sha256::digest(bytes));
+    let hex = |bytes: &[u8]| HEXLOWER.encode(&Sha256::digest(bytes));
     let sums = format!("{}  meta.json\n{}  state.bin\n", hex(meta), hex(state));
     pack_files(&[("meta.json", meta), ("state.bin", state), ("SHA256SUMS", sums.as_bytes())])
 }

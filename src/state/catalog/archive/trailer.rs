@@ -3,9 +3,9 @@
 //!
 //! RFC 1952 §2.2 allows a gzip file to have several members.
 
-use std::fmt::Write as _;
 use std::io::{self, Read, Write};
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 /// A writer that hashes its output and appends the checksum trailer in `finish`.
@@ -106,16 +106,9 @@ impl<R: Read> Read for TrailerReader<R> {
 
 fn build_trailer(hash: Sha256) -> Vec<u8> {
     let mut bytes = TRAILER_PREFIX.to_vec();
-    bytes.extend_from_slice(to_hex(&hash.finalize()).as_bytes());
+    bytes.extend_from_slice(HEXLOWER.encode(&hash.finalize()).as_bytes());
     bytes.extend_from_slice(TRAILER_SUFFIX);
     bytes
-}
-
-pub(super) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// A gzip header (magic, deflate, comment flag, no mtime, no extra flags, unknown OS) and the start

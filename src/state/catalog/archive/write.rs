@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 
+use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use lictor_base::model::limits::SNAPSHOT_CHUNK_BYTES;
@@ -10,7 +11,7 @@ use lictor_base::model::time::Now;
 use sha2::{Digest, Sha256};
 
 use crate::catalog::archive::records;
-use crate::catalog::archive::trailer::{TrailerWriter, to_hex};
+use crate::catalog::archive::trailer::TrailerWriter;
 use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
 use crate::catalog::state::Catalog;
 
@@ -66,5 +67,5 @@ pub fn write_with_state_file<R: Read>(
 fn size_and_sha256(mut source: impl Read) -> io::Result<(u64, String)> {
     let mut hash = Sha256::new();
     let size = io::copy(&mut source, &mut hash)?;
-    Ok((size, to_hex(&hash.finalize())))
+    Ok((size, HEXLOWER.encode(&hash.finalize())))
 }
