@@ -17,6 +17,7 @@ use crate::containers::labels::{
 };
 use crate::containers::{ContainerList, ContainerRegistration};
 use crate::probe::ProbeResult;
+use crate::probe::engine::EngineError;
 use crate::probe::engine::EngineKind;
 
 /// The running, paused and possibly crashed containers, by ID.
@@ -180,7 +181,7 @@ impl ContainerInventory {
     pub(super) fn record_inspection(
         &mut self,
         id: &str,
-        result: Result<ContainerDetails, String>,
+        result: Result<ContainerDetails, EngineError>,
         context: &LabelContext,
         now: Now,
     ) -> bool {
@@ -198,7 +199,11 @@ impl ContainerInventory {
                     && FAILURES_BEFORE_WARNING <= container.failures;
                 // A single failure is normal: the container may have been removed since the list.
                 if container.failures == FAILURES_BEFORE_WARNING {
-                    tracing::warn!(container = id, error, "cannot inspect a container");
+                    tracing::warn!(
+                        container = id,
+                        error = error.to_string(),
+                        "cannot inspect a container"
+                    );
                 }
             }
         }

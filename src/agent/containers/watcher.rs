@@ -17,7 +17,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::TaskSupervisor;
-use reqwest::{Response, Url};
+use reqwest::{StatusCode, Url};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -31,7 +31,7 @@ use crate::containers::labels::LabelContext;
 use crate::containers::network::inherit_network;
 use crate::containers::{ContainerFeed, ContainerList};
 use crate::probe::engine::{
-    DOCKER_SOCKET, EngineApi, EngineClient, EngineKind, is_not_found, join_url,
+    DOCKER_SOCKET, EngineApi, EngineClient, EngineError, EngineKind, join_url,
 };
 
 impl ContainerFeed {
@@ -83,10 +83,10 @@ pub(super) struct EngineOutage {
 }
 
 impl EngineOutage {
-    pub(super) fn record_failure(&mut self, host: &str, error: &str, now: Now) {
+    pub(super) fn record_failure(&mut self, host: &str, error: &EngineError, now: Now) {
         let failing_since = *self.failing_since.get_or_insert(now);
         let cause = format!("cannot reach the container engine at {host}: {error}");
-        let next_step = if error.contains("Permission denied") {
+        let next_step = if matches!(error, EngineError::SocketDenied(_)) {
             "give the agent the group `docker`: with the package, run `systemctl edit lictor-client` \
              (or `lictor-server`), add `SupplementaryGroups=docker` under `[Service]`, and restart it"
         } else {
@@ -170,7 +170,7 @@ impl EngineWatcher {
 
     /// Keeps the inventory up to date until the event stream fails, or must be replaced. Requests
     /// run concurrently with it, so a slow one delays neither a stop signal nor another container.
-    async fn follow(&mut self, client: &EngineClient) -> Result<(), String> {
+    async fn follow(&mut self, client: &EngineClient) -> Result<(), EngineError> {
         let api = within_timeout(client.negotiate()).await?;
         self.context.engine = api.kind;
         self.inventory.expire_all();
@@ -299,7 +299,7 @@ pub(super) fn default_sockets(runtime_dir: Option<PathBuf>) -> Vec<PathBuf> {
     sockets
 }
 
-async fn subscribe(client: &EngineClient, api: &EngineApi) -> Result<BodyReader, String> {
+async fn subscribe(client: &EngineClient, api: &EngineApi) -> Result<BodyReader, EngineError> {
     let request = client.get(join_url(&api.root, &["events"]));
     let response = match api.kind {
         EngineKind::Docker => within_timeout(request).await?,
@@ -313,7 +313,7 @@ async fn list_containers(
     client: &EngineClient,
     api: &EngineApi,
     scope: ListScope,
-) -> Result<Listing, String> {
+) -> Result<Listing, EngineError> {
     // Podman's default omits paused containers, and its filter rejects `restarting`. The filter has
     // no value for stopping containers, so Podman's are deregistered at once.
     let filter = match (scope, api.kind) {
@@ -334,13 +334,13 @@ async fn inspect_container(
     client: &EngineClient,
     root: &Url,
     id: String,
-) -> (String, Result<ContainerDetails, String>) {
+) -> (String, Result<ContainerDetails, EngineError>) {
     let inspect = |id: &str| fetch_json(client, join_url(root, &["containers", id, "json"]));
     let result = async {
         let mut container: ContainerDetails = inspect(&id).await?;
         if let Some(owner) = container.network_owner().filter(|_| container.is_running()) {
             let owner = match inspect(owner).await {
-                Err(error) if is_not_found(&error) => None,
+                Err(EngineError::Status(StatusCode::NOT_FOUND, _)) => None,
                 result => Some(result?),
             };
             inherit_network(&mut container, owner);
@@ -351,17 +351,24 @@ async fn inspect_container(
     (id, result)
 }
 
-async fn fetch_json<T: DeserializeOwned>(client: &EngineClient, url: Url) -> Result<T, String> {
+async fn fetch_json<T: DeserializeOwned>(
+    client: &EngineClient,
+    url: Url,
+) -> Result<T, EngineError> {
     within_timeout(async { client.read_json(client.get(url).await?).await }).await
 }
 
-async fn within_timeout<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn within_timeout<T>(
+    request: impl Future<Output = Result<T, EngineError>>,
+) -> Result<T, EngineError> {
     let result = timeout(REQUEST_TIMEOUT, request).await;
-    result.unwrap_or_else(|_| Err(format!("no response within {}", GoDuration(REQUEST_TIMEOUT))))
+    result.unwrap_or_else(|_| {
+        Err(EngineError::Other(format!("no response within {}", GoDuration(REQUEST_TIMEOUT))))
+    })
 }
 
 /// Waits for an event, and returns all that have arrived. This function is cancel safe.
-async fn read_events(stream: &mut BodyReader) -> Result<Vec<EngineEvent>, String> {
+async fn read_events(stream: &mut BodyReader) -> Result<Vec<EngineEvent>, EngineError> {
     let first = match stream.read_line().await {
         Ok(Some(line)) => line,
         Ok(None) | Err(BodyError::Read(_)) => return Err("it closed the event stream".into()),

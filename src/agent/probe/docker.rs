@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
-use crate::probe::engine::{EngineClient, join_url};
+use crate::probe::engine::{EngineClient, EngineError, join_url};
 use crate::probe::output::OutputTail;
 use crate::probe::resolver::ProbeResolver;
 use crate::probe::script::build_timeout_result;
@@ -73,7 +73,7 @@ impl DockerClient {
         &self,
         job: &DockerExec,
         tail: &mut OutputTail,
-    ) -> Result<i64, String> {
+    ) -> Result<i64, EngineError> {
         let root = self.engine.negotiate().await?.root;
         self.ensure_previous_exec_exited(job, &root).await?;
         let exec = json!({
@@ -110,7 +110,7 @@ impl DockerClient {
         &self,
         job: &DockerExec,
         root: &Url,
-    ) -> Result<(), String> {
+    ) -> Result<(), EngineError> {
         let Some(id) = self.replace_running_exec_id(job, None) else { return Ok(()) };
         // If Docker no longer knows the exec or does not respond, assume that the exec has exited.
         let Ok(response) = self.inspect_exec(root, &id).await else { return Ok(()) };
@@ -119,7 +119,7 @@ impl DockerClient {
             return Ok(());
         }
         self.replace_running_exec_id(job, Some(id));
-        Err("the program from an earlier run is still running".to_owned())
+        Err("the program from an earlier run is still running".into())
     }
 
     /// Sets or clears the ID of the running exec of `job` (a container and command), and returns
@@ -135,7 +135,7 @@ impl DockerClient {
         all.insert(job.clone(), id)
     }
 
-    async fn inspect_exec(&self, root: &Url, id: &str) -> Result<Response, String> {
+    async fn inspect_exec(&self, root: &Url, id: &str) -> Result<Response, EngineError> {
         self.engine.get(join_url(root, &["exec", id, "json"])).await
     }
 }

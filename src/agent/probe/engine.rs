@@ -1,10 +1,11 @@
 //! Sends requests to the HTTP API of Docker, which Podman also implements.
 
+use std::io;
 use std::path::PathBuf;
 
 use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
 use lictor_base::model::limits::{CHECK_BODY_READ_BYTES_MAX, ENGINE_RESPONSE_BYTES_MAX};
-use lictor_base::util::error_chain::root_cause_message;
+use lictor_base::util::error_chain::{causes, root_cause_message};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -47,6 +48,23 @@ impl EngineKind {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EngineError {
+    /// The agent may not open the engine's socket.
+    #[error("{0}")]
+    SocketDenied(String),
+    #[error("{}", format_api_error(*.0, .1))]
+    Status(StatusCode, String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<&str> for EngineError {
+    fn from(message: &str) -> Self {
+        Self::Other(message.to_owned())
+    }
+}
+
 enum DockerAddress {
     Unix(PathBuf),
     /// A TCP address as `host:port`.
@@ -80,7 +98,7 @@ impl EngineClient {
     }
 
     /// Asks the engine for its API version. Current engines refuse requests for old versions.
-    pub(crate) async fn negotiate(&self) -> Result<EngineApi, String> {
+    pub(crate) async fn negotiate(&self) -> Result<EngineApi, EngineError> {
         let (_, base) = self.client().await?;
         let response = self.get(join_url(base, &["_ping"])).await?;
         let root = match response.headers().get("api-version").and_then(|it| it.to_str().ok()) {
@@ -94,7 +112,7 @@ impl EngineClient {
         })
     }
 
-    pub(crate) async fn get(&self, url: Url) -> Result<Response, String> {
+    pub(crate) async fn get(&self, url: Url) -> Result<Response, EngineError> {
         self.send_api_request(self.client().await?.0.get(url)).await
     }
 
@@ -102,42 +120,51 @@ impl EngineClient {
         &self,
         url: Url,
         body: &serde_json::Value,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, EngineError> {
         let request = self.client().await?.0.post(url).header("content-type", "application/json");
         self.send_api_request(request.body(body.to_string())).await
     }
 
-    async fn client(&self) -> Result<&(Client, Url), String> {
-        self.client.get_or_try_init(async || build_client(&self.host, &self.resolver)).await
+    async fn client(&self) -> Result<&(Client, Url), EngineError> {
+        self.client
+            .get_or_try_init(async || build_client(&self.host, &self.resolver))
+            .await
+            .map_err(EngineError::Other)
     }
 
     /// Sends a request. A non-2xx response becomes an error that contains Docker's message.
-    async fn send_api_request(&self, request: RequestBuilder) -> Result<Response, String> {
+    async fn send_api_request(&self, request: RequestBuilder) -> Result<Response, EngineError> {
         let response = request.send().await.map_err(|error| self.describe_error(&error))?;
         let code = response.status();
         if code.is_success() {
             return Ok(response);
         }
         let body: DockerErrorJson = self.read_json(response).await.unwrap_or_default();
-        Err(format_api_error(code, &body.message))
+        Err(EngineError::Status(code, body.message))
     }
 
     /// Reads the response body, up to a size limit, and parses it as JSON.
     pub(crate) async fn read_json<T: DeserializeOwned>(
         &self,
         response: Response,
-    ) -> Result<T, String> {
+    ) -> Result<T, EngineError> {
         let body = BodyReader::new(response, self.response_bytes_max).read_to_end().await;
         let bytes = body.map_err(|error| match error {
             BodyError::Read(error) => self.describe_error(&error),
             BodyError::TooLarge(_) => "the response is too large for a Docker API response".into(),
         })?;
         serde_json::from_slice(&bytes)
-            .map_err(|_| "the response is not a valid Docker API response".to_owned())
+            .map_err(|_| "the response is not a valid Docker API response".into())
     }
 
-    fn describe_error(&self, error: &reqwest::Error) -> String {
-        format!("{}{}", self.error_prefix, root_cause_message(error))
+    fn describe_error(&self, error: &reqwest::Error) -> EngineError {
+        let message = format!("{}{}", self.error_prefix, root_cause_message(error));
+        let mut io_errors = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
+        if io_errors.any(|it| it.kind() == io::ErrorKind::PermissionDenied) {
+            EngineError::SocketDenied(message)
+        } else {
+            EngineError::Other(message)
+        }
     }
 }
 
@@ -149,11 +176,6 @@ pub(crate) fn join_url(root: &Url, path: &[&str]) -> Url {
         segments.extend(path);
     }
     url
-}
-
-/// Returns whether a request failed because the engine does not know the object.
-pub(crate) fn is_not_found(error: &str) -> bool {
-    error.starts_with("Docker answered 404")
 }
 
 fn format_api_error(code: StatusCode, message: &str) -> String {

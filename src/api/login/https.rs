@@ -4,7 +4,7 @@ use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
 use lictor_base::tls::{TrustRoots, client_config};
 use lictor_base::util::error_chain::root_cause_message;
 use reqwest::redirect::Policy;
-use reqwest::{Client, Method};
+use reqwest::{Client, Method, StatusCode};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
@@ -34,17 +34,19 @@ pub(in crate::login) struct FetchError {
     pub(in crate::login) reason: String,
     /// Whether the provider is down, as opposed to returning a 4xx status or an invalid response.
     pub(in crate::login) is_unavailable: bool,
+    /// The status of a response that reports an error.
+    pub(in crate::login) status: Option<StatusCode>,
 }
 
 /// Converts a message into the error for a provider that is reachable but sent an invalid response.
 impl From<&str> for FetchError {
     fn from(reason: &str) -> Self {
-        Self { reason: reason.to_owned(), is_unavailable: false }
+        Self { reason: reason.to_owned(), is_unavailable: false, status: None }
     }
 }
 
 fn provider_unavailable_error(reason: String) -> FetchError {
-    FetchError { reason, is_unavailable: true }
+    FetchError { reason, is_unavailable: true, status: None }
 }
 
 impl HttpsClient {
@@ -82,7 +84,11 @@ impl HttpsClient {
         let status = response.status();
         if !status.is_success() {
             let reason = format!("the server returned {status}");
-            return Err(FetchError { reason, is_unavailable: status.is_server_error() });
+            return Err(FetchError {
+                reason,
+                is_unavailable: status.is_server_error(),
+                status: Some(status),
+            });
         }
         let body = BodyReader::new(response, RESPONSE_BYTES_MAX).read_to_end().await;
         let body = body.map_err(|error| FetchError {

@@ -95,8 +95,9 @@ impl KubernetesVerifier {
             .client
             .fetch_json(&JsonRequest { url: &url, bearer: &self.reviewer_jwt, body })
             .await;
-        response.map_err(|FetchError { reason, .. }| {
-            let hint = if reason.contains("403") { FORBIDDEN_HINT } else { "" };
+        response.map_err(|FetchError { reason, status, .. }| {
+            let hint =
+                if status == Some(reqwest::StatusCode::FORBIDDEN) { FORBIDDEN_HINT } else { "" };
             LoginError::Unreachable(format!("cannot query Kubernetes: {reason}{hint}"))
         })
     }

@@ -404,7 +404,7 @@ fn failed_inspection_removes_nothing() {
     engine.inventory.expire_registered();
     engine.list(&["a"]);
     let context = context(ContainerAddress::Published);
-    assert!(engine.inventory.record_inspection("a", Err("timeout".to_owned()), &context, Now(0)));
+    assert!(engine.inventory.record_inspection("a", Err("timeout".into()), &context, Now(0)));
     assert_eq!(engine.outputs(), ["c1 is running"]);
 }
 
@@ -414,7 +414,7 @@ fn inspection_of_an_exited_container_is_not_retried_forever() {
         (ContainerInventory::default(), context(ContainerAddress::Published));
     let retries = [(); 3].map(|()| {
         inventory.compare_with_list(vec![summary("a", "exited")], ListScope::All);
-        inventory.record_inspection("a", Err("damaged".to_owned()), &context, Now(0))
+        inventory.record_inspection("a", Err("damaged".into()), &context, Now(0))
     });
     assert_eq!(retries, [true, true, false]);
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::containers::watcher::EngineOutage;
+use crate::probe::engine::EngineError;
 
 /// Runs `container`, sends `events`, lets it exit with the fields `state`, and returns the problems.
 fn problems_after_exit(container: &Value, events: &str, state: &Value) -> Vec<AgentProblem> {
@@ -142,12 +143,16 @@ async fn invalid_priority_is_reported_to_readers_of_the_service() {
 #[test]
 fn short_engine_outage_is_a_problem_only_at_startup() {
     let mut outage = EngineOutage::default();
-    outage.record_failure("unix:///s", "Permission denied (os error 13)", Now(0));
+    outage.record_failure(
+        "unix:///s",
+        &EngineError::SocketDenied("Permission denied (os error 13)".into()),
+        Now(0),
+    );
     assert!(outage.problem.as_ref().unwrap().next_step.contains("SupplementaryGroups=docker"));
     for (start, duration, is_problem) in [(1_000, 3_999, false), (6_000, 4_000, true)] {
         outage.record_list();
-        outage.record_failure("unix:///s", "refused", Now(start));
-        outage.record_failure("unix:///s", "refused", Now(start + duration));
+        outage.record_failure("unix:///s", &"refused".into(), Now(start));
+        outage.record_failure("unix:///s", &"refused".into(), Now(start + duration));
         assert_eq!(outage.problem.is_some(), is_problem);
     }
 }

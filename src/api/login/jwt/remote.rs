@@ -158,7 +158,7 @@ impl KeySource {
 /// setting that holds the URL.
 fn key_fetch_error(
     setting: &str,
-    FetchError { reason, is_unavailable }: &FetchError,
+    FetchError { reason, is_unavailable, .. }: &FetchError,
 ) -> LoginError {
     let text = format!("error checking {setting}: {reason}");
     if *is_unavailable { LoginError::Unreachable(text) } else { LoginError::InvalidConfig(text) }
