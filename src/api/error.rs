@@ -5,6 +5,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use lictor_base::model::marker::NO_DATACENTER_PATH;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::stored::ANONYMOUS_ACCESSOR;
 use lictor_state::acl::{Denial, TokenError};
@@ -60,7 +61,7 @@ pub(crate) enum ApiError {
     #[error("Failed to create boolean expression evaluator: {0}")]
     Filter(#[from] FilterError),
     /// The requested datacenter is unknown or unreachable (500).
-    #[error("No path to datacenter")]
+    #[error("{NO_DATACENTER_PATH}")]
     NoPathToDatacenter,
     /// A write through Raft failed, or a consistent read could not be confirmed with the leader.
     #[error(transparent)]

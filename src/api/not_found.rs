@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
+use lictor_base::model::marker::UNKNOWN_PATH_MESSAGE;
 
 use crate::error::ApiError;
 use crate::request::unread_body;

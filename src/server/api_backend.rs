@@ -203,7 +203,7 @@ impl AgentBackend for RunningAgentHandle {
             let pool = if is_wan { self.wan_members.as_ref() } else { Some(&self.members) };
             let not_a_server =
                 "only servers can join other datacenters, and this is a client agent";
-            pool.ok_or(not_a_server)?.join(&[seed]).await.map(|_| ())
+            pool.ok_or(not_a_server)?.join(&[seed]).await.map(drop).map_err(|error| error.message)
         })
     }
 

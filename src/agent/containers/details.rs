@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::marker::CONTAINER_STATE_INFIX;
 use serde::Deserialize;
 
 use crate::probe::ProbeResult;
@@ -190,7 +191,7 @@ impl ContainerDetails {
         let health = self.state.health.as_ref();
         match health.map_or("", |health| &health.status) {
             _ if self.state.status != "running" => {
-                ProbeResult::critical(format!("{name} is {}", self.state.status))
+                ProbeResult::critical(format!("{name}{CONTAINER_STATE_INFIX}{}", self.state.status))
             }
             "" | "none" => passing("running"),
             "healthy" => passing("healthy"),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use lictor_base::model::marker::CONTAINER_STATE_INFIX;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::history::requested_container_state;
 use lictor_base::model::time::Now;
@@ -324,7 +325,10 @@ impl TrackedContainer {
         // The list is enough to exclude a container, even if its inspection hangs.
         let state = if self.stop_requested_at.is_some() { "stopping" } else { &self.listed_state };
         if matches!(state, "paused" | "stopping") {
-            registration.state = ProbeResult::critical(format!("{} is {state}", registration.name));
+            registration.state = ProbeResult::critical(format!(
+                "{}{CONTAINER_STATE_INFIX}{state}",
+                registration.name
+            ));
         }
         // A stopping container may already have lost its network, which is not a problem.
         (state != "stopping" || registration.services.is_ok()).then_some(registration)

@@ -3,8 +3,9 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use lictor_base::model::check::{Check, ENDING_MAINTENANCE_NAME};
+use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::marker::{AWAITED_CHECK_PREFIX, ENDING_MAINTENANCE_NAME};
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
@@ -91,5 +92,3 @@ impl<'a> RemovalFilter<'a> {
 pub(crate) fn is_handed_over(check: &Check) -> bool {
     check.is_ending_maintenance() && !check.notes.starts_with(AWAITED_CHECK_PREFIX)
 }
-
-const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";

@@ -17,6 +17,7 @@ use axum::response::Response;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::limits::HTTP_BODY_EXEMPT_BYTES;
+use lictor_base::model::marker::NO_SERVERS;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_state::acl::DnsPermissions;
@@ -68,7 +69,7 @@ pub type RelayFuture = Pin<Box<dyn Future<Output = Result<Response, RelayError>>
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RelayError {
     /// No server is reachable. Clients match on this message, which is Consul's.
-    #[error("No known Consul servers")]
+    #[error("{NO_SERVERS}")]
     NoServers,
     /// The connection was lost after the server received the request.
     #[error(

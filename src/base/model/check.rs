@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::health::{HealthSeverity, HealthStatus};
 use crate::model::limits::HEADLINE_CHARS_MAX;
+use crate::model::marker::{
+    AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, NO_MAINTENANCE_REASON,
+};
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
 use crate::model::time::Now;
@@ -248,21 +251,11 @@ pub fn format_awaiting_agent_output(until: Now) -> String {
     format!("{AWAITING_AGENT_PREFIX} until {until} to join")
 }
 
-/// Prefix of the `serfHealth` output that identifies a node that was restored from a snapshot and
-/// whose agent has not joined yet.
-pub const AWAITING_AGENT_PREFIX: &str = "its node was restored from a snapshot, and its agent has";
-
 /// ID of the critical check that marks a node as in maintenance.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 
 /// ID prefix of the check that marks a service as in maintenance.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
-
-/// The name of a maintenance check that the cluster has created.
-pub const CLUSTER_MAINTENANCE_NAME: &str = "Cluster Maintenance Mode";
-
-/// The name of a maintenance check that an agent removes once it has new results.
-pub const ENDING_MAINTENANCE_NAME: &str = "Ending Maintenance Mode";
 
 /// Returns whether a check of `service` uses an ID that belongs to the node: `serfHealth`, or the
 /// maintenance check of the node or of another service.
@@ -279,10 +272,6 @@ pub fn is_reserved_check_id(id: &CheckId, service: &ServiceId) -> bool {
 pub fn maintenance_reason(notes: &str) -> Option<&str> {
     Some(notes).filter(|notes| !notes.ends_with(NO_MAINTENANCE_REASON))
 }
-
-/// The end of the default text that Consul puts in a maintenance check's notes if the operator
-/// gives no reason.
-const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
 
 /// The texts that can explain why a check does not pass.
 #[derive(Clone, Copy)]

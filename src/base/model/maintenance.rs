@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::marker::HOLD_REASON;
 use crate::model::name::{NodeName, ServiceId, ServiceName};
 use crate::model::time::Now;
 use crate::model::uuid_text::UuidText;
@@ -115,15 +116,13 @@ impl fmt::Display for MaintenanceTarget {
 }
 
 impl Maintenance {
-    pub const HOLD_REASON: &str = "it failed and a standby took over (failback = false)";
-
     /// Describes the hold of an instance of `service`.
     #[must_use]
     pub fn for_hold((node, id): (NodeName, ServiceId), service: &ServiceName, since: Now) -> Self {
         Self {
             target: MaintenanceTarget::Instance(node, id),
             instance_of: Some(service.clone()),
-            reason: Self::HOLD_REASON.to_owned(),
+            reason: HOLD_REASON.to_owned(),
             accessor: None,
             since,
             until: None,

@@ -63,5 +63,6 @@ pub mod http;
 pub mod zone_update;
 
 pub mod maintenance;
+pub mod marker;
 
 pub mod failover;

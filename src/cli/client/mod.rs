@@ -5,8 +5,9 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::http::{HINT_HEADER, UNKNOWN_PATH_MESSAGE};
+use lictor_base::model::http::HINT_HEADER;
 use lictor_base::model::limits;
+use lictor_base::model::marker::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::util::error_chain::root_cause_message;
 use lictor_base::util::redact::redact;

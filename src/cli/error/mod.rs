@@ -6,7 +6,10 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
-use lictor_base::model::http::UNKNOWN_PATH_MESSAGE;
+use lictor_base::model::marker::{
+    BOOTSTRAP_DONE, NO_DATACENTER_PATH, NO_LEADER, NO_SERVERS, PERMISSION_DENIED,
+    UNKNOWN_PATH_MESSAGE, UNKNOWN_TOKEN,
+};
 use lictor_base::util::error_chain::format_error_chain;
 use lictor_base::util::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
@@ -171,8 +174,7 @@ impl CliError {
             Self::WithHint { hint, .. } => Some(hint.clone()),
             Self::Unreachable { hint, .. } => Some((*hint).to_owned()),
             Self::HttpStatus { body, cause: Some(cause), .. }
-                if body.contains("No cluster leader")
-                    || body.contains("No known Consul servers") =>
+                if body.contains(NO_LEADER) || body.contains(NO_SERVERS) =>
             {
                 Some(cause.clone())
             }
@@ -217,15 +219,15 @@ fn parenthesize_unless_empty(body: &str) -> String {
 
 fn hint_for_http_status(code: u16, body: &str, has_token: bool) -> Option<&'static str> {
     match code {
-        403 if body.contains("ACL bootstrap no longer allowed") => Some(
+        403 if body.contains(BOOTSTRAP_DONE) => Some(
             "the bootstrap token already exists; if it is lost, write the reset index to \
              `acl-bootstrap-reset` in the data dir of this server, and repeat the command",
         ),
         403 if !has_token => Some("set a token with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
-        403 if body.contains("ACL not found") => {
+        403 if body.contains(UNKNOWN_TOKEN) => {
             Some("the token is unknown: it may be mistyped, expired or deleted")
         }
-        403 if body.contains("Permission denied") => Some(
+        403 if body.contains(PERMISSION_DENIED) => Some(
             "`lictor acl why KIND:ACCESS NAME`, with the same token, shows the rule that decides",
         ),
         404 if body.is_empty() || body == UNKNOWN_PATH_MESSAGE => {
@@ -237,13 +239,13 @@ fn hint_for_http_status(code: u16, body: &str, has_token: bool) -> Option<&'stat
         400 if body.contains("HTTP request to an HTTPS server") => {
             Some("the agent uses HTTPS on that port: set CONSUL_HTTP_SSL=true")
         }
-        _ if body.contains("No path to datacenter") => {
+        _ if body.contains(NO_DATACENTER_PATH) => {
             Some("`lictor catalog datacenters` lists the known datacenters")
         }
-        _ if body.contains("No cluster leader") => {
+        _ if body.contains(NO_LEADER) => {
             Some("the servers have no leader at the moment; `-stale` reads from any server")
         }
-        _ if body.contains("No known Consul servers") => {
+        _ if body.contains(NO_SERVERS) => {
             Some("the agent cannot reach a server; `lictor members` lists the known members")
         }
         _ => None,

@@ -343,6 +343,11 @@ impl PoolDriver {
                     Err(ExchangeError::Refused(reason)) => {
                         Err(GossipError::Refused { address: to, reason })
                     }
+                    Err(ExchangeError::Frame(FrameError::Version(error)))
+                        if error.is_key_mismatch() =>
+                    {
+                        Err(GossipError::KeyMismatch { address: to, reason: error.to_string() })
+                    }
                     Err(error) => {
                         Err(GossipError::Unreachable { address: to, reason: error.to_string() })
                     }

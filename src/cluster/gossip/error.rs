@@ -28,6 +28,9 @@ pub enum GossipError {
     /// The remote agent responded, but rejected the request.
     #[error("the agent at {address} rejected the request: {reason}")]
     Refused { address: SocketAddr, reason: String },
+    /// This agent cannot read the response, because the gossip keys differ.
+    #[error("cannot reach an agent at {address}: {reason}")]
+    KeyMismatch { address: SocketAddr, reason: String },
     #[error("the agent `{name}` at {address} has the same name or node id as this agent")]
     IdentityConflict { name: NodeName, address: SocketAddr },
 }

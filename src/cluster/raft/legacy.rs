@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lictor_base::model::marker::UNKNOWN_RPC_METHOD;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{RpcError, RpcMethod};
 
@@ -18,7 +19,7 @@ pub(super) async fn probe_command_set_version(
     server: (u64, SocketAddr),
 ) -> Option<CommandLevel> {
     match network.call(server, (RpcMethod::Diagnostics, PROBE_TIMEOUT), ()).await {
-        Err(RpcError::Refused(reason)) if reason.contains("knows no method") => {
+        Err(RpcError::Refused(reason)) if reason.contains(UNKNOWN_RPC_METHOD) => {
             Some(CommandLevel::BASE)
         }
         Ok(()) | Err(RpcError::Refused(_)) => Some(CommandLevel::ZONES),

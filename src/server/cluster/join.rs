@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api_backend::MainLoopRequest;
 use crate::cluster::discovery::SeedDiscovery;
+use crate::cluster::join_error::JoinError;
 use crate::cluster::pool::PoolHandle;
 
 /// Joins a gossip pool at startup, and keeps retrying in the background.
@@ -59,7 +60,7 @@ impl PoolJoiner {
         if seeds.is_empty() {
             return Ok(());
         }
-        match self.pool.join(seeds).await {
+        match self.pool.join(seeds).await.map_err(|error| error.message) {
             Ok(answered) => {
                 tracing::info!(answered, "(LAN) joined");
                 Ok(())
@@ -158,19 +159,20 @@ impl PoolJoiner {
         };
         let (configured, discovered) =
             tokio::join!(self.join_unless_empty(&self.settings.retry_join), join_discovered);
-        let (mut answered, mut errors) = (0, discovery.errors());
+        let mut errors: Vec<_> = discovery.errors().into_iter().map(JoinError::other).collect();
+        let mut answered = 0;
         for result in [configured, discovered] {
             match result {
                 Ok(count) => answered += count,
                 Err(reason) => errors.push(reason),
             }
         }
-        let error = (answered == 0).then(|| errors.join("; "));
+        let error = (answered == 0).then(|| JoinError::combine(&errors));
         self.pool.set_join_error(error.clone());
-        error.map_or(Ok(answered), Err)
+        error.map_or(Ok(answered), |error| Err(error.message))
     }
 
-    async fn join_unless_empty(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
+    async fn join_unless_empty(&self, seeds: &[SeedAddress]) -> Result<usize, JoinError> {
         if seeds.is_empty() { Ok(0) } else { self.pool.join(seeds).await }
     }
 
@@ -207,7 +209,10 @@ pub(super) async fn join_local_servers_to_wan(
             if !missing.is_empty()
                 && let Err(reason) = wan.join(&missing).await
             {
-                tracing::debug!(reason, "servers of this datacenter are not in the WAN pool yet");
+                tracing::debug!(
+                    reason = reason.message,
+                    "servers of this datacenter are not in the WAN pool yet"
+                );
             }
         };
         let next = async {

@@ -24,6 +24,7 @@ pub(crate) mod unavailability;
 pub(crate) mod contacts;
 
 mod join;
+mod join_error;
 
 mod seeds;
 

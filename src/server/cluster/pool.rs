@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::join_error::JoinError;
 use crate::cluster::seeds::{ResolvedSeed, resolve_seeds};
 use crate::cluster::unavailability::MachineRejection;
 use crate::start::spawn_with_restart_on_panic;
@@ -48,7 +49,7 @@ pub(crate) struct PoolHandle {
     /// The ports to try, in order, for a seed address without one.
     seed_ports: Arc<[u16]>,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
-    join_error: Arc<Mutex<Option<String>>>,
+    join_error: Arc<Mutex<Option<JoinError>>>,
     rejection: Arc<Mutex<Option<MachineRejection>>>,
     /// This agent's latest tags. `members` lags behind, so concurrent changes that were based on it
     /// would overwrite each other.
@@ -206,12 +207,15 @@ impl PoolHandle {
     ///
     /// # Errors
     /// Returns the combined error messages if none responded.
-    pub(crate) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
+    pub(crate) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, JoinError> {
         let Some(pool) = &self.pool else {
             let key = self.kind.port_setting_name();
-            return Err(format!("this agent has no port for other agents (`{key}`)"));
+            return Err(JoinError::other(format!(
+                "this agent has no port for other agents (`{key}`)"
+            )));
         };
-        let (resolved, mut errors) = resolve_seeds(pool, seeds, &self.seed_ports).await;
+        let (resolved, errors) = resolve_seeds(pool, seeds, &self.seed_ports).await;
+        let mut errors: Vec<_> = errors.into_iter().map(JoinError::other).collect();
         let (mut answered, members) = (0, self.members());
         for result in join_all(resolved.iter().map(|seed| seed.join(pool, &members))).await {
             match result {
@@ -219,17 +223,17 @@ impl PoolHandle {
                 Err(reason) => errors.push(reason),
             }
         }
-        if answered == 0 { Err(errors.join("; ")) } else { Ok(answered) }
+        if answered == 0 { Err(JoinError::combine(&errors)) } else { Ok(answered) }
     }
 
     /// Records the result of an attempt to join the `retry_join` addresses, for
     /// [`Self::join_error`].
-    pub(super) fn set_join_error(&self, error: Option<String>) {
+    pub(super) fn set_join_error(&self, error: Option<JoinError>) {
         *lock(&self.join_error) = error;
     }
 
     /// Returns why the latest attempt to join the `retry_join` addresses failed.
-    pub(super) fn join_error(&self) -> Option<String> {
+    pub(super) fn join_error(&self) -> Option<JoinError> {
         lock(&self.join_error).clone()
     }
 

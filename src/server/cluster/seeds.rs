@@ -6,6 +6,8 @@ use lictor_base::model::cluster::member::Member;
 use lictor_cluster::gossip::GossipPool;
 use lictor_config::SeedAddress;
 
+use crate::cluster::join_error::JoinError;
+
 /// One IP address of a seed, with each port to try, in order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ResolvedSeed(Vec<SocketAddr>);
@@ -47,11 +49,15 @@ impl ResolvedSeed {
     ///
     /// # Errors
     /// Returns the combined error messages if no port responded.
-    pub(super) async fn join(&self, pool: &GossipPool, members: &[Member]) -> Result<(), String> {
+    pub(super) async fn join(
+        &self,
+        pool: &GossipPool,
+        members: &[Member],
+    ) -> Result<(), JoinError> {
         let (mut errors, mut has_reached_self) = (Vec::new(), false);
         for address in &self.0 {
             let outcome = pool.join(&[*address]).await;
-            errors.extend(outcome.errors.iter().map(ToString::to_string));
+            errors.extend(outcome.errors.iter().map(JoinError::from));
             match outcome.joined.first() {
                 Some(name) if members.first().is_some_and(|own| own.name == *name) => {
                     has_reached_self = true;
@@ -60,6 +66,6 @@ impl ResolvedSeed {
                 None => {}
             }
         }
-        if has_reached_self { Ok(()) } else { Err(errors.join("; ")) }
+        if has_reached_self { Ok(()) } else { Err(JoinError::combine(&errors)) }
     }
 }

@@ -4,8 +4,10 @@ use std::fmt;
 
 use lictor_base::model::cluster::enrolment::EnrolmentError;
 use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus};
+use lictor_base::model::marker::TLS_REFUSALS;
 
 use crate::catalog_access::RemoteCatalog;
+use crate::cluster::join_error::{JoinCause, JoinError};
 use crate::cluster::pool::PoolHandle;
 
 /// A known reason why this agent cannot use the catalog. `Display` includes the underlying error.
@@ -20,7 +22,7 @@ pub(crate) enum Unavailability {
     /// This client agent ignores the live servers, because it belongs to another cluster.
     OtherCluster,
     /// This client agent cannot join the gossip pool. Contains the error.
-    JoinFailed(String),
+    JoinFailed(JoinError),
     /// This client agent cannot connect to the RPC port of any server. Contains the error.
     RpcFailed(String),
 }
@@ -69,18 +71,18 @@ impl Unavailability {
             }
             Self::Rejected(rejection) => return rejection.to_string(),
             Self::OtherCluster => "this agent belongs to another cluster than the live servers",
-            // These errors arrive as strings, some of them from the other agent.
-            Self::JoinFailed(error) if error.contains("`encrypt`") => {
+            Self::JoinFailed(JoinError { cause: JoinCause::GossipKey, .. }) => {
                 "this agent cannot join, because its gossip key (`encrypt`) is missing or differs \
                  from the cluster's"
             }
-            Self::JoinFailed(error) if error.contains("same name or node id") => {
+            Self::JoinFailed(JoinError { cause: JoinCause::Identity, .. }) => {
                 "this agent cannot join, because another agent has its name (`-node`) or node id"
             }
-            Self::JoinFailed(error) if error.contains("belongs to datacenter") => {
+            Self::JoinFailed(JoinError { cause: JoinCause::Datacenter, .. }) => {
                 "this agent cannot join, because its `datacenter` differs from the cluster's"
             }
             Self::JoinFailed(_) => "this agent cannot join any of its configured addresses",
+            // These messages come from rustls.
             Self::RpcFailed(error)
                 if ["certificate not valid yet", "certificate expired", "CertificateExpired"]
                     .iter()
@@ -89,9 +91,7 @@ impl Unavailability {
                 "a certificate has expired or is not valid yet; check the clocks of this host and \
                  of the servers"
             }
-            Self::RpcFailed(error)
-                if ["encrypted", "certificate", "TLS"].iter().any(|word| error.contains(*word)) =>
-            {
+            Self::RpcFailed(error) if TLS_REFUSALS.iter().any(|word| error.contains(*word)) => {
                 "this agent's TLS settings do not match the servers'; `lictor tls check` tests them"
             }
             Self::RpcFailed(_) => "this agent cannot connect to the RPC port of any server",
@@ -117,7 +117,9 @@ impl fmt::Display for Unavailability {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.summary())?;
         match self {
-            Self::JoinFailed(error) | Self::RpcFailed(error) => write!(formatter, " ({error})"),
+            Self::JoinFailed(JoinError { message: error, .. }) | Self::RpcFailed(error) => {
+                write!(formatter, " ({error})")
+            }
             Self::Rejected(_) | Self::AwaitingServers { .. } | Self::OtherCluster => Ok(()),
         }
     }
@@ -165,7 +167,7 @@ mod tests {
     fn summary_names_a_conflict_without_the_other_agent() {
         let name = NodeName::new("db7").unwrap();
         let error = GossipError::IdentityConflict { name, address: ([10, 0, 0, 1], 8301).into() };
-        let reason = Unavailability::JoinFailed(error.to_string());
+        let reason = Unavailability::JoinFailed(JoinError::from(&error));
         assert!(reason.summary().contains("`-node`") && !reason.summary().contains("db7"));
         assert!(reason.to_string().contains("db7"));
     }

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::marker::KUBERNETES_VERSION_PREFIX;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::service::Service;
 use lictor_config::KubernetesConfig;
@@ -76,7 +77,7 @@ fn plan_instance(
         return None;
     }
     let check = CheckRegistration {
-        notes: format!("{VERSION_PREFIX}{version}"),
+        notes: format!("{KUBERNETES_VERSION_PREFIX}{version}"),
         service_id: Some(id.clone()),
         ..build_check(&format!("{CHECK_ID}:{id}"), status, output)?
     };
@@ -111,7 +112,7 @@ pub(super) fn build_check(
 /// Returns the cluster's resource version at the last write of an instance. It allows a new leader
 /// to detect that etcd was restored.
 pub(super) fn find_recorded_version(node: &NodeEntry, id: &ServiceId) -> Option<u64> {
-    find_check(node, id)?.notes.strip_prefix(VERSION_PREFIX)?.parse().ok()
+    find_check(node, id)?.notes.strip_prefix(KUBERNETES_VERSION_PREFIX)?.parse().ok()
 }
 
 fn find_check<'a>(node: &'a NodeEntry, id: &ServiceId) -> Option<&'a Check> {
@@ -124,5 +125,3 @@ fn status_of(readiness: Readiness) -> HealthStatus {
 
 /// The ID of the node's check, and the prefix of the instances' checks.
 pub(super) const CHECK_ID: &str = "kubernetes";
-
-const VERSION_PREFIX: &str = "Written at resource version ";

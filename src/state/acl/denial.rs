@@ -1,5 +1,6 @@
 //! Defines the reasons for which a write is not authorized.
 
+use lictor_base::model::marker::PERMISSION_DENIED;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::TokenError;
@@ -8,10 +9,10 @@ use crate::acl::TokenError;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Denial {
     /// The token lacks a permission on a resource whose name the caller may not know.
-    #[error("Permission denied")]
+    #[error("{PERMISSION_DENIED}")]
     Undisclosed,
     /// The token lacks a permission on a resource that the caller has named.
-    #[error("Permission denied: token lacks permission '{permission}'{}", format_resource(.name))]
+    #[error("{PERMISSION_DENIED}: token lacks permission '{permission}'{}", format_resource(.name))]
     MissingPermission {
         /// The permission in the form that `lictor acl why` accepts, such as `key:write`.
         permission: String,
@@ -25,7 +26,7 @@ pub enum Denial {
     #[error("{0}")]
     UnknownTarget(String),
     /// The denied operations of a transaction, with their positions.
-    #[error("Permission denied")]
+    #[error("{PERMISSION_DENIED}")]
     Operations(Vec<(usize, Denial)>),
 }
 

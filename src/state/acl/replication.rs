@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use lictor_base::model::marker::ACL_REPLICA_INFIX;
 use lictor_base::model::number::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +35,7 @@ pub enum ReplicatedAcl {
 /// where it was last modified at `revision`.
 #[must_use]
 pub fn add_replication_suffix(description: &str, revision: Revision) -> String {
-    format!("{}{MARKER}{}]", strip_replication_suffix(description), revision.0)
+    format!("{}{ACL_REPLICA_INFIX}{}]", strip_replication_suffix(description), revision.0)
 }
 
 /// Parses the primary datacenter's revision from the description of a replicated policy or role.
@@ -52,8 +53,6 @@ pub fn strip_replication_suffix(description: &str) -> &str {
 }
 
 fn split_replication_suffix(description: &str) -> Option<(&str, Revision)> {
-    let (public, revision) = description.strip_suffix(']')?.rsplit_once(MARKER)?;
+    let (public, revision) = description.strip_suffix(']')?.rsplit_once(ACL_REPLICA_INFIX)?;
     Some((public, Revision(revision.parse().ok()?)))
 }
-
-const MARKER: &str = " [replicated from the primary datacenter at index ";

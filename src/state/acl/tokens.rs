@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use lictor_base::model::marker::{PERMISSION_DENIED, UNKNOWN_TOKEN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::uuid_text::UuidText;
@@ -123,10 +124,10 @@ impl AgentTokenKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TokenError {
     /// No token has this secret.
-    #[error("ACL not found")]
+    #[error("{UNKNOWN_TOKEN}")]
     Unknown,
     /// The token cannot be looked up right now, so access is denied until a lookup succeeds.
-    #[error("Permission denied")]
+    #[error("{PERMISSION_DENIED}")]
     Denied,
 }
 

@@ -9,6 +9,7 @@ use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstanc
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_RETURN_TIME};
 use lictor_base::model::maintenance::{Failback, Maintenance, MaintenanceTarget};
+use lictor_base::model::marker::HOLD_REASON;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Priority;
 use lictor_base::model::service::Service;
@@ -225,7 +226,7 @@ impl Catalog {
         let service = self.nodes.get(node)?.services.get(id)?;
         let (record, key) = (self.failovers.get(&service.name)?, (node.clone(), id.clone()));
         Some(if record.replaced.contains_key(&key) {
-            Maintenance::HOLD_REASON.to_owned()
+            HOLD_REASON.to_owned()
         } else if record.held_since(&key, service).is_some() {
             "a standby has taken over from its priority (failback = false)".to_owned()
         } else {

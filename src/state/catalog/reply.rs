@@ -9,6 +9,7 @@ use imbl::OrdSet;
 use lictor_base::model::cluster::enrolment::EnrolmentError;
 use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, MAINTENANCE_RECORDS_MAX};
 use lictor_base::model::maintenance::MaintenanceTarget;
+use lictor_base::model::marker::BOOTSTRAP_DONE;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
@@ -202,7 +203,7 @@ impl fmt::Display for Rejection {
             }
             Self::AclBootstrapped(revision) => write!(
                 out,
-                "Permission denied: ACL bootstrap no longer allowed (reset index: {revision})"
+                "Permission denied: {BOOTSTRAP_DONE} (reset index: {revision})"
             ),
             Self::MaintenanceTargetUnknown(target) => write!(out, "Unknown {target}"),
             Self::MaintenanceLimit => write!(out, "the cluster already stores {MAINTENANCE_RECORDS_MAX} maintenance records, which is the maximum"),

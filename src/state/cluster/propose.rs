@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
+use lictor_base::model::marker::{NO_LEADER, OUTDATED_SERVER, PERMISSION_DENIED, UNREACHED_SERVER};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
@@ -103,7 +104,7 @@ pub trait Proposer: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposeError {
     /// There is no leader. The message matches Consul's, because clients search for it.
-    #[error("No cluster leader")]
+    #[error("{NO_LEADER}")]
     NoLeader,
     /// The leader was lost while it processed the write. A retry may apply the write twice.
     #[error(
@@ -129,7 +130,7 @@ pub enum ProposeError {
     Unauthorized(#[from] Denial),
     /// `Unauthorized` without its reason. Servers send this to client agents, because those before
     /// version 0.8.0 cannot decode the other.
-    #[error("Permission denied")]
+    #[error("{PERMISSION_DENIED}")]
     Denied,
     /// The servers refused the request, for example because a Raft membership change is not
     /// possible, or because one server runs a lictor version too old for this command. The message
@@ -175,14 +176,6 @@ impl ProposeError {
         matches!(self, Self::Peers(reason) if reason.ends_with(OUTDATED_SERVER))
     }
 }
-
-/// Agents recognize the error by this string, so it must be the same in all versions.
-const OUTDATED_SERVER: &str =
-    "does not support this write: upgrade it, or remove it from the cluster";
-
-/// Like [`OUTDATED_SERVER`], this string must be the same in all versions.
-const UNREACHED_SERVER: &str = "has not been reached, so it may not support this write: start it, \
-                                or remove it from the cluster";
 
 #[cfg(test)]
 mod tests {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceReport};
+use lictor_base::model::marker::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::has_cluster_maintenance_and_consumers;
 use lictor_base::util::terminal::quote_for_shell;
@@ -167,7 +168,7 @@ fn describe_target(flags: &Flags) -> String {
 fn explain_not_found(client: &AgentClient, flags: &Flags, error: CliError) -> CliError {
     match error {
         CliError::HttpStatus { code: 404, body, .. }
-            if body.starts_with("Unknown ") && !body.starts_with("Unknown path") =>
+            if !body.is_empty() && body != UNKNOWN_PATH_MESSAGE =>
         {
             let hint = suggest_target(client, flags).map_or_else(
                 || "`lictor status -all` lists the nodes, services and instances".to_owned(),

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 
-use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
+use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
 use lictor_base::model::report::severity::AWAITED_AGENT_WARNING;
 use lictor_base::model::report::severity::{
     ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState, rank_problems,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lictor_base::model::marker::UNKNOWN_TOKEN;
 use serde::de::DeserializeOwned;
 
 use crate::api::acl::{AclObjectId, Token};
@@ -28,7 +29,9 @@ pub(super) fn find_problem(
     let response = get(&AgentClient::new(&flags, output).ok()?, SELF_PATH)?;
     match response.status {
         200 => check_node_identities(caller, &serde_json::from_slice(&response.body).ok()?),
-        403 if response.body.starts_with(b"ACL not found") => explain_unknown(caller, secret),
+        403 if response.body.starts_with(UNKNOWN_TOKEN.as_bytes()) => {
+            explain_unknown(caller, secret)
+        }
         _ => None,
     }
 }

@@ -3,6 +3,8 @@
 //! Version bytes start at 0x80, so that they cannot be confused with the start of ASCII text or of
 //! a Consul gossip message.
 
+use lictor_base::model::marker::GOSSIP_KEY_SETTING;
+
 /// A protocol or encryption mismatch that makes a datagram or frame unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::gossip) enum WireFormatError {
@@ -12,14 +14,20 @@ pub(in crate::gossip) enum WireFormatError {
     ConsulProtocol,
     #[error("it is not a gossip message")]
     UnknownProtocol,
-    #[error("it is encrypted, and this agent has no key: set `encrypt`")]
+    #[error("it is encrypted, and this agent has no key: set {GOSSIP_KEY_SETTING}")]
     MissingKey,
     #[error(
-        "it is not encrypted, and this agent accepts only encrypted messages (`encrypt`, `encrypt_verify_incoming`)"
+        "it is not encrypted, and this agent accepts only encrypted messages ({GOSSIP_KEY_SETTING}, `encrypt_verify_incoming`)"
     )]
     Unencrypted,
-    #[error("it is encrypted with a key that this agent does not have (`encrypt`)")]
+    #[error("it is encrypted with a key that this agent does not have ({GOSSIP_KEY_SETTING})")]
     WrongKey,
+}
+
+impl WireFormatError {
+    pub(in crate::gossip) fn is_key_mismatch(self) -> bool {
+        matches!(self, Self::MissingKey | Self::Unencrypted | Self::WrongKey)
+    }
 }
 
 pub(super) fn check_version_byte(byte: u8) -> Result<(), WireFormatError> {

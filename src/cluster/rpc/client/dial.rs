@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
+use lictor_base::model::marker::TOO_MANY_CONNECTIONS;
 use lictor_base::network::{Network, TcpConnection};
 use lictor_base::platform::net::set_tcp_user_timeout;
 use lictor_base::supervise::LogThrottle;
@@ -20,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::outbound;
 use crate::rpc::client::queue::CallQueue;
-use crate::rpc::handshake::{HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
+use crate::rpc::handshake::{HandshakeError, RpcHello};
 
 /// Opens streams to other agents.
 pub trait Dialer: Send + Sync + 'static {

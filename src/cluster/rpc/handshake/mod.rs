@@ -184,11 +184,6 @@ async fn refuse_wrong_protocol(
 /// The oldest and newest protocol versions that this agent supports.
 const VERSIONS: (u8, u8) = (1, 1);
 
-/// The refusal message for a client that exceeds a connection limit. Agents of earlier lictor
-/// releases compare this string, so it must not change.
-pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
-    "this address has too many open connections (limits.rpc_max_conns_per_client)";
-
 /// The version byte of a reply that refuses the connection.
 const REFUSED: u8 = 0;
 

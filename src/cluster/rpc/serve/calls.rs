@@ -12,6 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_REASON_BYTES_MAX};
+use lictor_base::model::marker::UNKNOWN_RPC_METHOD;
 use lictor_base::supervise::{CaughtPanic, catch_panic};
 use lictor_state::cluster::{RpcError, RpcFuture, RpcHandler, RpcMethod};
 use tokio::sync::OwnedSemaphorePermit;
@@ -88,7 +89,7 @@ impl<'a> ActiveCalls<'a> {
         let Some(method) = RpcMethod::from_u8(method) else {
             return Some(refusal_frame(
                 id,
-                &format!("this agent knows no method {method}: update it"),
+                &format!("this agent {UNKNOWN_RPC_METHOD} {method}: update it"),
             ));
         };
         if !(self.is_allowed)(method) {

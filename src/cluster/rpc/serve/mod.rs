@@ -16,6 +16,7 @@ use lictor_base::accept::{
     shutdown_and_discard_input, wait_for_connections_to_close,
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
+use lictor_base::model::marker::TOO_MANY_CONNECTIONS;
 use lictor_base::network::TcpConnection;
 use lictor_base::supervise::{LogThrottle, in_current_sim_process};
 use lictor_base::tls::{self, AgentConnection, AgentTls, PeerRestriction};
@@ -30,7 +31,7 @@ use self::connection::RpcServerConnection;
 use crate::rpc::DisconnectCallback;
 use crate::rpc::client::configure_socket;
 use crate::rpc::enrolment::{self, EnrolmentHandler, EnrolmentRateLimiter};
-use crate::rpc::handshake::{self, HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
+use crate::rpc::handshake::{self, HandshakeError, RpcHello};
 
 #[derive(Clone)]
 pub struct RpcServerOptions {

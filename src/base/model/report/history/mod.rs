@@ -12,6 +12,7 @@ pub use self::summary::{HistoryLine, summarize_history};
 use crate::model::check::{Check, maintenance_reason, redacted_first_line};
 use crate::model::health::HealthStatus;
 use crate::model::limits::HISTORY_ENTRIES_MAX;
+use crate::model::marker::CONTAINER_STATE_INFIX;
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
 use crate::model::service::Service;
@@ -152,7 +153,10 @@ impl HistoryEntry {
 /// Returns `stopping` or `paused` if the output of a container's own check reports that state.
 #[must_use]
 pub fn requested_container_state(output: &str) -> Option<&str> {
-    output.split_once(" is ").map(|(_, it)| it).filter(|it| matches!(*it, "stopping" | "paused"))
+    output
+        .split_once(CONTAINER_STATE_INFIX)
+        .map(|(_, it)| it)
+        .filter(|it| matches!(*it, "stopping" | "paused"))
 }
 
 /// Returns whether a check is flapping, given the times at which it became critical, oldest first.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
 use serde::Serialize;
 use serde_json::{Value, json};
 

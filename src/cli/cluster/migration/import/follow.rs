@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
+use lictor_base::model::marker::NO_LEADER;
 use lictor_base::model::session::SessionBehavior;
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -163,7 +164,7 @@ impl<'a> CatalogCopier<'a> {
                     // If the new cluster rejects one registration or removal, only warn, and
                     // continue with the others.
                     Err(CliError::HttpStatus { body: reason, .. })
-                        if !reason.contains("No cluster leader") =>
+                        if !reason.contains(NO_LEADER) =>
                     {
                         warnings.push(format!(
                             "node {}: {reason}",

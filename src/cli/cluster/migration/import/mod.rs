@@ -6,6 +6,7 @@ mod follow;
 mod plan;
 
 use clap::Args;
+use lictor_base::model::marker::NO_LEADER;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cluster::migration::{
@@ -98,7 +99,7 @@ fn explain_snapshot_download_error(error: CliError) -> CliError {
             "nothing was changed. A snapshot contains the secrets of all tokens, so it requires a \
              token with `acl = \"write\"`: set one with `-token-file` or `-from-token-file`"
         }
-        CliError::HttpStatus { body, .. } if body.contains("No cluster leader") => {
+        CliError::HttpStatus { body, .. } if body.contains(NO_LEADER) => {
             "nothing was changed. With `-stale`, a server without a leader returns its local state"
         }
         _ => return error,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::maintenance::{Failback, Maintenance, MaintenanceTarget};
+use lictor_base::model::marker::HOLD_REASON;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::{Priority, Revision};
 
@@ -66,7 +67,7 @@ pub(super) fn migrate(catalog: &mut Catalog, revision: Revision, changes: &mut C
         .extend(std::mem::take(&mut catalog.primaries).keys().cloned().map(RowKey::Primaries));
     for hold in catalog.maintenance.clone().values().filter(|it| it.is_failover) {
         // Another reason shows that maintenance was started during the hold.
-        if hold.reason == Maintenance::HOLD_REASON {
+        if hold.reason == HOLD_REASON {
             catalog.maintenance.remove(&hold.target);
         } else {
             catalog.put_maintenance(Arc::new(Maintenance {

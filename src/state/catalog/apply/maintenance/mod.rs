@@ -7,12 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lictor_base::model::check::{
-    CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, SERVICE_MAINTENANCE_PREFIX,
-};
+use lictor_base::model::check::SERVICE_MAINTENANCE_PREFIX;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::MAINTENANCE_RECORDS_MAX;
 use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
+use lictor_base::model::marker::{CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME};
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 

@@ -1,0 +1,110 @@
+//! Names the English strings on which decisions depend, because they are stored or sent without a
+//! type.
+//!
+//! They are formats: other versions write and recognize them, so none may be reworded. New code
+//! uses a field or an enum instead.
+
+// Stored in the catalog.
+
+/// Prefix of the `serfHealth` output that identifies a node that was restored from a snapshot and
+/// whose agent has not joined yet.
+pub const AWAITING_AGENT_PREFIX: &str = "its node was restored from a snapshot, and its agent has";
+
+/// The name of a maintenance check that the cluster has created.
+pub const CLUSTER_MAINTENANCE_NAME: &str = "Cluster Maintenance Mode";
+
+/// The name of a maintenance check that an agent removes once it has new results.
+pub const ENDING_MAINTENANCE_NAME: &str = "Ending Maintenance Mode";
+
+/// The end of the default text that Consul puts in a maintenance check's notes if the operator
+/// gives no reason.
+pub const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
+
+/// Starts the notes of a check with which an agent withholds an instance.
+pub const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";
+
+/// The reason of a maintenance record that version 0.10.0 stored for a failover.
+pub const HOLD_REASON: &str = "it failed and a standby took over (failback = false)";
+
+/// Precedes the resource version in the notes of a Kubernetes instance's check.
+pub const KUBERNETES_VERSION_PREFIX: &str = "Written at resource version ";
+
+/// Precedes the primary datacenter's index in the description of a policy or role.
+pub const ACL_REPLICA_INFIX: &str = " [replicated from the primary datacenter at index ";
+
+/// Separates a container's name from its state in the output of its check.
+pub const CONTAINER_STATE_INFIX: &str = " is ";
+
+// Sent between agents, whose protocols carry a refusal as a string.
+
+pub const OUTDATED_SERVER: &str =
+    "does not support this write: upgrade it, or remove it from the cluster";
+pub const UNREACHED_SERVER: &str = "has not been reached, so it may not support this write: start it, \
+                                or remove it from the cluster";
+pub const TOO_MANY_CONNECTIONS: &str =
+    "this address has too many open connections (limits.rpc_max_conns_per_client)";
+pub const UNKNOWN_RPC_METHOD: &str = "knows no method";
+pub const GOSSIP_KEY_SETTING: &str = "`encrypt`";
+pub const OTHER_DATACENTER: &str = "belongs to datacenter";
+/// One of these is in every refusal of a connection's TLS settings, by a server or by rustls.
+pub const TLS_REFUSALS: [&str; 3] = ["encrypted", "certificate", "TLS"];
+
+// Sent in HTTP errors, which Consul's clients also search.
+
+pub const NO_LEADER: &str = "No cluster leader";
+pub const NO_SERVERS: &str = "No known Consul servers";
+pub const NO_DATACENTER_PATH: &str = "No path to datacenter";
+pub const UNKNOWN_TOKEN: &str = "ACL not found";
+pub const PERMISSION_DENIED: &str = "Permission denied";
+pub const BOOTSTRAP_DONE: &str = "ACL bootstrap no longer allowed";
+/// The body of the 404 response for a path without a route. Older agents send an empty body.
+pub const UNKNOWN_PATH_MESSAGE: &str = "Unknown path: `lictor help http-api` lists the endpoints";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected values are literals, so that `cargo golden` cannot update them.
+    #[test]
+    fn markers_have_the_bytes_of_earlier_releases() {
+        assert_eq!(
+            AWAITING_AGENT_PREFIX,
+            "its node was restored from a snapshot, and its agent has"
+        );
+        assert_eq!(CLUSTER_MAINTENANCE_NAME, "Cluster Maintenance Mode");
+        assert_eq!(ENDING_MAINTENANCE_NAME, "Ending Maintenance Mode");
+        assert_eq!(NO_MAINTENANCE_REASON, "but no reason was provided. This is a default message.");
+        assert_eq!(AWAITED_CHECK_PREFIX, "waiting for the result of check ");
+        assert_eq!(HOLD_REASON, "it failed and a standby took over (failback = false)");
+        assert_eq!(KUBERNETES_VERSION_PREFIX, "Written at resource version ");
+        assert_eq!(ACL_REPLICA_INFIX, " [replicated from the primary datacenter at index ");
+        assert_eq!(CONTAINER_STATE_INFIX, " is ");
+        assert_eq!(
+            OUTDATED_SERVER,
+            "does not support this write: upgrade it, or remove it from the cluster"
+        );
+        assert_eq!(
+            UNREACHED_SERVER,
+            "has not been reached, so it may not support this write: start it, \
+                                or remove it from the cluster"
+        );
+        assert_eq!(
+            TOO_MANY_CONNECTIONS,
+            "this address has too many open connections (limits.rpc_max_conns_per_client)"
+        );
+        assert_eq!(UNKNOWN_RPC_METHOD, "knows no method");
+        assert_eq!(GOSSIP_KEY_SETTING, "`encrypt`");
+        assert_eq!(OTHER_DATACENTER, "belongs to datacenter");
+        assert_eq!(TLS_REFUSALS, ["encrypted", "certificate", "TLS"]);
+        assert_eq!(NO_LEADER, "No cluster leader");
+        assert_eq!(NO_SERVERS, "No known Consul servers");
+        assert_eq!(NO_DATACENTER_PATH, "No path to datacenter");
+        assert_eq!(UNKNOWN_TOKEN, "ACL not found");
+        assert_eq!(PERMISSION_DENIED, "Permission denied");
+        assert_eq!(BOOTSTRAP_DONE, "ACL bootstrap no longer allowed");
+        assert_eq!(
+            UNKNOWN_PATH_MESSAGE,
+            "Unknown path: `lictor help http-api` lists the endpoints"
+        );
+    }
+}

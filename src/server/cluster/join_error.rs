@@ -1,0 +1,48 @@
+//! Classifies and combines the errors of attempts to join a gossip pool.
+
+use lictor_base::model::marker::{GOSSIP_KEY_SETTING, OTHER_DATACENTER};
+use lictor_cluster::gossip::GossipError;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct JoinError {
+    pub(crate) cause: JoinCause,
+    pub(crate) message: String,
+}
+
+/// The setting that prevents a join. Of several causes, the first in this order is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum JoinCause {
+    GossipKey,
+    Identity,
+    Datacenter,
+    Other,
+}
+
+impl JoinError {
+    pub(super) fn other(message: String) -> Self {
+        Self { cause: JoinCause::Other, message }
+    }
+
+    pub(super) fn combine(errors: &[Self]) -> Self {
+        let cause = errors.iter().map(|it| it.cause).min().unwrap_or(JoinCause::Other);
+        Self { cause, message: errors.iter().map(|it| &*it.message).collect::<Vec<_>>().join("; ") }
+    }
+}
+
+impl From<&GossipError> for JoinError {
+    fn from(error: &GossipError) -> Self {
+        let cause = match error {
+            GossipError::KeyMismatch { .. } => JoinCause::GossipKey,
+            GossipError::IdentityConflict { .. } => JoinCause::Identity,
+            GossipError::Refused { reason, .. } if reason.contains(GOSSIP_KEY_SETTING) => {
+                JoinCause::GossipKey
+            }
+            GossipError::Refused { reason, .. } if reason.contains(OTHER_DATACENTER) => {
+                JoinCause::Datacenter
+            }
+            _ => JoinCause::Other,
+        };
+        Self { cause, message: error.to_string() }
+    }
+}
