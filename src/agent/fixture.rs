@@ -12,10 +12,8 @@ use lictor_base::model::address::Address;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
-use lictor_base::model::named_port::NamedPorts;
-use lictor_base::model::number::{Priority, Revision, Weights};
+use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
@@ -63,23 +61,9 @@ pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefiniti
     let checks = checks.into_iter();
     let with_service = |check| CheckDefinition { service_id: Some(service_id(id)), ..check };
     ServiceDefinition {
-        id: service_id(id),
-        name: ServiceName::new(id).unwrap(),
-        tags: Vec::new(),
-        address: None,
-        tagged_addresses: BTreeMap::new(),
-        meta: BTreeMap::new(),
         port: 80,
-        weights: Weights::default(),
-        enable_tag_override: false,
-        mesh: None,
-        priority: Priority::default(),
-        locality: None,
-        ports: NamedPorts::default(),
-        failback: Failback::default(),
-        socket_path: String::new(),
         checks: checks.map(with_service).collect(),
-        token: String::new(),
+        ..ServiceDefinition::new(service_id(id), ServiceName::new(id).unwrap())
     }
 }
 

@@ -433,23 +433,10 @@ fn to_catalog_service(
     before: Option<&Arc<Service>>,
 ) -> Service {
     Service {
-        id: definition.id.clone(),
-        name: definition.name.clone(),
         tags: tags.to_vec(),
-        address: definition.address.clone(),
-        tagged_addresses: definition.tagged_addresses.clone(),
-        meta: definition.meta.clone().into(),
-        port: definition.port,
-        weights: definition.weights,
-        enable_tag_override: definition.enable_tag_override,
-        mesh: definition.mesh.clone(),
-        priority: definition.priority,
-        failback: definition.failback,
-        locality: definition.locality.clone(),
-        ports: definition.ports.clone(),
-        socket_path: definition.socket_path.clone(),
         create_revision: before.map(|before| before.create_revision).unwrap_or_default(),
         modify_revision: before.map(|before| before.modify_revision).unwrap_or_default(),
+        ..definition.to_service()
     }
 }
 

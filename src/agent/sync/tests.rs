@@ -183,16 +183,12 @@ fn large_outputs_are_split_across_commands() {
 fn encoded_size_estimate_is_upper_bound() {
     let text = "x".repeat(255);
     let state = CheckRegistration {
-        id: check_id(&text),
         name: text.clone(),
-        status: HealthStatus::Critical,
         notes: "x".repeat(70_000),
         output: "x".repeat(70_000),
         service_id: Some(service_id(&text)),
         kind: "maintenance".to_owned(),
-        definition: None,
-        has_passed: None,
-        settings: None,
+        ..CheckRegistration::new(check_id(&text), HealthStatus::Critical)
     };
     let bytes = rmp_serde::to_vec_named(&state).unwrap().len();
     assert!(bytes <= encoded_size_max(&state), "{bytes}");
@@ -215,18 +211,10 @@ fn check_can_move_between_services() {
 fn leader_owned_entries_are_not_removed() {
     let mut catalog = Catalog::default();
     let foreign = |id: &str, service_id| CheckRegistration {
-        id: check_id(id),
-        name: String::new(),
-        status: HealthStatus::Passing,
-        notes: String::new(),
-        output: String::new(),
         service_id,
-        kind: String::new(),
-        definition: None,
-        has_passed: None,
-        settings: None,
+        ..CheckRegistration::new(check_id(id), HealthStatus::Passing)
     };
-    let meta = [("raft_version".to_owned(), "3".to_owned())].into();
+    let meta = Arc::new([("raft_version".to_owned(), "3".to_owned())].into());
     let leaders = ServiceDefinition { meta, ..service("consul", Vec::new()) };
     let consul = local_view(vec![leaders, service("x", Vec::new())], Vec::new());
     let (name, node_info) = (node("n1"), node_info());

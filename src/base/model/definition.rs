@@ -7,68 +7,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::address::Address;
 use crate::model::check::CheckSettings;
 use crate::model::health::HealthStatus;
-use crate::model::locality::Locality;
-use crate::model::maintenance::Failback;
-use crate::model::mesh::MeshConfig;
-use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
-use crate::model::named_port::NamedPorts;
-use crate::model::node::Meta;
-use crate::model::number::{Priority, Weights};
-use crate::model::service::TaggedAddress;
+use crate::model::name::{CheckId, NodeName, ServiceId};
+pub use crate::model::service::ServiceDefinition;
 use crate::model::time::{GoDuration, Now};
-
-/// A service as defined in a configuration file or through the agent API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServiceDefinition {
-    /// Unique within the agent. Defaults to the service name.
-    pub id: ServiceId,
-    pub name: ServiceName,
-    #[serde(default)]
-    pub tags: Vec<Tag>,
-    /// `None` if the service uses the node's address.
-    #[serde(default)]
-    pub address: Option<Address>,
-    #[serde(default)]
-    pub tagged_addresses: BTreeMap<String, TaggedAddress>,
-    #[serde(default)]
-    pub meta: Meta,
-    /// 0 if the service has no port.
-    #[serde(default)]
-    pub port: u16,
-    /// The instance's SRV weights: one for while it is passing, and one for while it is warning.
-    #[serde(default)]
-    pub weights: Weights,
-    /// If set, tags that an API client changes in the catalog are preserved, instead of being reset
-    /// to the tags in this definition.
-    #[serde(default)]
-    pub enable_tag_override: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mesh: Option<Box<MeshConfig>>,
-    #[serde(default, skip_serializing_if = "Priority::is_default")]
-    pub priority: Priority,
-    #[serde(default, skip_serializing_if = "Failback::is_default")]
-    pub failback: Failback,
-    /// `None` if the service inherits the agent's locality.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub locality: Option<Arc<Locality>>,
-    /// If there are named ports, `port` holds the default one.
-    #[serde(default, skip_serializing_if = "NamedPorts::is_empty")]
-    pub ports: NamedPorts,
-    /// The Unix socket on which the instance listens; empty if it has none. DNS ignores it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub socket_path: String,
-    /// The service's checks, each with [`CheckDefinition::service_id`] set to this service. A
-    /// check's ID defaults to `service:<id>` if it is the only one, and otherwise to
-    /// `service:<id>:<n>`, counting from 1.
-    #[serde(default)]
-    pub checks: Vec<CheckDefinition>,
-    /// The ACL token to register with; empty to use the agent's token.
-    #[serde(default)]
-    pub token: String,
-}
 
 impl ServiceDefinition {
     /// Returns whether two definitions are equal, including the case of the ID and name.

@@ -1,4 +1,4 @@
-//! Defines a service instance as stored in the catalog.
+//! Defines a service instance as an agent defines it and as the catalog stores it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
+use crate::model::definition::CheckDefinition;
 use crate::model::limits::{SERVICE_TAGS_BYTES_MAX, SERVICE_TAGS_MAX};
 use crate::model::locality::Locality;
 use crate::model::maintenance::Failback;
@@ -96,60 +97,105 @@ pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsError> {
     if errors.is_empty() { Ok(tags) } else { Err(TagsError::Invalid(errors)) }
 }
 
-/// One instance of a service on one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Service {
-    /// Unique within the node.
-    pub id: ServiceId,
-    pub name: ServiceName,
-    /// Tags in registration order.
-    #[serde(default)]
-    pub tags: Vec<Tag>,
-    /// `None` if the instance uses its node's address.
-    #[serde(default)]
-    pub address: Option<Address>,
-    /// Addresses keyed by network.
-    #[serde(default)]
-    pub tagged_addresses: BTreeMap<String, TaggedAddress>,
-    /// Shared between instances, because even one entry takes more memory than all other fields.
-    #[serde(default)]
-    pub meta: Arc<Meta>,
-    /// 0 if no port was given.
-    #[serde(default)]
-    pub port: u16,
-    /// The instance's SRV weights: one for while it is passing, and one for while it is warning.
-    #[serde(default)]
-    pub weights: Weights,
-    /// If set, the agent that registered the instance does not revert changes that API clients make
-    /// to its tags in the catalog.
-    #[serde(default)]
-    pub enable_tag_override: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mesh: Option<Box<MeshConfig>>,
-    #[serde(default, skip_serializing_if = "Priority::is_default")]
-    pub priority: Priority,
-    #[serde(default, skip_serializing_if = "Failback::is_default")]
-    pub failback: Failback,
-    /// `None` if the instance has its node's locality.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub locality: Option<Arc<Locality>>,
-    /// If there are named ports, `port` holds the default one.
-    #[serde(default, skip_serializing_if = "NamedPorts::is_empty")]
-    pub ports: NamedPorts,
-    /// The Unix socket on which the instance listens; empty if it has none. DNS ignores it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub socket_path: String,
-    #[serde(default)]
-    pub create_revision: Revision,
-    #[serde(default)]
-    pub modify_revision: Revision,
-}
-
 /// Splits the list of tags in a label or an annotation at commas. `\,` is a literal comma.
 pub fn split_tags(text: &str) -> impl Iterator<Item = String> {
     let mut previous = ' ';
     let parts = text.split(move |it| std::mem::replace(&mut previous, it) != '\\' && it == ',');
     parts.map(|tag| tag.trim().replace("\\,", ",")).filter(|tag| !tag.is_empty())
+}
+
+/// Defines the two forms of a service from the fields that they share. A nested struct would need
+/// `#[serde(flatten)]` to keep the stored bytes, which buffers every field that it decodes.
+macro_rules! define_service_types {
+    ($($(#[$attribute:meta])* $field:ident: $type:ty,)*) => {
+        /// One instance of a service on one node.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub struct Service {
+            /// Unique within the node.
+            pub id: ServiceId,
+            pub name: ServiceName,
+            $($(#[$attribute])* #[serde(default)] pub $field: $type,)*
+            #[serde(default)]
+            pub create_revision: Revision,
+            #[serde(default)]
+            pub modify_revision: Revision,
+        }
+
+        /// A service as defined in a configuration file or through the agent API.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub struct ServiceDefinition {
+            /// Unique within the agent. Defaults to the service name.
+            pub id: ServiceId,
+            pub name: ServiceName,
+            $($(#[$attribute])* #[serde(default)] pub $field: $type,)*
+            /// The service's checks, each with [`CheckDefinition::service_id`] set to this service. A
+            /// check's ID defaults to `service:<id>` if it is the only one, and otherwise to
+            /// `service:<id>:<n>`, counting from 1.
+            #[serde(default)]
+            pub checks: Vec<CheckDefinition>,
+            /// The ACL token to register with; empty to use the agent's token.
+            #[serde(default)]
+            pub token: String,
+        }
+
+        impl Service {
+            /// Creates an instance whose other fields have their defaults.
+            #[must_use]
+            pub fn new(id: ServiceId, name: ServiceName) -> Self {
+                ServiceDefinition::new(id, name).to_service()
+            }
+        }
+
+        impl ServiceDefinition {
+            /// Creates a definition whose other fields have their defaults.
+            #[must_use]
+            pub fn new(id: ServiceId, name: ServiceName) -> Self {
+                let (checks, token) = Default::default();
+                Self { id, name, $($field: Default::default(),)* checks, token }
+            }
+
+            /// Returns the instance to register in the catalog.
+            #[must_use]
+            pub fn to_service(&self) -> Service {
+                let (id, name) = (self.id.clone(), self.name.clone());
+                let (create_revision, modify_revision) = Default::default();
+                Service { id, name, $($field: self.$field.clone(),)* create_revision, modify_revision }
+            }
+        }
+    };
+}
+
+define_service_types! {
+    /// Tags in registration order.
+    tags: Vec<Tag>,
+    /// `None` if the instance uses its node's address.
+    address: Option<Address>,
+    /// Addresses keyed by network.
+    tagged_addresses: BTreeMap<String, TaggedAddress>,
+    /// Shared between instances, because even one entry takes more memory than all other fields.
+    meta: Arc<Meta>,
+    /// 0 if no port was given.
+    port: u16,
+    /// The instance's SRV weights: one for while it is passing, and one for while it is warning.
+    weights: Weights,
+    /// If set, the agent that registered the instance does not revert changes that API clients make
+    /// to its tags in the catalog.
+    enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mesh: Option<Box<MeshConfig>>,
+    #[serde(skip_serializing_if = "Priority::is_default")]
+    priority: Priority,
+    #[serde(skip_serializing_if = "Failback::is_default")]
+    failback: Failback,
+    /// `None` if the instance has its node's locality.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<Arc<Locality>>,
+    /// If there are named ports, `port` holds the default one.
+    #[serde(skip_serializing_if = "NamedPorts::is_empty")]
+    ports: NamedPorts,
+    /// The Unix socket on which the instance listens; empty if it has none. DNS ignores it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    socket_path: String,
 }
 
 impl Service {

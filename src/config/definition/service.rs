@@ -60,7 +60,7 @@ pub(crate) fn read_service(
         tags: read_tags(diagnostics, value, &name),
         address,
         tagged_addresses: read_tagged_addresses(diagnostics, value),
-        meta,
+        meta: meta.into(),
         port,
         weights,
         enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),

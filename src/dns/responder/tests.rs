@@ -6,11 +6,9 @@ use expect_test::{Expect, expect};
 use lictor_base::fixture::scaled;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::DnsConfig;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
-use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::node::Meta;
-use lictor_base::model::number::{Priority, Revision, Weights};
+use lictor_base::model::number::Revision;
 use lictor_base::model::report::consumers::ConsumerLog;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
@@ -31,23 +29,8 @@ pub(super) fn test_config() -> DnsConfig {
 /// Creates a service whose id and name are both `name`.
 pub(super) fn test_service(name: &str) -> Service {
     Service {
-        id: ServiceId::new(name).unwrap(),
-        name: ServiceName::new(name).unwrap(),
-        tags: Vec::new(),
-        address: None,
-        tagged_addresses: BTreeMap::new(),
-        meta: Arc::default(),
         port: 80,
-        weights: Weights::default(),
-        enable_tag_override: false,
-        mesh: None,
-        priority: Priority::default(),
-        locality: None,
-        ports: NamedPorts::default(),
-        failback: Failback::default(),
-        socket_path: String::new(),
-        create_revision: Revision(0),
-        modify_revision: Revision(0),
+        ..Service::new(ServiceId::new(name).unwrap(), ServiceName::new(name).unwrap())
     }
 }
 

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use lictor_base::model::address::Address;
 use lictor_base::model::limits::KUBERNETES_ANNOTATION_BYTES_MAX;
 use lictor_base::model::locality::Locality;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::meta;
 use lictor_base::model::name::{ServiceId, ServiceName};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Meta;
-use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::number::Weights;
 use lictor_base::model::service::split_tags;
 use lictor_base::model::service::{
     CONSUL_SERVICE, KUBERNETES_NAMESPACE_META_KEY, Service, parse_tags,
@@ -167,23 +166,15 @@ impl<'a> Template<'a> {
         let ports = NamedPorts::new(self.build_ports(target), 0)?;
         let is_external = target.endpoint.is_none() && target.node.is_none();
         Ok(Service {
-            id: id.clone(),
-            name: self.name.clone(),
             tags: parse_tags(&tags)?,
             address: Some(Address::new(address)?),
-            tagged_addresses: BTreeMap::new(),
             meta: Arc::new(meta::parse(meta)?),
             port: ports.default_port().unwrap_or(0),
             weights: if is_external { self.weights } else { Weights::default() },
-            enable_tag_override: false,
-            mesh: None,
             priority: self.config.priority,
-            failback: Failback::default(),
             locality: self.find_locality(target),
             ports,
-            socket_path: String::new(),
-            create_revision: Revision::default(),
-            modify_revision: Revision::default(),
+            ..Service::new(id.clone(), self.name.clone())
         })
     }
 

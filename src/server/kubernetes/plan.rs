@@ -96,16 +96,9 @@ pub(super) fn build_check(
     output: String,
 ) -> Option<CheckRegistration> {
     Some(CheckRegistration {
-        id: CheckId::new(id).ok()?,
         name: "Kubernetes".to_owned(),
-        status,
-        notes: String::new(),
         output,
-        service_id: None,
-        kind: String::new(),
-        definition: None,
-        has_passed: None,
-        settings: None,
+        ..CheckRegistration::new(CheckId::new(id).ok()?, status)
     })
 }
 

@@ -99,6 +99,16 @@ pub struct CheckRegistration {
     pub settings: Option<Arc<CheckSettings>>,
 }
 
+impl CheckRegistration {
+    /// Creates a node check whose other fields are empty.
+    #[must_use]
+    pub fn new(id: CheckId, status: HealthStatus) -> Self {
+        let (name, notes, output, kind) = Default::default();
+        let (service_id, definition, has_passed, settings) = Default::default();
+        Self { id, name, status, notes, output, service_id, kind, definition, has_passed, settings }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Deregistration {
     pub node: NodeName,

@@ -128,16 +128,14 @@ impl CheckRegistration {
     pub fn for_maintenance(service: Option<&ServiceId>, name: &str, notes: String) -> Option<Self> {
         let id = service.map(|id| format!("{SERVICE_MAINTENANCE_PREFIX}{id}"));
         Some(Self {
-            id: CheckId::new(id.as_deref().unwrap_or(NODE_MAINTENANCE)).ok()?,
             name: name.to_owned(),
-            status: HealthStatus::Critical,
             notes,
-            output: String::new(),
             service_id: service.cloned(),
             kind: "maintenance".to_owned(),
-            definition: None,
-            has_passed: None,
-            settings: None,
+            ..Self::new(
+                CheckId::new(id.as_deref().unwrap_or(NODE_MAINTENANCE)).ok()?,
+                HealthStatus::Critical,
+            )
         })
     }
 }

@@ -8,10 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_base::model::address::Address;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
-use lictor_base::model::named_port::NamedPorts;
-use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
@@ -71,23 +68,8 @@ impl AgentFleet {
         let node_info =
             NodeAttributes { id: String::new(), address, tagged_addresses, meta, locality: None };
         let service = Service {
-            id: ServiceId::new(SERVICE).map_err(io::Error::other)?,
-            name: service_name(),
-            tags: Vec::new(),
-            address: None,
-            tagged_addresses: BTreeMap::new(),
-            meta: Arc::default(),
             port,
-            weights: Weights::default(),
-            enable_tag_override: false,
-            mesh: None,
-            priority: Priority::default(),
-            locality: None,
-            ports: NamedPorts::default(),
-            failback: Failback::default(),
-            socket_path: String::new(),
-            create_revision: Revision(0),
-            modify_revision: Revision(0),
+            ..Service::new(ServiceId::new(SERVICE).map_err(io::Error::other)?, service_name())
         };
         let registration = Registration {
             node: node_name(&format!("web-{number}")),

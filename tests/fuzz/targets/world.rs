@@ -8,10 +8,8 @@ use std::time::Duration;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::{DnsConfig, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
-use lictor_base::model::named_port::NamedPorts;
-use lictor_base::model::number::{Priority, Revision, Ttl, Weights};
+use lictor_base::model::number::{Revision, Ttl, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_dns::responder::upstream::UpstreamSource;
@@ -166,39 +164,20 @@ impl Builder {
 
     fn service(&mut self, node: &str, name: &str, tags: &[&str], address: Option<&str>) {
         let service = Service {
-            id: ServiceId::new(name).unwrap(),
-            name: ServiceName::new(name).unwrap(),
             tags: tags.iter().map(|tag| Tag::new(tag).unwrap()).collect(),
             address: address.map(|address| Address::new(address).unwrap()),
-            tagged_addresses: BTreeMap::new(),
-            meta: Arc::default(),
             port: 8080,
             weights: Weights { passing: 3, warning: 1 },
-            enable_tag_override: false,
-            mesh: None,
-            priority: Priority::default(),
-            locality: None,
-            ports: NamedPorts::default(),
-            failback: Failback::default(),
-            socket_path: String::new(),
-            create_revision: Revision(0),
-            modify_revision: Revision(0),
+            ..Service::new(ServiceId::new(name).unwrap(), ServiceName::new(name).unwrap())
         };
         self.register(node, |registration| registration.service = Some(service));
     }
 
     fn check(&mut self, node: &str, service: &str, status: HealthStatus) {
         let check = CheckRegistration {
-            id: CheckId::new(service).unwrap(),
             name: service.to_owned(),
-            status,
-            notes: String::new(),
-            output: String::new(),
             service_id: Some(ServiceId::new(service).unwrap()),
-            kind: String::new(),
-            definition: None,
-            has_passed: None,
-            settings: None,
+            ..CheckRegistration::new(CheckId::new(service).unwrap(), status)
         };
         self.register(node, |registration| registration.checks.push(check));
     }

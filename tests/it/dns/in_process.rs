@@ -11,7 +11,6 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::{DnsConfig, Proximity, STALE_AGE_MIN, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{
     CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName, Tag,
 };
@@ -127,20 +126,16 @@ impl InProcessServer {
             }
             ConformanceStep::Check { id, node, service, status } => {
                 let check = CheckRegistration {
-                    id: CheckId::new(id).map_err(|error| error.to_string())?,
                     name: id.clone(),
-                    status: HealthStatus::parse(status).ok_or("invalid status")?,
-                    notes: String::new(),
-                    output: String::new(),
                     service_id: service
                         .as_deref()
                         .map(ServiceId::new)
                         .transpose()
                         .map_err(|error| error.to_string())?,
-                    kind: String::new(),
-                    definition: None,
-                    has_passed: None,
-                    settings: None,
+                    ..CheckRegistration::new(
+                        CheckId::new(id).map_err(|error| error.to_string())?,
+                        HealthStatus::parse(status).ok_or("invalid status")?,
+                    )
                 };
                 self.register(node, None, None, vec![check])?;
             }
@@ -469,22 +464,18 @@ fn build_service(line: &ServiceLine) -> Result<Service, String> {
     let address = line.address.as_deref().map(Address::new).transpose();
     let (passing, warning) = line.weights.unwrap_or((1, 1));
     Ok(Service {
-        id: ServiceId::new(line.id.as_deref().unwrap_or(&line.name)).map_err(error)?,
-        name: ServiceName::new(&line.name).map_err(error)?,
         tags: line.tags.iter().map(|tag| Tag::new(tag)).collect::<Result<_, _>>().map_err(error)?,
         address: address.map_err(|error| error.to_string())?,
         tagged_addresses: build_tagged_addresses(&line.tagged_addresses, line.port),
         meta: Arc::new(line.meta.iter().cloned().collect()),
         port: line.port,
         weights: Weights { passing, warning },
-        enable_tag_override: false,
-        mesh: None,
         priority: line.priority,
         locality: line.locality.clone(),
         ports: line.ports.clone(),
-        failback: Failback::default(),
-        socket_path: String::new(),
-        create_revision: Revision(0),
-        modify_revision: Revision(0),
+        ..Service::new(
+            ServiceId::new(line.id.as_deref().unwrap_or(&line.name)).map_err(error)?,
+            ServiceName::new(&line.name).map_err(error)?,
+        )
     })
 }

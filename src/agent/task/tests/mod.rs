@@ -504,18 +504,7 @@ async fn zero_update_interval_syncs_output_at_once() {
 
 /// Returns a catalog check that is not registered with the agent.
 fn foreign_check() -> CheckRegistration {
-    CheckRegistration {
-        id: check_id("foreign"),
-        name: String::new(),
-        status: HealthStatus::Critical,
-        notes: String::new(),
-        output: String::new(),
-        service_id: None,
-        kind: String::new(),
-        definition: None,
-        has_passed: None,
-        settings: None,
-    }
+    CheckRegistration::new(check_id("foreign"), HealthStatus::Critical)
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,10 +10,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName};
-use lictor_base::model::named_port::NamedPorts;
-use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
@@ -210,23 +207,9 @@ fn build_consul_service(member: &Member) -> Option<Service> {
         }
     }
     Some(Service {
-        id: ServiceId::new(CONSUL_SERVICE).ok()?,
-        name: ServiceName::new(CONSUL_SERVICE).ok()?,
-        tags: Vec::new(),
-        address: None,
-        tagged_addresses: BTreeMap::new(),
         meta: meta.into(),
         port,
-        weights: Weights::default(),
-        enable_tag_override: false,
-        mesh: None,
-        priority: Priority::default(),
-        locality: None,
-        ports: NamedPorts::default(),
-        failback: Failback::default(),
-        socket_path: String::new(),
-        create_revision: Revision(0),
-        modify_revision: Revision(0),
+        ..Service::new(ServiceId::new(CONSUL_SERVICE).ok()?, ServiceName::new(CONSUL_SERVICE).ok()?)
     })
 }
 
@@ -235,16 +218,9 @@ fn build_serf_health_check(
     output: &str,
 ) -> Result<CheckRegistration, NameError> {
     Ok(CheckRegistration {
-        id: CheckId::new(SERF_HEALTH)?,
         name: "Serf Health Status".to_owned(),
-        status,
-        notes: String::new(),
         output: output.to_owned(),
-        service_id: None,
-        kind: String::new(),
-        definition: None,
-        has_passed: None,
-        settings: None,
+        ..CheckRegistration::new(CheckId::new(SERF_HEALTH)?, status)
     })
 }
 

@@ -76,16 +76,9 @@ fn client_member(name: &str, status: MemberStatus) -> Member {
 
 fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
     let checks = checks.iter().map(|id| CheckRegistration {
-        id: CheckId::new(id).unwrap(),
         name: "Serf Health Status".to_owned(),
-        status: HealthStatus::Passing,
-        notes: String::new(),
         output: "Agent alive and reachable".to_owned(),
-        service_id: None,
-        kind: String::new(),
-        definition: None,
-        has_passed: None,
-        settings: None,
+        ..CheckRegistration::new(CheckId::new(id).unwrap(), HealthStatus::Passing)
     });
     let registration = Registration {
         node: node_name(name),

@@ -4,10 +4,8 @@ use std::fmt::Write as _;
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
-use lictor_base::model::named_port::NamedPorts;
-use lictor_base::model::number::{Priority, Revision, Weights};
+use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{QueryTemplate, ServiceQuery, TemplateKind};
 use lictor_base::model::service::Service;
 use lictor_base::model::session::{Session, SessionBehavior};
@@ -325,36 +323,22 @@ fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             locality: None,
         };
         let service = Service {
-            id: ServiceId::new("web").unwrap(),
-            name: ServiceName::new("web").unwrap(),
             tags: tags.into_iter().map(|tag| Tag::new(tag).unwrap()).collect(),
-            address: None,
-            tagged_addresses: BTreeMap::new(),
             meta: meta("v", version).into(),
             port: 80,
-            weights: Weights::default(),
-            enable_tag_override: false,
-            mesh: None,
-            priority: Priority::default(),
-            locality: None,
-            ports: NamedPorts::default(),
-            failback: Failback::default(),
-            socket_path: String::new(),
-            create_revision: Revision(0),
-            modify_revision: Revision(0),
+            ..Service::new(ServiceId::new("web").unwrap(), ServiceName::new("web").unwrap())
         };
         let (name, notes, output, kind) = Default::default();
         let check = CheckRegistration {
-            id: CheckId::new("alive").unwrap(),
             name,
-            status: HealthStatus::parse(status).unwrap(),
             notes,
             output,
             service_id: Some(service.id.clone()),
             kind,
-            definition: None,
-            has_passed: None,
-            settings: None,
+            ..CheckRegistration::new(
+                CheckId::new("alive").unwrap(),
+                HealthStatus::parse(status).unwrap(),
+            )
         };
         let registration = Registration {
             node: NodeName::new(node).unwrap(),

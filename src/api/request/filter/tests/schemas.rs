@@ -11,11 +11,10 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Node;
-use lictor_base::model::number::{Priority, Revision, Weights};
+use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Instance;
@@ -90,23 +89,19 @@ fn sample_service(is_full: bool) -> Service {
     let tagged = TaggedAddress { address: "a".to_owned(), port: 1 };
     let port = NamedPort { name: "a".to_owned(), port: 1, is_default: true };
     Service {
-        id: ServiceId::new("web1").unwrap(),
-        name: ServiceName::new("web").unwrap(),
         tags: if is_full { vec![Tag::new("a").unwrap()] } else { Vec::new() },
         address: is_full.then(|| Address::new("10.0.0.2").unwrap()),
         tagged_addresses: is_full.then(|| ("k".to_owned(), tagged)).into_iter().collect(),
         meta: Arc::new(is_full.then(|| ("k".to_owned(), "a".to_owned())).into_iter().collect()),
         port: 1,
-        weights: Weights::default(),
         enable_tag_override: true,
-        mesh: None,
         priority: Priority(is_full.into()),
         locality: sample_node(is_full).locality,
         ports: NamedPorts::new(is_full.then_some(port).into_iter().collect(), 0).unwrap(),
-        failback: Failback::default(),
         socket_path: if is_full { "a".to_owned() } else { String::new() },
         create_revision: Revision(1),
         modify_revision: Revision(2),
+        ..Service::new(ServiceId::new("web1").unwrap(), ServiceName::new("web").unwrap())
     }
 }
 
@@ -140,23 +135,13 @@ fn schemas_match_the_json_types() {
         let dump = NodeDumpJson::new(&node, once(&*service), checks.iter().map(|check| &**check));
         check(FilterSchema::NODE_DUMP, &dump);
         let definition = ServiceDefinition {
-            id: service.id.clone(),
-            name: service.name.clone(),
             tags: service.tags.clone(),
             address: service.address.clone(),
             tagged_addresses: service.tagged_addresses.clone(),
-            meta: (*service.meta).clone(),
+            meta: service.meta.clone(),
             port: 1,
-            weights: Weights::default(),
             enable_tag_override: true,
-            mesh: None,
-            priority: Priority::default(),
-            locality: None,
-            ports: NamedPorts::default(),
-            failback: Failback::default(),
-            socket_path: String::new(),
-            checks: Vec::new(),
-            token: String::new(),
+            ..ServiceDefinition::new(service.id.clone(), service.name.clone())
         };
         check(FilterSchema::SERVICE, &AgentServiceJson::new(&definition, "dc1", None));
         let node_checks = Arc::new(checks);

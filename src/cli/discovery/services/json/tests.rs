@@ -1,6 +1,5 @@
 //! Tests the serialization of a service definition with many kinds of checks.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use expect_test::expect;
@@ -8,10 +7,8 @@ use lictor_base::model::definition::{
     CheckDefinition, Probe, ProbeTiming, ProbeTls, ServiceDefinition,
 };
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
-use lictor_base::model::named_port::NamedPorts;
-use lictor_base::model::number::{Priority, Weights};
+use lictor_base::model::number::Weights;
 
 use crate::discovery::services::json::service_to_json;
 
@@ -20,21 +17,11 @@ fn definition_serializes_with_consul_field_names() {
     let timing =
         ProbeTiming { interval: Duration::from_secs(90), timeout: Duration::from_millis(1_500) };
     let definition = ServiceDefinition {
-        id: ServiceId::new("web1").expect("legal"),
-        name: ServiceName::new("web").expect("legal"),
         tags: vec![Tag::new("v1").expect("legal")],
-        address: None,
-        tagged_addresses: BTreeMap::new(),
-        meta: [("rack".to_owned(), "a".to_owned())].into_iter().collect(),
+        meta: std::sync::Arc::new([("rack".to_owned(), "a".to_owned())].into_iter().collect()),
         port: 80,
         weights: Weights { passing: 3, warning: 0 },
         enable_tag_override: true,
-        mesh: None,
-        priority: Priority::default(),
-        locality: None,
-        ports: NamedPorts::default(),
-        failback: Failback::default(),
-        socket_path: String::new(),
         checks: vec![
             check_definition(Probe::Ttl { ttl: Duration::from_secs(5) }),
             check_definition(Probe::Tcp { address: "a:1".to_owned(), tls: None, timing }),
@@ -60,7 +47,10 @@ fn definition_serializes_with_consul_field_names() {
             check_definition(Probe::OsService { name: "nginx".to_owned(), timing }),
             check_definition(Probe::Alias { node: None, service: None }),
         ],
-        token: String::new(),
+        ..ServiceDefinition::new(
+            ServiceId::new("web1").expect("legal"),
+            ServiceName::new("web").expect("legal"),
+        )
     };
     let mut body = service_to_json(&definition);
     // Compare the fields that all checks share only on the first check.

@@ -65,16 +65,12 @@ fn register(catalog: &mut Catalog, line: &str) {
         let id = CheckId::new(&format!("{kind}-check")).unwrap();
         let (name, notes, output, kind) = Default::default();
         Some(CheckRegistration {
-            id,
             name,
-            status,
             notes,
             output,
             service_id,
             kind,
-            definition: None,
-            has_passed: None,
-            settings: None,
+            ..CheckRegistration::new(id, status)
         })
     };
     let awaited = value("awaited=").map(|until| CheckRegistration {
