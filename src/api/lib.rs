@@ -414,7 +414,7 @@ impl Api {
     /// Returns an error if the command cannot be committed or the catalog rejects it.
     async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
         let proposer = &self.services.proposer;
-        let reply = if request::rate::is_exempt(call.path()) {
+        let reply = if call.route.rate == request::rate::RateClass::Exempt {
             proposer.propose(&call.principal, command).await?
         } else {
             proposer.propose_rate_limited(&call.principal, command).await?

@@ -35,14 +35,14 @@ use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
-use crate::request::rate::{RequestLimiter, check_route_rate};
+use crate::request::rate::{RateClass, RequestLimiter, check_route_rate};
 use crate::request::unread_body;
 use crate::response::DEFAULT_ACL_POLICY;
 use crate::response::budget;
 use crate::response::chunked::{ChunkedList, produce_chunks_on_read_pool};
 use crate::response::gzip;
 use crate::response::translate;
-use crate::router::{DynHandler, ResponseFuture, Route};
+use crate::router::{DynHandler, ResponseFuture, Route, RouteInfo};
 use crate::telemetry::CatalogRequestCounter;
 use crate::{Api, HttpCaller};
 
@@ -196,18 +196,18 @@ fn forward_or_call_handler(
     let Some(handler) = route.methods.handler_for(&head.method) else {
         return immediate(route.methods.options_or_405_response(&head.method));
     };
-    let is_blocking = is_blocking_query_with_acls(api, head);
+    let (is_blocking, rate) = (is_blocking_query_with_acls(api, head), route.methods.rate);
     if let Some((relay, agent)) = select_relay(api, route, head, &caller) {
         if is_blocking && caller.agent.is_none() && !has_token(head) {
-            return relay_query_with_default_token(api, relay, agent, caller.client, head);
+            return relay_query_with_default_token(api, relay, agent, caller.client, head, rate);
         }
         let head = build_forwarded_request_head(&agent, caller.client, head);
-        return Box::pin(relay_request(relay, head, body).map(IntoResponse::into_response));
+        return Box::pin(relay_request(relay, head, body, rate).map(IntoResponse::into_response));
     }
     if let Err(error) = check_route_rate(api, route, &head.method, caller.client) {
         return immediate(error.into_response());
     }
-    let (route, tokens) = (route.path, &api.services.tokens);
+    let (route, tokens) = (RouteInfo { path: route.path, rate }, &api.services.tokens);
     if is_blocking || tokens.needs_server_lookup() {
         // Only this branch needs the request head after the function returns, so clone it here
         // rather than for every request.
@@ -242,7 +242,7 @@ fn forward_or_call_handler(
 /// replicated here.
 async fn await_replication_and_parse_call(
     api: &Api,
-    route: &'static str,
+    route: RouteInfo,
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
@@ -281,7 +281,7 @@ async fn wait_for_token(api: &Api, secret: Option<SecretHash>) {
 /// `ApiCall`.
 async fn resolve_token_and_parse_call(
     api: &Api,
-    route: &'static str,
+    route: RouteInfo,
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
@@ -308,7 +308,7 @@ async fn resolve_token_and_parse_call(
 /// Serves a blocking query, and returns early if the token's permissions change during the wait.
 async fn serve_blocking_query(
     api: &Api,
-    route: &'static str,
+    route: RouteInfo,
     head: &Parts,
     handler: &Arc<DynHandler>,
     caller: &HttpCaller,
@@ -338,6 +338,7 @@ fn relay_query_with_default_token(
     mut agent: RelayingAgent,
     client: IpAddr,
     head: &Parts,
+    rate: RateClass,
 ) -> ResponseFuture {
     let (api, head) = (api.clone(), copy_forwarded_head(head));
     Box::pin(async move {
@@ -349,7 +350,7 @@ fn relay_query_with_default_token(
             tokio::select! {
                 biased;
                 () = replaced => agent.has_token_changed = true,
-                response = relay_request(Arc::clone(&relay), request, Body::empty()) => {
+                response = relay_request(Arc::clone(&relay), request, Body::empty(), rate) => {
                     return response.into_response();
                 }
             }

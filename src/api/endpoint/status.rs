@@ -5,13 +5,14 @@ use axum::response::Response;
 use crate::Api;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
+use crate::request::rate::RateClass::Exempt;
 use crate::response::json;
 use crate::router::{Routes, get};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/status/leader", get(get_leader))
-        .route("/v1/status/peers", get(list_peers))
+        .route("/v1/status/leader", get(get_leader).rate(Exempt))
+        .route("/v1/status/peers", get(list_peers).rate(Exempt))
 }
 
 /// Returns the leader's RPC address, or an empty string if there is no leader.

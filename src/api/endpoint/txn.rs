@@ -21,13 +21,13 @@ use crate::read::blocking::read_view;
 use crate::read::scan::Scan;
 use crate::request::body::read_transaction_body;
 use crate::request::call::{ApiCall, ReadOptions};
-use crate::request::rate::{RequestKind, TXN_ROUTE, check_request_rate};
+use crate::request::rate::{RateClass, RequestKind, check_request_rate};
 use crate::response::{QueryMeta, acl_filter_headers, json_response_with_headers};
 use crate::router::{Routes, put};
 use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/txn", put(execute_txn))
+    Routes::default().route("/v1/txn", put(execute_txn).rate(RateClass::ByHandler))
 }
 
 async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
@@ -48,7 +48,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     let is_local = must_fail || operations.iter().all(TxnOperation::is_read_only);
     let kind = if is_local { RequestKind::Read } else { RequestKind::Write };
-    check_request_rate(&api, kind, TXN_ROUTE, call.peer)?;
+    check_request_rate(&api, kind, call.route.path, call.peer)?;
     if is_local || !failures.is_empty() {
         // The transaction does not reach the leader, which would authorize it.
         let writer = WriteAuthorizer::resolve(&*api.services.tokens, &call.principal)?;

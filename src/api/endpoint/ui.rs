@@ -31,6 +31,7 @@ use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
 use crate::request::params::parse_number;
+use crate::request::rate::RateClass::Exempt;
 use crate::response::{
     acl_filter_headers, json_response_with_headers, json_response_without_index, not_found_response,
 };
@@ -39,7 +40,7 @@ use crate::summary::{ClusterSummary, find_lost_instances};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/internal/ui/overview", get(get_overview))
+        .route("/v1/internal/ui/overview", get(get_overview).rate(Exempt))
         .route("/v1/internal/ui/node-list", get(list_node_summaries))
         .route("/v1/internal/ui/nodes", get(list_node_details))
         .route("/v1/internal/ui/node/", get(get_node_details))

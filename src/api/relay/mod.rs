@@ -30,6 +30,7 @@ use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, FORWARDED_FOR};
 use crate::request::cross_site::FETCH_SITE;
 use crate::request::principal::{TOKEN_HEADER, has_token};
+use crate::request::rate::RateClass;
 use crate::{Api, HttpRules};
 
 /// Forwards HTTP requests to the servers of one datacenter.
@@ -193,9 +194,13 @@ impl RelayingAgent {
 /// Forwards a request to a server, buffering the body if it is small.
 pub(crate) async fn relay_request(
     relay: Arc<dyn Relay>,
-    request: Request<()>,
+    mut request: Request<()>,
     body: Body,
+    rate: RateClass,
 ) -> Result<Response, ApiError> {
+    if rate != RateClass::default() {
+        request.extensions_mut().insert(rate);
+    }
     let bytes = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let is_small = bytes.is_some_and(|bytes| bytes <= HTTP_BODY_EXEMPT_BYTES);
     let relay_body = if is_small {

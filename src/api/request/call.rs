@@ -25,6 +25,7 @@ use crate::request::filter::{Filter, FilterSchema};
 use crate::request::params::{QueryParams, decode_percent_bytes};
 use crate::request::principal::{path_ignores_invalid_token, principal_from_params};
 use crate::response::{gzip, to_json_bytes};
+use crate::router::RouteInfo;
 use crate::{Api, ApiOptions, HttpCaller};
 
 /// A parsed request, without its body.
@@ -38,8 +39,8 @@ pub(crate) struct ApiCall {
     /// Whether one of lictor's commands or the web UI sent the request.
     pub is_from_tool: bool,
     path: Box<str>,
-    /// The path of the matched route, which is a prefix of `path`.
-    route: &'static str,
+    /// The matched route, whose path is a prefix of `path`.
+    pub route: RouteInfo,
     /// Whether to indent JSON responses.
     pub pretty: bool,
     /// Whether the `Accept` header lists `text/plain` first.
@@ -119,7 +120,7 @@ impl ApiCall {
     /// Returns an error if the query string cannot be decoded or the token cannot be resolved.
     pub(crate) fn new(
         api: &Api,
-        route: &'static str,
+        route: RouteInfo,
         head: &Parts,
         caller: HttpCaller,
     ) -> Result<Self, ApiError> {
@@ -187,7 +188,7 @@ impl ApiCall {
     }
 
     fn raw_path_suffix(&self) -> &str {
-        self.path.strip_prefix(self.route).unwrap_or_default()
+        self.path.strip_prefix(self.route.path).unwrap_or_default()
     }
 
     fn decode_path_string(&self, encoded: &str) -> Result<String, ApiError> {

@@ -71,6 +71,17 @@ pub(crate) enum RequestKind {
     Write,
 }
 
+/// How the requests of a route count toward the rates. A relayed request has it as an extension.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RateClass {
+    #[default]
+    ByMethod,
+    /// Only the body shows whether a request writes, so the handler counts it.
+    ByHandler,
+    /// An operator needs the route to inspect and repair an overloaded cluster.
+    Exempt,
+}
+
 /// Counts a request against the rate for its method, unless its route is exempt.
 ///
 /// # Errors
@@ -83,8 +94,7 @@ pub(crate) fn check_route_rate(
 ) -> Result<(), ApiError> {
     if api.services.rules.load().limiter.is_none()
         || route.is_served_by_every_agent()
-        || route.path == TXN_ROUTE
-        || is_exempt(route.path)
+        || route.methods.rate != RateClass::ByMethod
     {
         return Ok(());
     }
@@ -111,18 +121,5 @@ pub(crate) fn check_request_rate(
         Err(ApiError::TooManyRequests(RETRY_ELSEWHERE))
     }
 }
-
-/// Returns whether requests for `path` count toward no rate.
-#[must_use]
-pub fn is_exempt(path: &str) -> bool {
-    EXEMPT_PREFIXES.iter().any(|prefix| path.trim_start_matches("/v1/").starts_with(prefix))
-}
-
-/// Only its body shows whether a transaction writes, so its handler checks the rate.
-pub(crate) const TXN_ROUTE: &str = "/v1/txn";
-
-/// An operator needs these routes to inspect and repair an overloaded cluster.
-const EXEMPT_PREFIXES: [&str; 4] =
-    ["status/", "operator/raft/", "operator/autopilot/", "internal/ui/overview"];
 
 const RETRY_ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";

@@ -18,6 +18,7 @@ use futures_util::FutureExt as _;
 use crate::error::ApiError;
 use crate::not_found::{handle_unknown_path, redirect_keeping_query};
 use crate::request::call::ApiCall;
+use crate::request::rate::RateClass;
 use crate::request_log::RequestLog;
 use crate::serve::serve_request;
 use crate::telemetry::RouteTimers;
@@ -62,9 +63,19 @@ pub(crate) struct Route {
     pub timers: RouteTimers,
 }
 
+/// The attributes of a route that a request keeps.
+#[derive(Clone, Copy)]
+pub(crate) struct RouteInfo {
+    pub path: &'static str,
+    pub rate: RateClass,
+}
+
 /// The handlers of one route, by HTTP method.
 #[derive(Clone, Default)]
-pub(crate) struct MethodRouter(Vec<(Method, Arc<DynHandler>)>);
+pub(crate) struct MethodRouter {
+    handlers: Vec<(Method, Arc<DynHandler>)>,
+    pub rate: RateClass,
+}
 
 /// A type-erased handler.
 pub(crate) type DynHandler = dyn Fn(Api, ApiCall, Body) -> ResponseFuture + Send + Sync;
@@ -247,21 +258,25 @@ impl MethodRouter {
         self.add_handler(Method::DELETE, handler)
     }
 
+    pub(crate) fn rate(self, rate: RateClass) -> Self {
+        Self { rate, ..self }
+    }
+
     fn add_handler<T>(mut self, method: Method, handler: impl Handler<T>) -> Self {
         let handle = move |api, call, body| handler.handle(api, call, body);
-        self.0.push((method, Arc::new(handle)));
+        self.handlers.push((method, Arc::new(handle)));
         self
     }
 
     pub(crate) fn handler_for(&self, method: &Method) -> Option<&Arc<DynHandler>> {
-        let entry = self.0.iter().find(|(registered, _)| registered == method);
+        let entry = self.handlers.iter().find(|(registered, _)| registered == method);
         entry.map(|(_, handle)| handle)
     }
 
     /// Responds to `OPTIONS` or an unsupported method with an `Allow` header that lists the methods
     /// in Consul's order.
     pub(crate) fn options_or_405_response(&self, method: &Method) -> Response {
-        let methods = self.0.iter().map(|(registered, _)| registered.as_str());
+        let methods = self.handlers.iter().map(|(registered, _)| registered.as_str());
         let allow = std::iter::once("OPTIONS").chain(methods).collect::<Vec<_>>().join(",");
         if method == Method::OPTIONS {
             return (StatusCode::OK, [(header::ALLOW, allow)]).into_response();

@@ -50,7 +50,9 @@ impl Router {
         let mut all = BTreeSet::new();
         for found in self.routes.0.values() {
             if let RouteMatch::Route(route) = found {
-                all.extend(route.methods.0.iter().map(|(method, _)| (route.path, method.as_str())));
+                all.extend(
+                    route.methods.handlers.iter().map(|(method, _)| (route.path, method.as_str())),
+                );
             }
         }
         all

@@ -94,7 +94,7 @@ impl<D: Dialer> ServerRelayInner<D> {
                 () = self.stop.cancelled(), if non_blocking_uri.is_some() => None,
             };
             let mut error = match sent {
-                Some(Ok(response)) if is_overload(&response, &head.uri) => {
+                Some(Ok(response)) if is_overload(&response, &head) => {
                     self.route.fail_over(server);
                     let may_retry =
                         started.elapsed() < self.hold_timeout && !self.stop.is_cancelled();
@@ -182,8 +182,9 @@ impl<D: Dialer> ServerRelayInner<D> {
 }
 
 /// The exempt `/v1/operator/autopilot/health` uses 429 for an unhealthy cluster.
-fn is_overload(response: &Response, uri: &Uri) -> bool {
-    response.status() == StatusCode::TOO_MANY_REQUESTS && !rate::is_exempt(uri.path())
+fn is_overload(response: &Response, head: &Parts) -> bool {
+    response.status() == StatusCode::TOO_MANY_REQUESTS
+        && head.extensions.get() != Some(&rate::RateClass::Exempt)
 }
 
 /// Rebuilds a request that was first sent at `started`. A blocking query waits only for the rest of

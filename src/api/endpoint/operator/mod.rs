@@ -18,6 +18,7 @@ use lictor_state::cluster::{ClusterStatus, RaftPeer};
 
 use crate::Api;
 use crate::json::operator::RaftServerJson;
+use crate::request::rate::RateClass::Exempt;
 use crate::router::{Routes, delete, get, post};
 
 pub(crate) fn routes() -> Routes {
@@ -27,12 +28,12 @@ pub(crate) fn routes() -> Routes {
     let autopilot = get(autopilot::get_autopilot_config).put(autopilot::set_autopilot_config);
     let transfer = raft::transfer_leader;
     Routes::default()
-        .route("/v1/operator/raft/configuration", get(raft::get_raft_configuration))
-        .route("/v1/operator/raft/peer", delete(raft::remove_peer))
-        .route("/v1/operator/raft/transfer-leader", post(transfer).put(transfer))
-        .route("/v1/operator/autopilot/configuration", autopilot)
-        .route("/v1/operator/autopilot/health", get(autopilot::get_autopilot_health))
-        .route("/v1/operator/autopilot/state", get(autopilot::get_autopilot_state))
+        .route("/v1/operator/raft/configuration", get(raft::get_raft_configuration).rate(Exempt))
+        .route("/v1/operator/raft/peer", delete(raft::remove_peer).rate(Exempt))
+        .route("/v1/operator/raft/transfer-leader", post(transfer).put(transfer).rate(Exempt))
+        .route("/v1/operator/autopilot/configuration", autopilot.rate(Exempt))
+        .route("/v1/operator/autopilot/health", get(autopilot::get_autopilot_health).rate(Exempt))
+        .route("/v1/operator/autopilot/state", get(autopilot::get_autopilot_state).rate(Exempt))
         .route("/v1/operator/usage", get(get_usage))
         .route("/v1/operator/keyring", keyring)
         .merge(enrolment::routes())
