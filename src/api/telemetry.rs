@@ -16,7 +16,7 @@ use lictor_state::catalog::state::ServiceEntry;
 use metrics::{Histogram, Label};
 use tokio::time::{Duration, Instant};
 
-use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 /// Per-method latency histograms of one route, in milliseconds: `consul.api.http` with labels, and
 /// the older form such as `consul.http.GET.v1.kv._`. Uncommon methods are not recorded, because a
@@ -82,7 +82,7 @@ pub(crate) fn count_service_lookup(
     table: &str,
     name: &str,
     service: Option<&Arc<ServiceEntry>>,
-    counter: &ApiCall,
+    counter: &ReadInputs,
 ) {
     let label = service
         .map_or_else(|| limit_label_cardinality(name), |service| service.name.as_str().to_owned());

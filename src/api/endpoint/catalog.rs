@@ -11,13 +11,13 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
-use crate::endpoint::consumers::ServiceRead;
 use crate::error::ApiError;
 use crate::json::node::{NodeJson, NodeServiceListJson, NodeServicesJson};
 use crate::json::registration::{self, DatacenterCommand};
 use crate::json::service::{CatalogServiceJson, ServiceJson};
 use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near;
+use crate::read::scan::SharedCall;
 use crate::read::target::{node_from_path, service_from_path};
 use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json_body_bytes;
@@ -75,7 +75,7 @@ async fn list_datacenters(api: Api, call: ApiCall) -> Result<Response, ApiError>
     json(call.pretty, &areas.iter().map(|area| area.datacenter.folded()).collect::<Vec<_>>())
 }
 
-async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_nodes(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::NODE)?;
@@ -100,7 +100,7 @@ async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Lists all service names, each with the union of its instances' tags. `?filter` is evaluated
 /// against the instances.
-async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_services(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
@@ -136,11 +136,11 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 /// Lists the instances of a service, regardless of their health.
-async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_service_instances(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = InstanceSelection::new(&call);
     let target = service_from_path(&call)?;
-    let _read = ServiceRead::begin(&api, &call, &target.folded, options.blocking.is_some());
+    let _read = call.begin_service_read(&api, &target.folded, &options);
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();
@@ -165,12 +165,12 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
 }
 
 /// Returns an empty list, because lictor has no service mesh.
-async fn list_connect_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_connect_instances(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_empty_mesh_list(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Returns an empty list, because lictor has no mesh gateways.
-async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_gateway_services(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_empty_mesh_list(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
@@ -178,7 +178,7 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
 /// empty list.
 pub(crate) async fn respond_with_empty_mesh_list(
     api: &Api,
-    call: &ApiCall,
+    call: &SharedCall,
     schema: FilterSchema,
 ) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
@@ -193,7 +193,7 @@ pub(crate) async fn respond_with_empty_mesh_list(
 }
 
 /// Returns a node and its services keyed by ID, or `null` if the node is unknown.
-async fn get_node(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn get_node(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let datacenter = api.options.datacenter.folded();
     respond_with_node(&api, &call, |node| {
         let output = node.map(|(node, services)| NodeServicesJson::new(node, services, datacenter));
@@ -203,7 +203,7 @@ async fn get_node(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 /// Returns a node and a list of its services.
-async fn list_node_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_node_services(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let datacenter = api.options.datacenter.folded();
     respond_with_node(&api, &call, |node| {
         call.serialize_body(&NodeServiceListJson::new(node, datacenter))
@@ -214,7 +214,7 @@ async fn list_node_services(api: Api, call: ApiCall) -> Result<Response, ApiErro
 /// Responds with a node and those of its services that pass the ACL check and `?filter`.
 async fn respond_with_node(
     api: &Api,
-    call: &ApiCall,
+    call: &SharedCall,
     build_body: impl Fn(Option<(&Node, Vec<ServiceJson<'_>>)>) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;

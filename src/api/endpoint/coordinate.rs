@@ -15,9 +15,11 @@ use crate::error::ApiError;
 use crate::json::coordinate::{self, DatacenterCoordinatesJson, NodeCoordinateJson};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
+use crate::read::scan::SharedCall;
 use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, require_local_datacenter};
+use crate::request::inputs::ReadInputs;
 use crate::response::{empty_ok_response, json, json_response_with_headers, not_found_response};
 use crate::router::{Routes, get, put};
 
@@ -47,7 +49,7 @@ async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
     json(call.pretty, &items.collect::<Vec<_>>())
 }
 
-async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_node_coordinates(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let revision_of = |view: &View| view.table_revisions().coordinates;
     let query =
         BlockingQuery { topics: vec![Topic::Coordinates], revision_of, scope: TopicScope::Full };
@@ -102,7 +104,7 @@ async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Respon
 
 /// Returns a node's coordinates in the segment given by `?segment`, or in all segments.
 fn coordinates_in_requested_segment<'a>(
-    call: &'a ApiCall,
+    call: &'a ReadInputs,
     node: &'a str,
     coordinates: &'a NodeCoordinates,
 ) -> impl Iterator<Item = NodeCoordinateJson<'a>> {

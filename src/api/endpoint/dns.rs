@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::response::Response;
-use lictor_base::model::config::dns::{DnsSettings, SelectionPolicy};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
@@ -25,18 +24,6 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/dns/explain", get(explain_dns_query))
         .route("/v1/dns/drain", get(drain::get_drain_report))
         .route("/v1/dns/fail-open", get(fail_open::list_services_failing_open))
-}
-
-/// Returns the selection policy of the agent that was asked, which may have forwarded the request
-/// to this server.
-pub(super) fn selection_policy<'a>(call: &'a ApiCall, own: &'a DnsSettings) -> &'a SelectionPolicy {
-    let profile = call.agent().and_then(|agent| agent.dns_profile.as_deref());
-    profile.map_or(&own.selection, |profile| &profile.selection)
-}
-
-/// Returns the `only_passing` setting of the agent that was asked.
-pub(super) fn is_only_passing(call: &ApiCall, own: &DnsSettings) -> bool {
-    call.agent().and_then(|agent| agent.dns_only_passing).unwrap_or(own.only_passing)
 }
 
 /// Explains each stage of answering a DNS query, from the question to the encoded response. The

@@ -19,7 +19,6 @@ use lictor_state::catalog::{Instance, View};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
-use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::endpoint::maintenance::parse_target;
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
@@ -56,7 +55,7 @@ async fn build_drain_report(
     call: &ApiCall,
     settings: &DnsSettings,
 ) -> Result<DrainReport, ApiError> {
-    let target = parse_target(api, call)?;
+    let target = parse_target(call, call.origin_agent_node(&api.options))?;
     api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
     let view = api.services.reader.load();
     // Require the same permissions as for enabling maintenance mode.
@@ -72,8 +71,8 @@ async fn build_drain_report(
         MaintenanceTarget::Instance(node, id) => it.node.name == *node && it.service.id == *id,
         MaintenanceTarget::Service(name) => it.service.name == *name,
     };
-    let (acl, only_passing) = (&Authorizer::allow_all(), is_only_passing(call, settings));
-    let policy = selection_policy(call, settings);
+    let (acl, only_passing) = (&Authorizer::allow_all(), call.is_only_passing(settings));
+    let policy = call.selection_policy(settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
     let mut is_healthy = view.is_registered(&target);

@@ -9,7 +9,6 @@ use lictor_state::catalog::selection::{FailOpenCounts, InstanceCriteria, NameFil
 use lictor_state::catalog::state::ServiceEntry;
 
 use crate::Api;
-use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
 use crate::read::scan::Scan;
 use crate::relay::forward_dns_api_request;
@@ -24,13 +23,13 @@ pub(super) async fn list_services_failing_open(
 ) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let settings = api.services.backend.dns_settings();
-    let policy = selection_policy(&call, &settings);
+    let policy = call.selection_policy(&settings);
     if let Some(servers) = &api.services.relay
         && !policy.fail_open.is_empty()
     {
         return forward_dns_api_request(&api, &call, servers).await;
     }
-    let (acl, only_passing) = (&Authorizer::allow_all(), is_only_passing(&call, &settings));
+    let (acl, only_passing) = (&Authorizer::allow_all(), call.is_only_passing(&settings));
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let respond = || {
         let view = api.services.reader.load();

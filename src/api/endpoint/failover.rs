@@ -10,8 +10,10 @@ use lictor_state::catalog::reply::Topic;
 use crate::Api;
 use crate::error::ApiError;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
+use crate::read::scan::SharedCall;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
+use crate::request::inputs::ReadInputs;
 use crate::response::json;
 use crate::router::{Routes, get, put};
 
@@ -21,7 +23,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/catalog/failover/confirm", put(confirm_primary))
 }
 
-async fn list_failovers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_failovers(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let selected = parse_name(&api, &call)?;
     let revision_of =
         |view: &View| view.table_revisions().checks.max(view.table_revisions().services);
@@ -55,7 +57,7 @@ async fn confirm_primary(api: Api, call: ApiCall) -> Result<Response, ApiError> 
     )
 }
 
-fn parse_name(api: &Api, call: &ApiCall) -> Result<Option<ServiceName>, ApiError> {
+fn parse_name(api: &Api, call: &ReadInputs) -> Result<Option<ServiceName>, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let name = call.params.first_value("name").map(ServiceName::new).transpose();
     name.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))

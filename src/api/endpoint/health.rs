@@ -6,14 +6,13 @@ use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
-use crate::endpoint::consumers::ServiceRead;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near;
+use crate::read::scan::SharedCall;
 use crate::read::target::{node_from_path, service_from_path};
-use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::selection::{InstanceSelection, NodeSelection};
 use crate::response::translate;
@@ -31,7 +30,7 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// Lists a node's checks, including those of its services.
-async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_node_checks(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let target = node_from_path(&call, |name| name)?;
     let filter = call.parse_filter(FilterSchema::CHECK)?;
@@ -52,11 +51,11 @@ async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError>
 }
 
 /// Lists the checks of a service's instances, excluding node checks.
-async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_service_checks(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let target = service_from_path(&call)?;
-    let _read = ServiceRead::begin(&api, &call, &target.folded, options.blocking.is_some());
+    let _read = call.begin_service_read(&api, &target.folded, &options);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
@@ -80,11 +79,11 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
 }
 
 /// Lists a service's instances, each with its node and checks.
-async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_service_health(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let selection = InstanceSelection::from_health_params(&call)?;
     let target = service_from_path(&call)?;
-    let _read = ServiceRead::begin(&api, &call, &target.folded, options.blocking.is_some());
+    let _read = call.begin_service_read(&api, &target.folded, &options);
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();
@@ -108,7 +107,7 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
 }
 
 /// Lists all checks that have the status given in the path.
-async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_catalog_read_options(&api.options)?;
     let state = call.required_path_suffix("Missing check state")?;
     let selection = NodeSelection::new(&call);
@@ -136,12 +135,12 @@ async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiEr
 }
 
 /// Returns an empty list, because lictor has no service mesh.
-async fn list_connect_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_connect_health(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_empty_mesh_list(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// Returns an empty list, because lictor has no ingress gateways.
-async fn list_ingress_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_ingress_health(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_empty_mesh_list(&api, &call, FilterSchema::INSTANCE).await
 }
 

@@ -19,9 +19,11 @@ use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, ListRead, TopicScope};
+use crate::read::scan::SharedCall;
 use crate::request::body::read_kv_value;
-use crate::request::call::{ApiCall, ReadOptions};
+use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
+use crate::request::inputs::ReadInputs;
 use crate::request::params::parse_number;
 use crate::response::chunked::{self, ChunkedList};
 use crate::response::{JsonBody, json, json_response_with_headers, not_found_response};
@@ -35,10 +37,10 @@ pub(crate) fn routes() -> Routes {
 async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix_bytes()?;
     if call.params.has("keys") {
-        return list_keys(&api, &call, call.parse_read_options(&api.options)?, &path).await;
+        return list_keys(&api, &call.into(), &path).await;
     }
     if call.params.has("recurse") {
-        return get_kv_tree(&api, &call, call.parse_read_options(&api.options)?, &path).await;
+        return get_kv_tree(&api, &call.into(), &path).await;
     }
     let key = parse_key(&path)?;
     call.acl.can_read_key(&path).or_deny("key:read", &path)?;
@@ -55,12 +57,8 @@ async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json_response_with_headers(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
 }
 
-async fn get_kv_tree(
-    api: &Api,
-    call: &ApiCall,
-    options: ReadOptions,
-    prefix: &[u8],
-) -> Result<Response, ApiError> {
+async fn get_kv_tree(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Response, ApiError> {
+    let options = call.parse_read_options(&api.options)?;
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     let query = BlockingQuery {
         topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
@@ -71,7 +69,7 @@ async fn get_kv_tree(
     let read = ListRead::new(api, call, &query, &|_| Ok(Vec::new()));
     let (tree, index) =
         read.collect(options, |view, _| KvTree::collect(view, call, prefix)).await?;
-    let headers = index.index_and_leader_headers(call);
+    let headers = call.index_and_leader_headers(&index);
     let entries = match tree {
         KvTree::Buffered(body) if body.is_empty_list => return Ok(not_found_response(headers)),
         KvTree::Buffered(body) => return Ok(body.into_response(headers)),
@@ -92,7 +90,7 @@ enum KvTree {
 }
 
 impl KvTree {
-    fn collect(view: &View, call: &ApiCall, prefix: &[u8]) -> Result<Self, ApiError> {
+    fn collect(view: &View, call: &ReadInputs, prefix: &[u8]) -> Result<Self, ApiError> {
         let entries = view.kv_pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key));
         let entries: Vec<&Arc<KvPair>> = entries.collect();
         let bytes: usize = entries.iter().map(|e| e.key.as_bytes().len() + e.value.len()).sum();
@@ -104,12 +102,8 @@ impl KvTree {
     }
 }
 
-async fn list_keys(
-    api: &Api,
-    call: &ApiCall,
-    options: ReadOptions,
-    prefix: &[u8],
-) -> Result<Response, ApiError> {
+async fn list_keys(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Response, ApiError> {
+    let options = call.parse_read_options(&api.options)?;
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     // Also accept `seperator`, a misspelling that old clients send and Consul accepts.
     let separator = call
@@ -125,7 +119,7 @@ async fn list_keys(
     let build_body =
         |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
     let (body, index) = ListRead::new(api, call, &read_topics, &build_body).render(options).await?;
-    let headers = index.index_and_leader_headers(call);
+    let headers = call.index_and_leader_headers(&index);
     // A prefix without matches is a 404, but listing an empty store is not.
     if body.is_empty_list && !prefix.is_empty() {
         return Ok(not_found_response(headers));
@@ -137,7 +131,7 @@ async fn list_keys(
 /// separator following the prefix.
 fn collect_visible_keys<'v>(
     view: &'v View,
-    call: &ApiCall,
+    call: &ReadInputs,
     prefix: &'v [u8],
     separator: Option<&str>,
 ) -> Vec<LossyKey<'v>> {

@@ -19,7 +19,9 @@ use lictor_state::catalog::{Command, Rejection, View};
 use crate::Api;
 use crate::error::ApiError;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
+use crate::read::scan::SharedCall;
 use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 use crate::response::json;
 use crate::router::{Routes, get};
 
@@ -29,7 +31,10 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// Parses `?node`, `?service` and `?name`. The node defaults to that of the agent that was asked.
-pub(super) fn parse_target(api: &Api, call: &ApiCall) -> Result<MaintenanceTarget, ApiError> {
+pub(super) fn parse_target(
+    call: &ReadInputs,
+    agent: &NodeName,
+) -> Result<MaintenanceTarget, ApiError> {
     let invalid = |error: NameError| ApiError::Invalid(format!("Invalid node or service: {error}"));
     let [node, id, name] = ["node", "service", "name"].map(|it| call.params.non_empty_value(it));
     if let Some(name) = name {
@@ -41,7 +46,7 @@ pub(super) fn parse_target(api: &Api, call: &ApiCall) -> Result<MaintenanceTarge
         return ServiceName::new(name).map(MaintenanceTarget::Service).map_err(invalid);
     }
     let node = match node {
-        None | Some("_agent") => call.origin_agent_node(&api.options).clone(),
+        None | Some("_agent") => agent.clone(),
         Some(node) => NodeName::new(node).map_err(invalid)?,
     };
     Ok(match id {
@@ -52,13 +57,19 @@ pub(super) fn parse_target(api: &Api, call: &ApiCall) -> Result<MaintenanceTarge
 
 /// Returns `None` if the request names no target. An empty value is an error, so that an unset
 /// variable in a script does not select a whole node.
-fn parse_explicit_target(api: &Api, call: &ApiCall) -> Result<Option<MaintenanceTarget>, ApiError> {
+fn parse_explicit_target(
+    api: &Api,
+    call: &ReadInputs,
+) -> Result<Option<MaintenanceTarget>, ApiError> {
     call.require_local_datacenter(&api.options)?;
     match ["node", "service", "name"].map(|it| call.params.first_value(it)) {
         [None, None, None] => Ok(None),
         [None, _, None] => Err(missing_target()),
         values if values.contains(&Some("")) => Err(missing_target()),
-        _ => parse_target(api, call).map(Some),
+        _ => {
+            let origin = call.requested_origin(&api.options);
+            parse_target(call, origin.map_or(&api.options.node, |it| it.agent)).map(Some)
+        }
     }
 }
 
@@ -114,7 +125,7 @@ async fn wait_for_agents(api: &Api, target: &MaintenanceTarget) {
 }
 
 /// Lists all maintenance, or that which applies to a target or to one of its instances.
-async fn list_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_maintenance(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let target = parse_explicit_target(&api, &call)?;
     let revision_of = |view: &View| view.table_revisions().checks;
     let topics = vec![Topic::Checks, Topic::Maintenance];
@@ -140,7 +151,7 @@ async fn list_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError>
 
 fn find_related_targets(
     view: &View,
-    call: &ApiCall,
+    call: &ReadInputs,
     target: &MaintenanceTarget,
 ) -> BTreeSet<MaintenanceTarget> {
     let instances = view.instances_of(target).into_iter().filter(|it| call.can_see_instance(it));

@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::error::ApiError;
 use crate::json::GoNumber;
 use crate::read::revocation::{can_read_agent, while_allowed};
-use crate::read::scan::{Scan, ScanPurpose};
+use crate::read::scan::{ScanPurpose, SharedCall};
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::to_json_bytes;
@@ -32,14 +32,14 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/agent/metrics/stream", get(stream_metrics))
 }
 
-async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn get_metrics(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let is_prometheus = call.params.first_value("format") == Some("prometheus");
     if is_prometheus && !api.options.prometheus_enabled {
         return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
     }
     let snapshot = |window| readable_metrics(&api, &call.acl, window);
-    let render = |_: &View| {
+    let render = |_: &View, _| {
         Ok(Bytes::from(if is_prometheus {
             to_prometheus(&snapshot(MetricsWindow::Cumulative)).into_bytes()
         } else {
@@ -47,9 +47,7 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         }))
     };
     // The gauges of services are computed from the whole catalog.
-    let body = Scan::new(&api, &call, &[Topic::Services])
-        .run_shared(ScanPurpose::Response, render)
-        .await?;
+    let body = call.run_shared(&api, &[Topic::Services], ScanPurpose::Response, render).await?;
     let content_type =
         if is_prometheus { "text/plain; version=0.0.4; charset=utf-8" } else { "application/json" };
     Ok(([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))], body).into_response())

@@ -18,8 +18,10 @@ use crate::error::ApiError;
 use crate::json::session::{SessionCreatedJson, SessionJson, parse_session};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
+use crate::read::scan::SharedCall;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
+use crate::request::inputs::ReadInputs;
 use crate::response::{QueryMeta, json, response_from_json_bytes};
 use crate::router::{Routes, get, put};
 use crate::telemetry::record_elapsed_ms;
@@ -102,6 +104,7 @@ async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiErro
         // An invalid node name cannot have any sessions.
         return empty_sessions_response(&api, &call, options).await;
     };
+    let call = SharedCall::from(call);
     let topics = vec![Topic::NodeSessions(node.clone())];
     let revision_of = |view: &View| view.node_session_revision(&node);
     let query = BlockingQuery { topics, revision_of, scope: TopicScope::Full };
@@ -109,7 +112,7 @@ async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiErro
     respond_json_without_consistency(&api, &call, query, render).await
 }
 
-async fn list_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_sessions(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let revision_of = |view: &View| view.table_revisions().sessions;
     let query =
         BlockingQuery { topics: vec![Topic::Sessions], revision_of, scope: TopicScope::Full };
@@ -177,7 +180,7 @@ fn sessions_response<'a>(
 }
 
 fn render_sessions<'a>(
-    call: &ApiCall,
+    call: &ReadInputs,
     sessions: impl IntoIterator<Item = &'a std::sync::Arc<Session>>,
 ) -> Result<Vec<u8>, ApiError> {
     let visible = sessions

@@ -16,7 +16,6 @@ use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
-use crate::endpoint::dns::{is_only_passing, selection_policy};
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
@@ -25,11 +24,12 @@ use crate::json::ui::{
 };
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
-use crate::read::scan::Scan;
+use crate::read::scan::{Scan, SharedCall};
 use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
+use crate::request::inputs::ReadInputs;
 use crate::request::params::parse_number;
 use crate::request::rate::RateClass::Exempt;
 use crate::response::{
@@ -50,7 +50,7 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// Returns catalog totals and the most urgent problems. Consul has no such endpoint.
-async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let per_kind = call.params.non_empty_value("per-kind").map(parse_number).transpose()?;
     let per_kind = per_kind.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
@@ -84,7 +84,7 @@ async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 /// Lists all nodes with their service and check counts. Consul has no such endpoint.
-async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_node_summaries(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let settings = api.services.backend.dns_settings();
         let evaluator = build_evaluator(&call, &settings);
@@ -104,7 +104,7 @@ async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiErr
 
 /// Lists all nodes with their services and checks. `?dns` adds the state of the instances in DNS,
 /// and `?service=NAME` omits the other services and the nodes that have no instance.
-async fn list_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::NODE_DUMP)?;
     let scope = if filter.can_exclude_items() { TopicScope::Summary } else { TopicScope::Full };
     let only = call.params.non_empty_value("service").and_then(|name| ServiceName::new(name).ok());
@@ -166,7 +166,7 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
 
 /// Lists all services, each with a summary of its instances and their checks. `?lost` also counts
 /// the instances that were deregistered because they crashed.
-async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_service_summaries(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
     // Check output is not in the response, so a change in output alone does not wake a blocking
@@ -206,7 +206,7 @@ async fn get_service_topology(_: Api, call: ApiCall) -> Result<Response, ApiErro
 }
 
 /// Returns an empty list, because lictor has no mesh gateways.
-async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_gateway_services(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     call.required_path_suffix("Missing gateway name")?;
     respond_with_empty_mesh_list(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
@@ -215,7 +215,7 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
 /// the JSON from `build_body`.
 async fn respond_from_catalog(
     api: &Api,
-    call: &ApiCall,
+    call: &SharedCall,
     scope: TopicScope,
     build_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
@@ -229,8 +229,8 @@ async fn respond_from_catalog(
 }
 
 /// Evaluates services under the selection policy of the agent that was asked.
-fn build_evaluator<'a>(call: &'a ApiCall, settings: &'a DnsSettings) -> HealthEvaluator<'a> {
-    HealthEvaluator::new(selection_policy(call, settings), is_only_passing(call, settings))
+fn build_evaluator<'a>(call: &'a ReadInputs, settings: &'a DnsSettings) -> HealthEvaluator<'a> {
+    HealthEvaluator::new(call.selection_policy(settings), call.is_only_passing(settings))
 }
 
 /// The instances of one node that are not simply in DNS.
@@ -243,7 +243,7 @@ struct NodeDnsState<'a> {
 
 /// Returns an entry for each node with a readable instance of `services`, by case-folded name.
 fn dns_states_by_node<'a>(
-    call: &ApiCall,
+    call: &ReadInputs,
     services: impl Iterator<Item = &'a Arc<ServiceEntry>>,
     evaluator: &'a HealthEvaluator<'a>,
 ) -> BTreeMap<&'a str, NodeDnsState<'a>> {
@@ -263,7 +263,7 @@ fn dns_states_by_node<'a>(
 
 /// Builds the JSON for a node with the selected services, and the checks, that the caller may read.
 fn build_node_dump<'a>(
-    call: &ApiCall,
+    call: &ReadInputs,
     entry: &'a NodeEntry,
     is_selected: impl Fn(&ServiceName) -> bool,
 ) -> NodeDumpJson<'a> {

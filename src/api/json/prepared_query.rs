@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
 use crate::json::service::InstanceJson;
 use crate::json::{non_empty_list, non_empty_map};
-use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 /// A prepared query parsed from a request body.
 pub(crate) struct PreparedQueryInput {
@@ -241,7 +241,7 @@ struct QueryDnsJson<'a> {
 impl<'a> PreparedQueryJson<'a> {
     /// Converts a query for a response. Its token is a credential, so it is redacted unless the
     /// caller has `acl:write`.
-    pub(crate) fn new(query: &'a PreparedQuery, call: &ApiCall) -> Self {
+    pub(crate) fn new(query: &'a PreparedQuery, call: &ReadInputs) -> Self {
         let is_hidden = !query.token.is_empty() && !call.acl.can_write_acl();
         let (template, service) = (&query.template, &query.service);
         let failover = &service.failover;

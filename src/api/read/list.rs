@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use crate::Api;
 use crate::error::ApiError;
 use crate::read::blocking::{revision_for_index_header, wait_until_readable};
-use crate::read::scan::{Scan, ScanPurpose};
-use crate::request::call::{ApiCall, ReadOptions};
+use crate::read::scan::{ScanPurpose, SharedCall};
+use crate::request::call::ReadOptions;
 use crate::response::{JsonBody, QueryMeta};
 
 /// Describes which catalog data a read depends on, so that a blocking query can wait for that data
@@ -61,33 +61,33 @@ type RenderFn<'a> = dyn Fn(&View) -> Result<Vec<u8>, ApiError> + Sync + 'a;
 /// rendering fails.
 pub(crate) async fn respond_json(
     api: &Api,
-    call: &ApiCall,
+    call: &SharedCall,
     options: ReadOptions,
     query: BlockingQuery<impl Fn(&View) -> Revision + Sync>,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
     let (body, meta) = ListRead::new(api, call, &query, &render_body).render(options).await?;
     // Build the headers last: only rendering reveals whether ACLs filtered any results.
-    Ok(body.into_response(meta.headers_with_consistency(call)))
+    Ok(body.into_response(meta.headers_with_consistency(&call.0)))
 }
 
 /// Like [`respond_json`], for the endpoints at which Consul omits `X-Consul-Effective-Consistency`
 /// and `X-Cache`.
 pub(crate) async fn respond_json_without_consistency(
     api: &Api,
-    call: &ApiCall,
+    call: &SharedCall,
     query: BlockingQuery<impl Fn(&View) -> Revision + Sync>,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let (body, meta) = ListRead::new(api, call, &query, &render_body).render(options).await?;
-    Ok(body.into_response(meta.index_and_leader_headers(call)))
+    Ok(body.into_response(meta.index_and_leader_headers(&call.0)))
 }
 
 /// One request's read of a list.
 pub(crate) struct ListRead<'a> {
     api: &'a Api,
-    call: &'a ApiCall,
+    call: &'a SharedCall,
     topics: &'a [Topic],
     scope: TopicScope,
     revision_of: &'a RevisionFn<'a>,
@@ -108,7 +108,7 @@ struct Observation {
 impl<'a> ListRead<'a> {
     pub(crate) fn new(
         api: &'a Api,
-        call: &'a ApiCall,
+        call: &'a SharedCall,
         query: &'a BlockingQuery<impl Fn(&View) -> Revision + Sync>,
         render_body: &'a RenderFn<'a>,
     ) -> Self {
@@ -121,27 +121,27 @@ impl<'a> ListRead<'a> {
         &self,
         options: ReadOptions,
     ) -> Result<(JsonBody, QueryMeta), ApiError> {
-        self.collect(options, |view, scan| {
+        self.collect(options, |view, is_large| {
             let json = (self.render_body)(view)?;
             // Compress here, so that the requests that share the body also share that work.
-            Ok(JsonBody::new(json, scan.is_large && self.call.accepts_gzip))
+            Ok(JsonBody::new(json, is_large && self.call.accepts_gzip))
         })
         .await
     }
 
-    /// Waits as `options` require, then calls `read`.
+    /// Waits as `options` require, then calls `read` as [`SharedCall::run_shared`] does.
     pub(crate) async fn collect<T: Clone + Send + Sync + 'static>(
         &self,
         options: ReadOptions,
-        read: impl Fn(&View, Scan<'_>) -> Result<T, ApiError> + Sync,
+        read: impl Fn(&View, bool) -> Result<T, ApiError> + Sync,
     ) -> Result<(T, QueryMeta), ApiError> {
         let meta =
             wait_until_readable(self.api, options, |index| self.wait_for_newer(index)).await?;
-        let scan = Scan::new(self.api, self.call, self.topics);
-        let read = |view: &View| {
-            Ok((read(view, scan)?, revision_for_index_header(self.revision_of, view)))
+        let read = |view: &View, is_large| {
+            Ok((read(view, is_large)?, revision_for_index_header(self.revision_of, view)))
         };
-        let (result, revision) = scan.run_shared(ScanPurpose::Response, read).await?;
+        let (result, revision) =
+            self.call.run_shared(self.api, self.topics, ScanPurpose::Response, read).await?;
         Ok((result, QueryMeta { revision: revision.max(meta.revision), ..meta }))
     }
 
@@ -168,18 +168,20 @@ impl<'a> ListRead<'a> {
         let renders = purpose == ScanPurpose::Digest;
         // Only the revision of a key prefix is computed from its rows.
         let visits_rows = renders || matches!(self.topics, [Topic::KeyPrefix(_)]);
-        let scan = Scan::new(self.api, self.call, if visits_rows { self.topics } else { &[] });
-        scan.run_shared(purpose, |view| {
-            let started = Instant::now();
-            let body = renders.then(|| (self.render_body)(view)).transpose()?;
-            Ok(Observation {
-                revision: revision_for_index_header(self.revision_of, view),
-                catalog_revision: view.revision(),
-                digest: body.map(|body| BuildHasherDefault::<DefaultHasher>::new().hash_one(body)),
-                cost: started.elapsed(),
+        let topics = if visits_rows { self.topics } else { &[] };
+        self.call
+            .run_shared(self.api, topics, purpose, |view, _| {
+                let started = Instant::now();
+                let body = renders.then(|| (self.render_body)(view)).transpose()?;
+                Ok(Observation {
+                    revision: revision_for_index_header(self.revision_of, view),
+                    catalog_revision: view.revision(),
+                    digest: body
+                        .map(|body| BuildHasherDefault::<DefaultHasher>::new().hash_one(body)),
+                    cost: started.elapsed(),
+                })
             })
-        })
-        .await
+            .await
     }
 }
 

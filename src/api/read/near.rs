@@ -9,18 +9,20 @@ use lictor_state::catalog::coordinates::NearContext;
 
 use crate::Api;
 use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 /// Sorts the items as `?near` requests. `node_of` returns an item's node.
 pub(crate) fn sort_by_rtt<T>(
     api: &Api,
-    call: &ApiCall,
+    call: &ReadInputs,
     items: impl Iterator<Item = T>,
     node_of: impl Fn(&T) -> &NodeName,
 ) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     let Some(text) = call.params.non_empty_value("near") else { return items };
     let view = api.services.reader.load();
-    let near = view.resolve_near_parameter(text, &build_near_context(api, call));
+    let origin = call.requested_origin(&api.options);
+    let near = origin.and_then(|origin| view.resolve_near_parameter(text, &origin));
     if let Some(near) = near.and_then(|node| view.rtt_sorter_from_node(node.folded())) {
         near.sort(&mut items, node_of);
     }
@@ -30,5 +32,5 @@ pub(crate) fn sort_by_rtt<T>(
 /// Returns the node that `?near=_agent` refers to and the client address that `?near=_ip` refers
 /// to.
 pub(crate) fn build_near_context<'a>(api: &'a Api, call: &'a ApiCall) -> NearContext<'a> {
-    NearContext { agent: call.origin_agent_node(&api.options), client: call.client }
+    NearContext { agent: call.origin_agent_node(&api.options), client: call.client() }
 }

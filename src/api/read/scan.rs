@@ -1,21 +1,21 @@
 //! Decides whether a read is large, and which requests may share its result in the read pool.
 
-use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use lictor_base::model::config::dns::SelectionPolicy;
+use axum::http::HeaderMap;
 use lictor_base::model::limits::SMALL_READ_ROWS_MAX;
-use lictor_base::model::name::NodeName;
-use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 
-use crate::Api;
+use crate::endpoint::consumers::ServiceRead;
 use crate::error::ApiError;
 use crate::read::pool::{ReadCaller, SharedResult};
-use crate::request::call::ApiCall;
-use crate::request::params::QueryParams;
+use crate::request::call::{ApiCall, ReadOptions};
+use crate::request::inputs::{ReadInputs, ReadKey};
+use crate::response::QueryMeta;
+use crate::{Api, ApiOptions};
 
 /// One pass of a request over catalog rows.
 #[derive(Clone, Copy)]
@@ -33,26 +33,79 @@ pub(crate) enum ScanPurpose {
     Response,
 }
 
-/// Everything in a request that the result of a scan may depend on.
-#[derive(PartialEq)]
-pub(crate) struct ScanKey {
-    purpose: ScanPurpose,
-    path: String,
-    params: QueryParams,
-    accepts_gzip: bool,
-    wants_wan_addresses: bool,
-    /// The meanings of `_agent` and `_ip` in `?near` and `?node`.
-    origin: Option<(NodeName, IpAddr)>,
-    dns_selection: Option<Arc<SelectionPolicy>>,
-    dns_only_passing: Option<bool>,
-    permissions: Permissions,
+pub(crate) type ScanKey = (ScanPurpose, ReadKey);
+
+/// A request whose result identical requests may share. Its handler takes this instead of an
+/// [`ApiCall`], and so can read only the [`ReadInputs`] that make requests identical.
+pub(crate) struct SharedCall(pub(super) ApiCall);
+
+impl From<ApiCall> for SharedCall {
+    fn from(call: ApiCall) -> Self {
+        Self(call)
+    }
 }
 
-struct Permissions(Authorizer);
+impl Deref for SharedCall {
+    type Target = ReadInputs;
 
-impl PartialEq for Permissions {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.has_same_rules(&other.0)
+    fn deref(&self) -> &ReadInputs {
+        &self.0
+    }
+}
+
+impl SharedCall {
+    /// Calls `read` with the current `View` and with whether `topics` have many rows, or takes the
+    /// result of an identical request.
+    ///
+    /// # Errors
+    /// Returns an error if the read pool's queue is full, or the error of `read`.
+    pub(crate) async fn run_shared<T: Clone + Send + Sync + 'static>(
+        &self,
+        api: &Api,
+        topics: &[Topic],
+        purpose: ScanPurpose,
+        read: impl Fn(&View, bool) -> Result<T, ApiError> + Sync,
+    ) -> Result<T, ApiError> {
+        let Scan { call, is_large, .. } = Scan::new(api, &self.0, topics);
+        if !is_large {
+            return read(&api.services.reader.load(), is_large);
+        }
+        let read = || -> Result<SharedResult, ApiError> {
+            let result = read(&api.services.reader.load_full(), is_large)?;
+            Ok(Arc::new((result, call.is_filtered.load(Ordering::Relaxed))))
+        };
+        // A scan that records each token's missing rules must not be shared.
+        let key = (!api.options.logs_missing_rules).then(|| (purpose, call.to_key(&api.options)));
+        // Boxed, so that this rare case does not enlarge every waiting query.
+        let shared = Box::pin(api.read_pool.run(call.read_caller(), key, &read)).await?;
+        let (result, is_filtered) = shared.downcast_ref::<(T, bool)>().ok_or_else(type_mismatch)?;
+        call.record_if_hidden_by_acl(!is_filtered);
+        Ok(result.clone())
+    }
+
+    pub(crate) fn parse_read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
+        self.0.parse_read_options(options)
+    }
+
+    pub(crate) fn parse_catalog_read_options(
+        &self,
+        options: &ApiOptions,
+    ) -> Result<ReadOptions, ApiError> {
+        self.0.parse_catalog_read_options(options)
+    }
+
+    /// Records the caller as a consumer of `service`.
+    pub(crate) fn begin_service_read<'a>(
+        &self,
+        api: &'a Api,
+        service: &str,
+        options: &ReadOptions,
+    ) -> Option<ServiceRead<'a>> {
+        ServiceRead::begin(api, &self.0, service, options.blocking.is_some())
+    }
+
+    pub(crate) fn index_and_leader_headers(&self, meta: &QueryMeta) -> HeaderMap {
+        meta.index_and_leader_headers(&self.0)
     }
 }
 
@@ -65,36 +118,10 @@ impl<'a> Scan<'a> {
         Self { api, call, is_large }
     }
 
-    /// Calls `read` with the current `View`, or takes the result of an identical request. `read`
-    /// must use only the parts of the request that [`ScanKey`] contains.
-    ///
-    /// # Errors
-    /// Returns an error if the read pool's queue is full, or the error of `read`.
-    pub(crate) async fn run_shared<T: Clone + Send + Sync + 'static>(
-        self,
-        purpose: ScanPurpose,
-        read: impl Fn(&View) -> Result<T, ApiError> + Sync,
-    ) -> Result<T, ApiError> {
-        let Self { api, call, is_large } = self;
-        if !is_large {
-            return read(&api.services.reader.load());
-        }
-        let read = || -> Result<SharedResult, ApiError> {
-            let result = read(&api.services.reader.load_full())?;
-            Ok(Arc::new((result, call.is_filtered.load(Ordering::Relaxed))))
-        };
-        // Boxed, so that this rare case does not enlarge every waiting query.
-        let shared =
-            Box::pin(api.read_pool.run(call.read_caller(), self.key(purpose), &read)).await?;
-        let (result, is_filtered) = shared.downcast_ref::<(T, bool)>().ok_or_else(type_mismatch)?;
-        call.record_if_hidden_by_acl(!is_filtered);
-        Ok(result.clone())
-    }
-
     /// Calls `read`, whose result is specific to this request.
     ///
     /// # Errors
-    /// See [`Scan::run_shared`].
+    /// See [`SharedCall::run_shared`].
     pub(crate) async fn run_alone<T>(
         self,
         read: impl FnOnce() -> Result<T, ApiError>,
@@ -103,25 +130,6 @@ impl<'a> Scan<'a> {
             return read();
         }
         Box::pin(self.api.read_pool.run_alone(self.call.read_caller(), read)).await?
-    }
-
-    /// Returns `None` if the result must not be shared, because the scan records each token's
-    /// missing rules.
-    fn key(self, purpose: ScanPurpose) -> Option<ScanKey> {
-        let Self { api, call, .. } = self;
-        let origin = || (call.origin_agent_node(&api.options).clone(), call.client);
-        let dns_profile = call.agent().and_then(|agent| agent.dns_profile.as_ref());
-        (!api.options.logs_missing_rules).then(|| ScanKey {
-            purpose,
-            path: call.path().to_owned(),
-            params: call.params.without(&["index", "wait", "token"]),
-            accepts_gzip: call.accepts_gzip,
-            wants_wan_addresses: call.wants_wan_addresses(),
-            origin: (call.params.has("near") || call.params.has("node")).then(origin),
-            dns_selection: dns_profile.map(|profile| Arc::clone(&profile.selection)),
-            dns_only_passing: call.agent().and_then(|agent| agent.dns_only_passing),
-            permissions: Permissions(call.acl.clone()),
-        })
     }
 }
 

@@ -9,7 +9,7 @@ use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 
 use crate::error::ApiError;
 use crate::read::topics::{node_key_and_topics, service_key_and_topics};
-use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 /// A service or node named in a request path.
 pub(crate) struct PathTarget {
@@ -23,7 +23,7 @@ pub(crate) struct PathTarget {
 ///
 /// # Errors
 /// Returns an error if the name is missing.
-pub(crate) fn service_from_path(call: &ApiCall) -> Result<PathTarget, ApiError> {
+pub(crate) fn service_from_path(call: &ReadInputs) -> Result<PathTarget, ApiError> {
     let (folded, topics) =
         service_key_and_topics(&call.required_path_suffix("Missing service name")?);
     Ok(PathTarget { folded, topics })
@@ -34,7 +34,7 @@ pub(crate) fn service_from_path(call: &ApiCall) -> Result<PathTarget, ApiError> 
 /// # Errors
 /// Returns an error if the name is missing.
 pub(crate) fn node_from_path(
-    call: &ApiCall,
+    call: &ReadInputs,
     resolve: impl FnOnce(String) -> String,
 ) -> Result<PathTarget, ApiError> {
     let (folded, topics) =
@@ -47,7 +47,7 @@ impl PathTarget {
     pub(crate) fn find_service<'v>(
         &self,
         view: &'v View,
-        call: &ApiCall,
+        call: &ReadInputs,
     ) -> Option<&'v Arc<ServiceEntry>> {
         view.service(&self.folded).filter(|entry| call.can_see_service(&entry.name))
     }
@@ -57,7 +57,7 @@ impl PathTarget {
     pub(crate) fn find_node<'v>(
         &self,
         view: &'v View,
-        call: &ApiCall,
+        call: &ReadInputs,
     ) -> Option<&'v Arc<NodeEntry>> {
         let found = view.node(&self.folded).filter(|_| !call.targets_peered_cluster());
         found.filter(|entry| call.can_see_node(&entry.node.name))

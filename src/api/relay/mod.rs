@@ -337,7 +337,7 @@ async fn forward_with_caller_token(
         request.headers_mut().insert(TOKEN_HEADER, secret);
     }
     let agent = RelayingAgent { has_token_changed: call.acl_changed_at.is_some(), ..agent };
-    let head = build_forwarded_request_head(&agent, call.client, &request.into_parts().0);
+    let head = build_forwarded_request_head(&agent, call.client(), &request.into_parts().0);
     Ok(relay.relay(head.map(|()| RelayBody::Buffered(body))).await?)
 }
 

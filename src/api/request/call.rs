@@ -2,8 +2,7 @@
 //! that all endpoints share.
 
 use std::net::IpAddr;
-use std::str::Utf8Chunk;
-use std::sync::Arc;
+use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -16,33 +15,24 @@ use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::model::time::{DurationError, parse_duration};
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::cluster::ReadConsistency;
-use serde::Serialize;
 
 use crate::error::ApiError;
 use crate::relay::RelayingAgent;
 use crate::request::cache_control::CacheControl;
-use crate::request::filter::{Filter, FilterSchema};
-use crate::request::params::{QueryParams, decode_percent_bytes};
+use crate::request::inputs::ReadInputs;
+use crate::request::params::QueryParams;
 use crate::request::principal::{path_ignores_invalid_token, principal_from_params};
-use crate::response::{gzip, to_json_bytes};
+use crate::response::gzip;
 use crate::router::RouteInfo;
 use crate::{Api, ApiOptions, HttpCaller};
 
 /// A parsed request, without its body.
 pub(crate) struct ApiCall {
-    pub params: QueryParams,
-    /// The client's address, taken from `X-Forwarded-For` if present.
-    pub client: IpAddr,
+    inputs: ReadInputs,
     /// The address of the connected client or forwarding agent, which limits apply to.
     pub peer: IpAddr,
-    pub accepts_gzip: bool,
     /// Whether one of lictor's commands or the web UI sent the request.
     pub is_from_tool: bool,
-    path: Box<str>,
-    /// The matched route, whose path is a prefix of `path`.
-    pub route: RouteInfo,
-    /// Whether to indent JSON responses.
-    pub pretty: bool,
     /// Whether the `Accept` header lists `text/plain` first.
     pub prefers_text: bool,
     /// `None` if the `Cache-Control` header is malformed.
@@ -50,19 +40,19 @@ pub(crate) struct ApiCall {
     /// The caller's identity (its token, if any), which accompanies each write that this request
     /// proposes to Raft.
     pub principal: Principal,
-    /// The caller's permissions.
-    pub acl: Authorizer,
-    /// Set when ACLs hide an item from the response.
-    pub(crate) is_filtered: AtomicBool,
-    /// Whether the path may contain control characters.
-    allows_unprintable: bool,
     /// Whether `?cached` is honored.
     allows_cached: bool,
     /// If the caller's permissions changed while this blocking query was waiting, the catalog
     /// revision at that time. The query then returns immediately.
     pub(crate) acl_changed_at: Option<Revision>,
-    /// The agent that forwarded the request, if any.
-    agent: Option<Arc<RelayingAgent>>,
+}
+
+impl Deref for ApiCall {
+    type Target = ReadInputs;
+
+    fn deref(&self) -> &ReadInputs {
+        &self.inputs
+    }
 }
 
 /// The consistency and blocking options of a read.
@@ -137,26 +127,29 @@ impl ApiCall {
         let rules = caller.effective_http_rules(api);
         let accepted = head.headers.get(header::ACCEPT);
         let has_token_changed = caller.agent.as_ref().is_some_and(|it| it.has_token_changed);
-        Ok(Self {
+        let inputs = ReadInputs {
             pretty: api.options.pretty || params.has("pretty"),
-            prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
             client: client_address(&head.headers, caller.client),
-            peer: caller.client.to_canonical(),
-            is_from_tool: head.headers.contains_key(const { HeaderName::from_static(TOOL_HEADER) }),
             accepts_gzip: gzip::client_accepts_gzip(&head.headers),
             // Copy the path: a slice of the head would keep the whole read buffer alive while a
             // query blocks.
             path: Box::from(head.uri.path()),
-            cache_control: CacheControl::parse(head.headers.get(header::CACHE_CONTROL)),
             is_filtered: AtomicBool::new(false),
             allows_unprintable: rules.allows_unprintable,
-            allows_cached: rules.allows_cached,
-            acl_changed_at: has_token_changed.then(|| api.services.reader.load().revision()),
             agent: caller.agent,
             route,
             params,
-            principal,
             acl,
+        };
+        Ok(Self {
+            inputs,
+            prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
+            peer: caller.client.to_canonical(),
+            is_from_tool: head.headers.contains_key(const { HeaderName::from_static(TOOL_HEADER) }),
+            cache_control: CacheControl::parse(head.headers.get(header::CACHE_CONTROL)),
+            allows_cached: rules.allows_cached,
+            acl_changed_at: has_token_changed.then(|| api.services.reader.load().revision()),
+            principal,
         })
     }
 }
@@ -169,53 +162,9 @@ fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
 }
 
 impl ApiCall {
-    /// Returns the decoded path after the route, without leading slashes. It may be empty or
-    /// contain slashes.
-    ///
-    /// # Errors
-    /// Returns an error if the suffix cannot be decoded or contains control characters. As in
-    /// Consul, `disable_http_unprintable_char_filter` allows the latter.
-    pub(crate) fn path_suffix(&self) -> Result<String, ApiError> {
-        self.decode_path_string(self.raw_path_suffix().trim_start_matches('/'))
-    }
-
-    /// Returns the decoded path after the route as bytes, which need not be UTF-8.
-    ///
-    /// # Errors
-    /// Returns an error if the suffix cannot be decoded or contains control characters.
-    pub(crate) fn path_suffix_bytes(&self) -> Result<Vec<u8>, ApiError> {
-        self.decode_path(self.raw_path_suffix())
-    }
-
-    fn raw_path_suffix(&self) -> &str {
-        self.path.strip_prefix(self.route.path).unwrap_or_default()
-    }
-
-    fn decode_path_string(&self, encoded: &str) -> Result<String, ApiError> {
-        String::from_utf8(self.decode_path(encoded)?).map_err(|_| {
-            ApiError::Invalid("Invalid path: the decoded bytes are not valid UTF-8".to_owned())
-        })
-    }
-
-    fn decode_path(&self, encoded: &str) -> Result<Vec<u8>, ApiError> {
-        let bytes = decode_percent_bytes(encoded, "path")?;
-        let has_control = |chunk: Utf8Chunk<'_>| chunk.valid().chars().any(char::is_control);
-        if !self.allows_unprintable && bytes.utf8_chunks().any(has_control) {
-            return Err(ApiError::Invalid(
-                "Invalid path: it contains control characters".to_owned(),
-            ));
-        }
-        Ok(bytes)
-    }
-
-    /// Returns [`ApiCall::path_suffix`], or fails with `missing_message` if it is empty.
-    pub(crate) fn required_path_suffix(&self, missing_message: &str) -> Result<String, ApiError> {
-        let name = self.path_suffix()?;
-        if name.is_empty() { Err(ApiError::Invalid(missing_message.to_owned())) } else { Ok(name) }
-    }
-
-    pub(crate) fn path(&self) -> &str {
-        &self.path
+    /// Returns the client's address, taken from `X-Forwarded-For` if present.
+    pub(crate) fn client(&self) -> IpAddr {
+        self.client
     }
 
     /// Returns the agent that forwarded the request, if any.
@@ -235,24 +184,10 @@ impl ApiCall {
         self.agent().is_some_and(|agent| agent.is_cross_dc)
     }
 
-    /// Returns whether the client is in another datacenter and its agent has `translate_wan_addrs`
-    /// enabled.
-    pub(crate) fn wants_wan_addresses(&self) -> bool {
-        self.agent.as_ref().is_some_and(|agent| agent.is_cross_dc && agent.translates_wan)
-    }
-
     /// Returns the node name of the agent that the client sent its request to: the forwarding agent
     /// if there is one, otherwise this agent.
     pub(crate) fn origin_agent_node<'a>(&'a self, options: &'a ApiOptions) -> &'a NodeName {
-        self.agent.as_ref().and_then(|agent| agent.node.as_ref()).unwrap_or(&options.node)
-    }
-
-    /// Fails if `?dc` names another datacenter.
-    pub(crate) fn require_local_datacenter(&self, options: &ApiOptions) -> Result<(), ApiError> {
-        match self.params.non_empty_value("dc") {
-            Some(dc) => require_local_datacenter(dc, options),
-            None => Ok(()),
-        }
+        self.origin(options).agent
     }
 
     /// Parses the consistency and blocking parameters of a read.
@@ -299,28 +234,8 @@ impl ApiCall {
         Ok(ReadOptions { freshness, ..requested })
     }
 
-    /// Parses `?filter`. Without that parameter, the returned filter matches everything.
-    ///
-    /// # Errors
-    /// Returns [`ApiError::Filter`] if the expression is invalid.
-    pub(crate) fn parse_filter(&self, schema: FilterSchema) -> Result<Filter, ApiError> {
-        let Some(text) = self.params.non_empty_value("filter") else { return Ok(Filter::NONE) };
-        Ok(Filter::parse(text, schema)?)
-    }
-
     fn wants_cached_read(&self) -> bool {
         self.allows_cached && self.params.has("cached")
-    }
-
-    /// Returns whether `?peer` selects another cluster. lictor has no cluster peers, so such reads
-    /// find nothing.
-    pub(crate) fn targets_peered_cluster(&self) -> bool {
-        self.params.non_empty_value("peer").is_some()
-    }
-
-    /// Serializes a value as the JSON response body.
-    pub(crate) fn serialize_body<T: Serialize>(&self, value: &T) -> Result<Vec<u8>, ApiError> {
-        to_json_bytes(self.pretty, value)
     }
 
     fn parse_consistency_mode(&self) -> Result<ReadConsistency, ApiError> {
@@ -397,16 +312,6 @@ impl ApiCall {
             // Go parses negative durations, and Consul uses the default for them.
             None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),
             Some(Err(_)) => Err(ApiError::Invalid("Invalid wait time".to_owned())),
-        }
-    }
-
-    /// Parses a boolean query parameter. A parameter without a value is true.
-    pub(crate) fn bool_param(&self, name: &str) -> Result<bool, ApiError> {
-        match self.params.first_value(name) {
-            None => Ok(false),
-            Some("") => Ok(true),
-            Some(value) => parse_bool(value)
-                .ok_or_else(|| ApiError::Invalid(format!("Invalid value for ?{name}"))),
         }
     }
 }

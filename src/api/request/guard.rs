@@ -18,6 +18,7 @@ use lictor_state::catalog::Instance;
 
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 /// Converts the boolean result of an ACL check into a `Result`.
 pub(crate) trait PermissionExt {
@@ -46,6 +47,15 @@ pub(crate) fn deny_unless(is_allowed: bool) -> Result<(), ApiError> {
 }
 
 impl ApiCall {
+    /// Returns whether to send `X-Consul-Results-Filtered-By-ACLs`: ACLs hid an item, and the
+    /// client sent a token. Anonymous clients must not learn that hidden items exist.
+    pub(crate) fn is_filtered(&self) -> bool {
+        self.is_filtered.load(Ordering::Relaxed)
+            && self.token_sent_by_client().is_some_and(|secret| secret != ANONYMOUS_SECRET)
+    }
+}
+
+impl ReadInputs {
     /// Passes through the result of an ACL check on a list item. If it is false, records that ACLs
     /// hid an item, which a response header then reports.
     pub(crate) fn record_if_hidden_by_acl(&self, is_allowed: bool) -> bool {
@@ -53,13 +63,6 @@ impl ApiCall {
             self.is_filtered.store(true, Ordering::Relaxed);
         }
         is_allowed
-    }
-
-    /// Returns whether to send `X-Consul-Results-Filtered-By-ACLs`: ACLs hid an item, and the
-    /// client sent a token. Anonymous clients must not learn that hidden items exist.
-    pub(crate) fn is_filtered(&self) -> bool {
-        self.is_filtered.load(Ordering::Relaxed)
-            && self.token_sent_by_client().is_some_and(|secret| secret != ANONYMOUS_SECRET)
     }
 
     pub(crate) fn can_see_node(&self, name: &NodeName) -> bool {

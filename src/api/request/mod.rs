@@ -13,6 +13,7 @@ pub(crate) mod body;
 pub mod unread_body;
 
 pub(crate) mod guard;
+pub(crate) mod inputs;
 
 pub(crate) mod cross_site;
 

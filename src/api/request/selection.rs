@@ -11,7 +11,7 @@ use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Instance, View};
 
 use crate::error::ApiError;
-use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSelection {
@@ -25,7 +25,7 @@ pub(crate) struct NodeSelection {
 
 impl NodeSelection {
     /// Parses the repeatable `node-meta=key:value` parameter.
-    pub(crate) fn new(call: &ApiCall) -> Self {
+    pub(crate) fn new(call: &ReadInputs) -> Self {
         let pair = |text: &str| {
             let (key, value) = text.split_once(':').unwrap_or((text, ""));
             (key.to_owned(), value.to_owned())
@@ -73,7 +73,7 @@ enum HealthSelection {
 
 impl InstanceSelection {
     /// Parses the repeatable `node-meta` and `tag` parameters.
-    pub(crate) fn new(call: &ApiCall) -> Self {
+    pub(crate) fn new(call: &ReadInputs) -> Self {
         Self {
             nodes: NodeSelection::new(call),
             // As in Consul, an empty `tag` parameter matches no instance.
@@ -93,7 +93,7 @@ impl InstanceSelection {
     ///
     /// # Errors
     /// Returns an error if `passing` is not a boolean.
-    pub(crate) fn from_health_params(call: &ApiCall) -> Result<Self, ApiError> {
+    pub(crate) fn from_health_params(call: &ReadInputs) -> Result<Self, ApiError> {
         let health = if call.bool_param("passing")? {
             HealthSelection::Passing
         } else {
@@ -105,7 +105,7 @@ impl InstanceSelection {
     /// Returns the service's instances that match the selection and that the caller may see.
     pub(crate) fn select_instances<'a>(
         &'a self,
-        call: &'a ApiCall,
+        call: &'a ReadInputs,
         entry: Option<&'a Arc<ServiceEntry>>,
     ) -> impl Iterator<Item = &'a Arc<Instance>> {
         let instances = entry.into_iter().flat_map(|entry| entry.instances.values());

@@ -13,7 +13,7 @@ use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_state::catalog::Instance;
 
 use crate::Api;
-use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 
 /// Adds `X-Consul-Translate-Addresses` to a response of any status if `translate_wan_addrs` is
 /// enabled.
@@ -27,7 +27,7 @@ pub(crate) fn add_translate_addresses_header(api: &Api, response: &mut Response)
 /// datacenter and uses `translate_wan_addrs`. The modified copies are put in `storage`, which the
 /// result borrows from.
 pub(crate) fn translate_instance_addresses<'a>(
-    call: &ApiCall,
+    call: &ReadInputs,
     instances: Vec<&'a Arc<Instance>>,
     storage: &'a mut Vec<Arc<Instance>>,
 ) -> Vec<&'a Arc<Instance>> {
@@ -44,7 +44,7 @@ pub(crate) fn translate_instance_addresses<'a>(
 
 /// Replaces the node's address with its WAN address if the client is in another datacenter and uses
 /// `translate_wan_addrs`.
-pub(crate) fn translate_node_address(call: &ApiCall, node: &Arc<Node>) -> Arc<Node> {
+pub(crate) fn translate_node_address(call: &ReadInputs, node: &Arc<Node>) -> Arc<Node> {
     if call.wants_wan_addresses() { node_with_wan_address(node) } else { Arc::clone(node) }
 }
 

@@ -85,14 +85,14 @@ pub(crate) trait Handler<T>: Send + Sync + 'static {
     fn handle(&self, api: Api, call: ApiCall, body: Body) -> ResponseFuture;
 }
 
-impl<F, R> Handler<(Api, ApiCall)> for F
+impl<F, C: From<ApiCall>, R> Handler<(Api, C)> for F
 where
-    F: Fn(Api, ApiCall) -> R + Send + Sync + 'static,
+    F: Fn(Api, C) -> R + Send + Sync + 'static,
     R: Future<Output = Result<Response, ApiError>> + Send + 'static,
 {
     fn handle(&self, api: Api, call: ApiCall, _body: Body) -> ResponseFuture {
         let respond = result_to_response(&api, &call);
-        Box::pin(self(api, call).map(respond))
+        Box::pin(self(api, call.into()).map(respond))
     }
 }
 

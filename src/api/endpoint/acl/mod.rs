@@ -43,9 +43,11 @@ use crate::error::ApiError;
 use crate::json::object::{JsonObject, expect_array, parse_json};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json};
+use crate::read::scan::SharedCall;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
+use crate::request::inputs::ReadInputs;
 use crate::response::{QueryMeta, json, plain_text_response};
 use crate::router::{Routes, get, post, put};
 
@@ -117,7 +119,7 @@ fn require_acls_enabled(api: &Api) -> Result<(), ApiError> {
 }
 
 /// Checks that ACLs are enabled and that the caller has `acl:read`.
-fn require_acl_read(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
+fn require_acl_read(api: &Api, call: &ReadInputs) -> Result<(), ApiError> {
     require_acls_enabled(api)?;
     call.acl.can_read_acl().or_deny("acl:read", "")
 }
@@ -125,7 +127,7 @@ fn require_acl_read(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
 /// Checks for `acl:read`, then responds with the list of ACL objects that `render_body` produces.
 async fn respond_with_acl_list(
     api: &Api,
-    call: &ApiCall,
+    call: &SharedCall,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
     require_acl_read(api, call)?;

@@ -19,10 +19,11 @@ use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write, respond_w
 use crate::error::ApiError;
 use crate::json::acl::PolicyJson;
 use crate::json::acl::input::{PolicyInput, read_policy_input};
+use crate::read::scan::SharedCall;
 use crate::request::call::ApiCall;
 use crate::response::json;
 
-pub(super) async fn list_policies(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+pub(super) async fn list_policies(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_acl_list(&api, &call, |view| {
         let mut policies = view.acl_policies();
         if let Some(read_only) = view.unstored_read_only_policy() {

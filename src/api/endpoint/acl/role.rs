@@ -22,10 +22,11 @@ use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write, respond_w
 use crate::error::ApiError;
 use crate::json::acl::RoleJson;
 use crate::json::acl::input::{RoleInput, read_role_input};
+use crate::read::scan::SharedCall;
 use crate::request::call::ApiCall;
 use crate::response::{json, not_found_response};
 
-pub(super) async fn list_roles(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+pub(super) async fn list_roles(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_acl_list(&api, &call, |view| {
         let policy = call.params.non_empty_value("policy");
         let has_policy = |role: &&std::sync::Arc<AclRole>| {

@@ -37,9 +37,11 @@ use crate::json::acl::{
     ExpandedTokenJson, PolicyJson, RoleJson, SecretVisibility, TokenJson, policy_for_display,
 };
 use crate::read::blocking::read_view;
+use crate::read::scan::SharedCall;
 use crate::relay::{forward_to_datacenter, forward_to_primary};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
+use crate::request::inputs::ReadInputs;
 use crate::response::json;
 
 /// Creates the initial management token. Newer clients may supply its secret in the request body.
@@ -72,7 +74,7 @@ pub(super) async fn bootstrap_acl(
     stored_token_response(&api, &call, &accessor, SecretVisibility::Bootstrap)
 }
 
-pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+pub(super) async fn list_tokens(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_acl_list(&api, &call, |view| {
         let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
         let (policy, role) =
@@ -183,7 +185,7 @@ pub(super) async fn should_forward_token_read(api: &Api, call: &ApiCall) -> Resu
 }
 
 /// Decides whether the response shows token secrets: only if the caller has `acl:write`.
-pub(super) fn secret_visibility_for_caller(call: &ApiCall) -> SecretVisibility {
+pub(super) fn secret_visibility_for_caller(call: &ReadInputs) -> SecretVisibility {
     if call.acl.can_write_acl() { SecretVisibility::Visible } else { SecretVisibility::Hidden }
 }
 

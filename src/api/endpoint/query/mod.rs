@@ -33,7 +33,7 @@ use crate::json::service::InstanceJson;
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near::build_near_context;
-use crate::read::scan::Scan;
+use crate::read::scan::{Scan, SharedCall};
 use crate::read::topics::service_key_and_topics;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadOptions, parse_bool};
@@ -49,7 +49,7 @@ pub(crate) fn routes() -> Routes {
     )
 }
 
-async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_queries(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let revision_of = |view: &View| view.table_revisions().prepared_queries;
     let query = BlockingQuery {

@@ -73,7 +73,7 @@ pub(crate) async fn restore_snapshot(
     }
     restored?;
     record_elapsed_ms("consul.raft.restoreUserSnapshot", started);
-    tracing::info!(index, from = %call.client, "restored user snapshot");
+    tracing::info!(index, from = %call.client(), "restored user snapshot");
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
     lines.extend(restored_global_tokens_warning(&api));
