@@ -13,8 +13,8 @@
 //!   question.rs  bytes → Question              state/catalog/command.rs  Command
 //!   target       Question → Target                 │ Proposer → cluster/raft/node
 //!   resolve      look it up in the View            ▼
-//!   answer.rs    rcode and sections            raft/log → raft/state_machine
-//!   message.rs   encode within the size limit      │ state/catalog/apply
+//!   answer       rcode and sections            raft/log → raft/state_machine
+//!   wire         encode within the size limit      │ state/catalog/apply
 //!       │              ▲                           ▼
 //!       ▼              └────── reads ───────── state/publish  a new View for each batch,
 //!   response                                                  which wakes blocking queries
@@ -53,6 +53,11 @@
 //! | remote execution | `base/model/cluster/remote_job`, `cli/coordination/exec`, `agent/remote_job` |
 //! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/start/takeover.rs` a data dir, and `cli/cluster/migration` a running cluster |
 //! | session expiry | `cluster/leader/sessions`, `server/leader/duties.rs` |
+//! | the leader's tasks | `cluster/raft/node/leadership.rs` publishes the term; `server/leader` runs them |
+//! | containers | `agent/containers` |
+//! | cluster maintenance | `api/endpoint/maintenance.rs`, `state/catalog/apply/maintenance` |
+//! | consumers of a service | `base/model/report/consumers`, `server/diagnostics/consumers.rs` |
+//! | large reads, HTTP/2 | `api/read/pool`, `api/read/scan.rs`; `server/http/http2` |
 //! | Kubernetes Services | `server/kubernetes` |
 //!
 //! # Crates and modules
@@ -71,6 +76,7 @@
 //! | | `durable` | replaces small files atomically |
 //! | | `platform` | everything that differs between Linux and macOS: UDP batches, `/proc`, limits |
 //! | | `tls` | certificates and peer verification, with rustls |
+//! | | `http_client` | builds HTTP clients, and limits their responses |
 //! | | `fixture` | selects the short or the long variant of a test |
 //! | [state](lictor_state) | `acl` | compiles ACL policies into an `Authorizer` |
 //! | | `catalog` | the replicated state, and the pure function that applies a `Command` to it |
