@@ -28,8 +28,7 @@ import dns.query
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "containers"))
 import engines  # noqa: E402, I001
-from machines import Agent, found  # noqa: E402
-from servers import wait_until  # noqa: E402
+from support import Agent, found, wait_until  # noqa: E402
 
 # Concurrent requests to the engine while it starts or stops many containers.
 WORKERS = 32

@@ -19,7 +19,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kubernetes"))
 from control_plane import ControlPlane, Place  # noqa: E402
-from machines import LICTOR, wait_until  # noqa: E402
+from support import LICTOR, wait_until  # noqa: E402
 
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 

@@ -29,10 +29,8 @@ import unittest
 import uuid
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "compat/operating"))
-from place import ROOT, Place, until  # noqa: E402, I001
-import isolation  # noqa: E402
-import machines  # noqa: E402
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from support import ROOT, Place, isolation, machines, until  # noqa: E402
 
 PACKAGES = Path(os.environ.get("LICTOR_ENGINES", Path(ROOT, "target/engines")))
 IMAGE = "localhost/busybox"

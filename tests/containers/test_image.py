@@ -15,9 +15,7 @@ import tempfile
 from pathlib import Path
 
 import engines
-from machines import LICTOR, PATIENCE, ROOT, until
-from place import manual, short
-from servers import NotReady
+from support import LICTOR, PATIENCE, ROOT, NotReady, manual, short, until
 
 BASE = "localhost/base"
 READY = "==> Consul agent running!"

@@ -4,8 +4,7 @@ import json
 import urllib.request
 
 import engines
-from machines import ACL, LICTOR, PATIENCE, address, found, meanwhile, until
-from place import dig, short
+from support import ACL, LICTOR, PATIENCE, address, dig, found, meanwhile, short, until
 
 HEALTHCHECK = ["--health-cmd", "test -e /tmp/healthy", "--health-interval", "300ms", "--health-retries", "1"]
 UNREACHABLE = "cannot reach the container engine at"

@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "compat/operating"))
-from place import ROOT, Place, address, leader_of, manual, meanwhile, until  # noqa: E402, F401
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from support import ROOT, Place, address, leader_of, manual, meanwhile, until  # noqa: E402, F401
 
 os.environ["PATH"] += f":{ROOT}/target/kubernetes/bin"
 os.environ["NO_PROXY"] = "*"

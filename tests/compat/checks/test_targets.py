@@ -10,8 +10,8 @@ from pathlib import Path
 import targets
 from targets import BODY, OK, P256, expecting, grpc, header, http, tcp
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "moving"))
-from machines import CONSUL, LICTOR, ROOT, SERVER, Site, address, until  # noqa: E402
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from support import CONSUL, LICTOR, ROOT, SERVER, Site, address, until  # noqa: E402
 
 P521 = "-newkey ec -pkeyopt ec_paramgen_curve:P-521"
 

@@ -7,9 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "operating"))
-from place import LICTOR, ROOT, SERVER, Place, address, dig, manual, short, until  # noqa: E402
-from machines import PATIENCE  # noqa: E402
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from support import LICTOR, PATIENCE, ROOT, SERVER, Place, address, dig, manual, short, until  # noqa: E402
 
 ZONE = Path(ROOT, "tests/fixtures/dnssec/example.test.zone").read_text()
 ALGORITHMS = ["EC -pkeyopt ec_paramgen_curve:P-256", "ed25519"]

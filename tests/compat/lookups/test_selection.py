@@ -10,7 +10,7 @@ import dns.zone
 from topology import LICTOR, SERVER, Topology, address, main, query, until
 
 # isort: split
-from place import MASTER, manual
+from support import MASTER, manual
 
 ACLS = f"""acl {{ enabled = true default_policy = "deny"
   tokens {{ master = "{MASTER}" agent = "{MASTER}" default = "{MASTER}" }} }}"""

@@ -9,10 +9,8 @@ import dns.exception
 import dns.message
 import dns.query
 
-sys.path.extend(str(Path(__file__).resolve().parents[2] / path) for path in ("cluster", "compat/operating"))
-import isolation
-from place import LICTOR, SERVER, Place, address, until
-from servers import NotReady
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from support import LICTOR, SERVER, NotReady, Place, address, isolation, until
 
 # The names outside of the catalog, which the agents' recursor serves.
 CLOUD_ZONE = """$ORIGIN cloud.test.
