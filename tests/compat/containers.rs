@@ -1,18 +1,13 @@
 //! Runs the Python tests in `tests/containers`, which start a real Docker engine and Podman.
 
 use crate::cluster::run_python;
-use crate::is_root;
 use crate::program::require_program;
 use crate::transcript::repository_root;
 
+/// The engines do not start in a user namespace with a single mapped user.
 #[test]
-#[expect(clippy::print_stderr, reason = "reports that the test is skipped")]
+#[ignore = "needs root"]
 fn docker_and_podman_tests_pass() {
-    if !is_root() {
-        // The engines do not start in a user namespace with a single mapped user.
-        eprintln!("skipped: the container engines need root; .ci/run runs these tests with sudo");
-        return;
-    }
     for (program, package) in
         [("dig", "bind9-dnsutils"), ("ip", "iproute2"), ("iptables", "iptables")]
     {

@@ -42,8 +42,8 @@
 //! - `disk`, `power`, `open_files`, `operations` and `tests/compat/files`: the agent alone. They
 //!   are here because they need a mount namespace, or programs other than `sh` and coreutils.
 //!
-//! A test fails if its program is missing; `.ci/run` installs them all. `UPDATE_EXPECT=1` rewrites
-//! the transcripts.
+//! A test fails if its program is missing; `.ci/run` installs them all. The tests that need root
+//! or Kubernetes run only with `--include-ignored`. `UPDATE_EXPECT=1` rewrites the transcripts.
 
 #![allow(
     clippy::unwrap_used,

@@ -67,10 +67,8 @@ fn access_lists_match_client_in_its_address_family() {
 }
 
 #[test]
-fn agents_cluster_over_ipv6_with_default_bind_address() {
-    if !loopback_addresses().contains(&IPV6) {
-        return;
-    }
+#[ignore = "needs IPv6"]
+fn agents_cluster_with_default_bind_address_on_ipv6_host() {
     let advertised = ["-bind", "0.0.0.0", "-advertise", "::1"];
     let server = TestAgent::dev().args(advertised).start();
     let seed = format!("[::1]:{}", first_member(&server, "")["Port"]);
@@ -89,9 +87,10 @@ fn dual_stack_off_binds_only_the_configured_family() {
 }
 
 #[test]
-fn agent_starts_if_port_is_in_use_in_implied_family() {
+#[ignore = "needs IPv6"]
+fn agent_starts_if_port_is_in_use_in_implied_family_on_ipv6_host() {
     let port = free_address().port();
-    let Ok(_taken) = TcpListener::bind((IPV6, port)) else { return };
+    let _taken = TcpListener::bind((IPV6, port)).unwrap();
     let agent = agent_listening_on("0.0.0.0").args(["-dns-port", &port.to_string()]).start();
     agent.wait_for_line(&format!("; listening only on 0.0.0.0:{port}"));
     assert_eq!(udp_and_tcp_rcodes((IPV4, port).into()), ["NOERROR"; 2]);

@@ -198,7 +198,7 @@ const TEST_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 90;
 
 const UNFINISHED_MARKS: &[&str] =
-    &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore", "#[should_panic"];
+    &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore]", "#[should_panic"];
 
 /// Strings that indicate code for one operating system.
 const PLATFORM_MARKS: &[&str] = &["target_os", "target_vendor", "\"/proc"];

@@ -108,7 +108,12 @@ fn reply_source_matches_query_destination() {
         let address = SocketAddr::from((host, agent.dns.port()));
         assert!(is_node_answer(&query_udp(address, &node_query()).unwrap()), "{address}");
     }
-    let Ok(socket) = UdpSocket::bind("[::1]:0") else { return };
+}
+
+#[test]
+#[ignore = "needs IPv6"]
+fn reply_source_matches_query_destination_on_ipv6_host() {
+    let socket = UdpSocket::bind("[::1]:0").unwrap();
     for client in ["::1", "::"] {
         let agent = TestAgent::dev().args(["-client", client]).start();
         let address = SocketAddr::new(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]), agent.dns.port());
