@@ -85,6 +85,7 @@ mod terminal;
 
 mod secrets;
 
+mod past_bugs;
 mod tidy;
 
 mod recipes;
