@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Upgrades a cluster one agent at a time and rolls it back, while clients write, read and query DNS.
 
-    cargo build --release
-    tests/cluster/upgrade.py --old "$(tests/cluster/build-old)" [--lictor PATH]
+    cargo build
+    tests/cluster/upgrade.py --old "$(tests/cluster/build-old COMMIT)" --lictor target/debug/lictor
 
 The exit code is 1 if an acknowledged write is lost, the history is not linearizable (see history.py), an agent denies
 a running service, the replicas differ, or the cluster does not recover. The logs are kept in that case.

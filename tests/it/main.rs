@@ -86,6 +86,7 @@ mod terminal;
 mod secrets;
 
 mod past_bugs;
+mod release_files;
 mod tidy;
 
 mod recipes;

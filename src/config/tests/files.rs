@@ -32,6 +32,39 @@ fn config_files_match_golden_output() {
     }
 }
 
+/// Every valid file still loads, with the same values. Warnings may change, and values may be new.
+#[test]
+#[ignore = "needs the files that tests/previous-release/run extracts"]
+fn files_of_previous_release_load() {
+    let dir = PathBuf::from(std::env::var_os("LICTOR_RELEASE_TESTS").unwrap()).join("config");
+    let corrected = include_str!("../../../tests/previous-release/corrected.txt");
+    let mut count = 0;
+    for entry in fs::read_dir(&dir).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let Ok(expected) = fs::read_to_string(dir.join(format!("{name}.txt"))) else { continue };
+        if name.starts_with("bad_") || corrected.contains(&format!("\nconfig/{name} ")) {
+            continue;
+        }
+        let sources =
+            ConfigSources { dev: true, paths: vec![dir.join(&name)], ..ConfigSources::default() };
+        let actual = render_load_result(&sources, &dir);
+        if actual != expected {
+            load(&sources).unwrap_or_else(|error| panic!("config/{name}: {error}"));
+        }
+        for old in
+            expected.lines().filter(|it| !it.starts_with("warning: ") && !it.starts_with(' '))
+        {
+            let has_all_fields = |new: &str| {
+                let mut fields = new.split([',', '{', '}']);
+                old.split([',', '{', '}']).all(|field| fields.any(|it| it == field))
+            };
+            assert!(actual.lines().any(has_all_fields), "config/{name} lacks {old}:\n{actual}");
+        }
+        count += 1;
+    }
+    assert!(20 <= count, "only {count} files in {}", dir.display());
+}
+
 #[test]
 fn example_dir_loads_without_warnings() {
     let dir = repository_root().join("zones/example");

@@ -89,6 +89,19 @@ fn check_file(path: &Path) {
     assert!(errors.is_empty(), "\n{errors}");
 }
 
+#[test]
+#[ignore = "needs the files that tests/previous-release/run extracts"]
+fn files_of_previous_release_pass() {
+    let version = regex::Regex::new(r#"TXT "lictor [\d.]+""#).unwrap();
+    crate::release_files::check_release_files("dns", |_, text| {
+        let text =
+            version.replace_all(text, concat!("TXT \"lictor ", env!("CARGO_PKG_VERSION"), "\""));
+        let mut errors = run_in_process(&text).unwrap().differences;
+        errors.extend(compare_with_live_agent(&ConformanceFile::parse(&text).unwrap()));
+        errors
+    });
+}
+
 mod files {
     each_file! { "tests/dns", "dns", super::check_file,
         consul_a_record_limit consul_addr consul_age consul_aliases consul_alt_domain consul_apex

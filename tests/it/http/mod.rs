@@ -44,6 +44,9 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+mod new_fields;
+
+use self::new_fields::{NewFields, matches_with_new_fields};
 use crate::harness::TestAgent;
 
 /// Runs the `.http` file at `path` against the server at `address`, or over HTTP/2 if `https` is set.
@@ -56,7 +59,7 @@ pub(crate) fn run_http_file(
     https: Option<SocketAddr>,
 ) -> Result<(), String> {
     let text = fs_err::read_to_string(path).map_err(|error| error.to_string())?;
-    let (rewritten, errors) = run_steps(&text, address, https);
+    let (rewritten, errors) = run_steps(&text, address, https, NewFields::Rejected);
     if errors.is_empty() {
         return Ok(());
     }
@@ -68,9 +71,19 @@ pub(crate) fn run_http_file(
 
 /// Runs all steps in `text`. Returns the text with mismatched responses rewritten, and the list of
 /// errors.
-fn run_steps(text: &str, address: SocketAddr, https: Option<SocketAddr>) -> (String, Vec<String>) {
-    let mut session =
-        StepRunner { address, https, captures: BTreeMap::new(), background: Vec::new() };
+fn run_steps(
+    text: &str,
+    address: SocketAddr,
+    https: Option<SocketAddr>,
+    new_fields: NewFields,
+) -> (String, Vec<String>) {
+    let mut session = StepRunner {
+        address,
+        https,
+        new_fields,
+        captures: BTreeMap::new(),
+        background: Vec::new(),
+    };
     let (mut steps, mut errors) = (Vec::new(), Vec::new());
     let mut line = 1;
     for step in text.split("\n====\n") {
@@ -95,6 +108,7 @@ struct StepRunner {
     address: SocketAddr,
     https: Option<SocketAddr>,
     captures: BTreeMap<String, String>,
+    new_fields: NewFields,
     /// Background requests that no `wait` step has consumed yet, oldest first.
     background: Vec<JoinHandle<Result<ParsedResponse, String>>>,
 }
@@ -225,7 +239,8 @@ impl StepRunner {
             lines.push(format!("{before}{}{after}", value.unwrap_or_default()));
         }
         let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-        let is_same = matches_line_patterns(&lines, actual);
+        let is_same = matches_line_patterns(&lines, actual)
+            || (self.new_fields == NewFields::Allowed && matches_with_new_fields(&lines, actual));
         if is_same {
             self.captures.extend(captures);
         }
@@ -459,6 +474,15 @@ fn check_file(path: &Path) {
         let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
         run(server.client_agent("n1").args(settings_args(path)).start().http);
     }
+}
+
+#[test]
+#[ignore = "needs the files that tests/previous-release/run extracts"]
+fn files_of_previous_release_pass() {
+    crate::release_files::check_release_files("http", |path, text| {
+        let agent = TestAgent::dev().args(settings_args(path)).start();
+        run_steps(text, agent.http, None, NewFields::Allowed).1
+    });
 }
 
 mod files {

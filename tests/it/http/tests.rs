@@ -16,7 +16,7 @@ fn run_against_stub(text: &str, response: &'static str) -> (String, Vec<String>)
             let _ = stream.write_all(response.as_bytes());
         }
     });
-    run_steps(text, address, None)
+    run_steps(text, address, None, super::NewFields::Rejected)
 }
 
 const RESPONSE: &str = "HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nContent-Length: 5\r\n\r\ntrue\n";
