@@ -16,6 +16,7 @@ use lictor_base::model::config::telemetry::TelemetryConfig;
 use lictor_base::model::config::tls::TlsConfig;
 use lictor_base::model::config::watch::WatchDefinition;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::external::ExternalCheckSettings;
 use lictor_base::model::limits::{
     BLOCKING_WAIT_DEFAULT_MS, BLOCKING_WAIT_MAX_MS, CHECK_OUTPUT_BYTES_MAX, KV_VALUE_BYTES_MAX,
     RPC_CONNECTIONS_PER_CLIENT_MAX, SESSION_TTL_MIN,
@@ -132,6 +133,7 @@ pub struct Config {
     /// `None` unless containers register themselves.
     pub containers: Option<ContainerConfig>,
     pub kubernetes: Vec<KubernetesConfig>,
+    pub external_checks: ExternalCheckSettings,
 }
 
 /// Per-protocol bind addresses. An empty list means `client_addrs`.
@@ -261,6 +263,7 @@ impl Config {
             watches: Vec::new(),
             containers: None,
             kubernetes: Vec::new(),
+            external_checks: ExternalCheckSettings::default(),
         }
     }
 

@@ -420,6 +420,7 @@ const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("dns_zones", "{ test {} }"),
     ("http_config.allow_write_http_from", "[\"127.0.0.0/8\"]"),
     ("http_config.block_endpoints", "[\"/v1/kv/\"]"),
+    ("external_checks.allowed_networks", "[\"127.0.0.2/32\"]"),
     ("kubernetes", "{ a { server = \"http://127.0.0.2:1\" } }"),
     ("log_level", "\"info\""),
     ("max_query_time", "\"400s\""),

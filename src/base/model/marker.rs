@@ -1,8 +1,8 @@
 //! Names the English strings on which decisions depend, because they are stored or sent without a
 //! type.
 //!
-//! They are formats: other versions write and recognize them, so none may be reworded. New code
-//! uses a field or an enum instead.
+//! They are formats: other versions write and recognize them, so none may be reworded. Prefer a
+//! field or an enum, unless older versions must display the string.
 
 // Stored in the catalog.
 
@@ -34,6 +34,9 @@ pub const ACL_REPLICA_INFIX: &str = " [replicated from the primary datacenter at
 
 /// Separates a container's name from its state in the output of its check.
 pub const CONTAINER_STATE_INFIX: &str = " is ";
+
+/// Starts the output of an external check whose target the servers may not connect to.
+pub const NOT_CHECKED_PREFIX: &str = "not checked: ";
 
 // Sent between agents, whose protocols carry a refusal as a string.
 
@@ -78,6 +81,7 @@ mod tests {
         assert_eq!(HOLD_REASON, "it failed and a standby took over (failback = false)");
         assert_eq!(KUBERNETES_VERSION_PREFIX, "Written at resource version ");
         assert_eq!(ACL_REPLICA_INFIX, " [replicated from the primary datacenter at index ");
+        assert_eq!(NOT_CHECKED_PREFIX, "not checked: ");
         assert_eq!(CONTAINER_STATE_INFIX, " is ");
         assert_eq!(
             OUTDATED_SERVER,

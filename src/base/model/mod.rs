@@ -62,6 +62,7 @@ pub mod http;
 
 pub mod zone_update;
 
+pub mod external;
 pub mod maintenance;
 pub mod marker;
 

@@ -5,6 +5,7 @@ mod dns;
 mod forward;
 
 mod autopilot;
+mod external_checks;
 
 mod failure_timeout;
 
@@ -78,6 +79,7 @@ pub(crate) fn build_config(
     config.statsd = telemetry::read_statsd(root);
     read_services_and_checks(diagnostics, root, &mut config);
     config.containers = containers::read_container_config(diagnostics, root);
+    external_checks::apply(diagnostics, root, &mut config);
     config.kubernetes = kubernetes::read_kubernetes_clusters(diagnostics, root, &config);
     config.watches = watch::read_watches(diagnostics, root);
     validate_interdependent_settings(diagnostics, root, &mut config);

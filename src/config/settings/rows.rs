@@ -346,6 +346,12 @@ settings! {
         "containers.label_tags": Texts, "none", Restart;
         /// ACL token that registers the services
         "containers.token": Text, "as for services in files", Reload;
+        /// networks in which servers run the checks of [external services](external-services.md)
+        "external_checks.allowed_networks": Texts, "none", Reload;
+        /// consecutive successes until an external check passes again
+        "external_checks.success_before_passing": Integer, "1", Reload;
+        /// consecutive failures until an external check is critical
+        "external_checks.failures_before_critical": Integer, "1", Reload;
         /// [Kubernetes clusters](kubernetes.md#settings) by name, whose Services the leader registers
         "kubernetes": MapOfObjects(&KUBERNETES_SCHEMA), "none", Restart;
     }

@@ -58,6 +58,7 @@ pub mod failover;
 
 pub mod selection;
 
+mod external;
 pub mod severity;
 
 pub mod fields;

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::model::config::primary::PrimaryConfig;
+use crate::model::external::ProbeNetworks;
 use crate::model::limits::{PREFETCH_INSTANCES_DEFAULT, UDP_ANSWER_BYTES_MAX};
 use crate::model::name::{Datacenter, NodeName};
 use crate::model::number::Ttl;
@@ -68,6 +69,8 @@ pub struct DnsSettings {
     pub disable_compression: bool,
     /// Whether to add node metadata as TXT records.
     pub additional_node_meta_txt: bool,
+    /// Tells explanations and `status` whether the servers run a check.
+    pub external_check_networks: ProbeNetworks,
     /// Whether to reveal the server's identity and version to clients (CHAOS queries, NSID).
     pub enable_identity: bool,
     /// Whether clients can list services and instances with DNS-SD.
@@ -172,6 +175,7 @@ impl Default for DnsSettings {
             truncation: TruncationPolicy::WhenFull,
             disable_compression: false,
             additional_node_meta_txt: true,
+            external_check_networks: ProbeNetworks::default(),
             enable_identity: true,
             enable_browsing: true,
             browsing_meta: Vec::new(),
