@@ -43,6 +43,8 @@ mod schedule;
 
 mod threshold;
 
+mod external;
+
 mod damping;
 
 mod alias;
@@ -90,7 +92,9 @@ use self::pending::PendingResult;
 
 pub use self::change_log::CheckStatusChange;
 pub use self::containers::ContainerFeed;
+pub use self::external::{ExternalMonitor, ExternalRun};
 pub use self::handle::{Agent, LocalViewWatcher, RESULT_WAIT_MAX};
+pub use self::probe::external::{ExternalProber, ExternalResult};
 pub use self::probe::handler::WatchHandlerRunner;
 pub use self::schedule::LateChecks;
 pub use self::store::import::{import_consul_state, is_first_start};

@@ -41,6 +41,10 @@ pub enum ProblemSource {
     Tokens,
     AclReplication,
     Kubernetes,
+    /// On the leader, external checks run late.
+    LateExternalChecks,
+    /// Another server would run no external checks.
+    ExternalChecks,
 }
 
 impl ProblemSource {
@@ -61,6 +65,7 @@ impl ProblemSource {
             Self::Tokens => "tokens",
             Self::AclReplication => "acl_replication",
             Self::Kubernetes => "kubernetes",
+            Self::LateExternalChecks | Self::ExternalChecks => "external_checks",
         }
     }
 }

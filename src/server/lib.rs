@@ -17,7 +17,7 @@
 //! | [`mod@enrolment`] | obtains, renews and issues certificates of the cluster CA |
 //! | [`mod@recovery`] | creates a data directory from a backup |
 //! | [`mod@tokens`] | resolves ACL tokens to permissions |
-//! | [`leader::duties`] | leader duties: expires sessions and handles failed members |
+//! | [`leader`] | the tasks of the leader, such as expiring sessions and handling failed members |
 //! | [`kubernetes`] | registers the Services of Kubernetes clusters |
 //!
 //! Startup order: configuration, data directory lock, identity, sockets, banner and log, Raft and
@@ -55,6 +55,8 @@ mod watches;
 mod leader;
 
 mod kubernetes;
+
+mod external;
 
 mod tokens;
 

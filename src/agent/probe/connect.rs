@@ -24,7 +24,7 @@ pub(super) trait ProbeStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
 
 /// Connects checks to their targets.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ProbeConnector {
     pub(super) resolver: ProbeResolver,
     /// The agent's TLS configuration, which reflects certificate reloads.

@@ -35,6 +35,7 @@ mod connect;
 
 mod output;
 
+pub(crate) mod external;
 pub(crate) mod handler;
 
 use std::pin::Pin;
@@ -42,6 +43,7 @@ use std::sync::Arc;
 
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTls};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::name::CheckId;
 use lictor_base::network::Network;
 
 use self::connect::ProbeConnector;
@@ -121,17 +123,19 @@ impl NetworkProber {
 impl Prober for NetworkProber {
     fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeFuture {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.run(&definition, output_bytes_max).await })
+        Box::pin(
+            async move { shared.run(&definition.id, &definition.probe, output_bytes_max).await },
+        )
     }
 }
 
 impl ProbeClients {
     async fn run(
         &self,
-        definition: &CheckDefinition,
+        id: &CheckId,
+        probe: &Probe,
         output_bytes_max: usize,
     ) -> Option<ProbeResult> {
-        let probe = &definition.probe;
         let time_limit = probe.timing()?.timeout;
         let connector = &self.connector;
         let result = match probe {
@@ -181,7 +185,7 @@ impl ProbeClients {
             }
             Probe::Script { args, .. } => script::run(args, time_limit, output_bytes_max).await,
             Probe::Docker { container, args, .. } => {
-                let (check, container) = (definition.id.clone(), container.clone());
+                let (check, container) = (id.clone(), container.clone());
                 let exec = DockerExec { check, container, args: args.clone() };
                 self.docker.run(exec, time_limit, output_bytes_max).await
             }

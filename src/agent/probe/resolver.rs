@@ -7,9 +7,10 @@
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
+use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::{Semaphore, oneshot};
@@ -35,6 +36,15 @@ pub(super) struct ProbeResolver {
     inner: Arc<dyn BlockingResolver>,
     /// Limits the number of concurrent lookup threads.
     thread_permits: Arc<Semaphore>,
+    /// Set for one run of an external check. Every connection, also after a redirect, gets its
+    /// addresses from here.
+    pub(super) guard: Option<Arc<TargetGuard>>,
+}
+
+pub(super) struct TargetGuard {
+    pub(super) networks: ProbeNetworks,
+    /// The first target that had no allowed address.
+    pub(super) refused: OnceLock<String>,
 }
 
 impl ProbeResolver {
@@ -42,11 +52,24 @@ impl ProbeResolver {
         Self {
             inner: Arc::new(inner),
             thread_permits: Arc::new(Semaphore::new(LOOKUPS_RUNNING_MAX)),
+            guard: None,
         }
     }
 
     /// Resolves `host:port` to a non-empty list of socket addresses.
     pub(super) async fn resolve_address(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        let mut addresses = self.resolve_unguarded(address).await?;
+        if let Some(guard) = &self.guard {
+            addresses.retain(|it| guard.networks.allows(it.ip()));
+            if addresses.is_empty() {
+                _ = guard.refused.set(address.to_owned());
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+        }
+        Ok(addresses)
+    }
+
+    async fn resolve_unguarded(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = address.parse() {
             return Ok(vec![address]);
         }

@@ -1,7 +1,9 @@
 //! Derives a check's status from consecutive probe results (`success_before_passing`,
 //! `failures_before_warning` and `failures_before_critical`).
 
+use lictor_base::model::check::Check;
 use lictor_base::model::definition::CheckDefinition;
+use lictor_base::model::external::ExternalCheckSettings;
 use lictor_base::model::health::HealthStatus;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +41,18 @@ impl StatusThreshold {
             critical,
             streak: ResultStreak::Empty,
         }
+    }
+
+    /// Continues from the stored status of a check that another server may have run until now.
+    pub(crate) fn resume(settings: &ExternalCheckSettings, check: &Check) -> Self {
+        let (success, critical) =
+            (settings.success_before_passing, settings.failures_before_critical);
+        let streak = match check.status {
+            HealthStatus::Passing | HealthStatus::Warning => ResultStreak::Successes(success),
+            HealthStatus::Critical if check.has_passed() => ResultStreak::Failures(critical),
+            HealthStatus::Critical => ResultStreak::Empty,
+        };
+        Self { success, warning: critical, critical, streak }
     }
 
     /// Records a probe result. Returns the check's new status, or `None` if no threshold has been

@@ -67,6 +67,7 @@ use crate::cluster::rpc_handler::ServerRpcHandler;
 use crate::cluster::sockets::ClusterSockets;
 use crate::dns::DnsServer;
 use crate::enrolment::CertificateIssuer;
+use crate::external::ExternalAccess;
 use crate::leader::liveness::LivenessMonitor;
 use crate::process::open_files::OpenFileBudget;
 use crate::relay::RelayHandler;
@@ -114,6 +115,7 @@ impl RpcEndpoint {
         &self,
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         raft: &RaftNode,
+        external: &Arc<ExternalAccess>,
         files: &OpenFileBudget,
         stop: &CancellationToken,
     ) -> (Arc<dyn RpcHandler>, RpcServerOptions) {
@@ -128,7 +130,17 @@ impl RpcEndpoint {
             enrolment: None,
             handshake_timeout: config.settings.rpc_handshake_timeout,
         };
-        (Arc::new(ServerRpcHandler::new(raft, catalog, dns, self.contacts.clone(), stop)), options)
+        (
+            Arc::new(ServerRpcHandler::new(
+                raft,
+                catalog,
+                dns,
+                self.contacts.clone(),
+                external,
+                stop,
+            )),
+            options,
+        )
     }
 }
 
@@ -152,6 +164,7 @@ pub(crate) struct ClusterService {
     pub(crate) role: ClusterRole,
     /// It runs only on the leader.
     pub(crate) liveness: Arc<LivenessMonitor>,
+    pub(crate) external: Arc<ExternalAccess>,
     rpc_limiter: Option<Arc<ConnectionLimiter>>,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
@@ -231,10 +244,11 @@ impl ClusterService {
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint);
+        let external = ExternalAccess::new(context, &endpoint, files.checks);
         let mut rpc_limiter = None;
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
             let (handler, mut options) =
-                endpoint.build_rpc_server_handler(context, raft, files, &stop);
+                endpoint.build_rpc_server_handler(context, raft, &external, files, &stop);
             rpc_limiter = Some(Arc::clone(&options.limiter));
             options.enrolment = CertificateIssuer::new(context, &lan_pool).map(|it| it as _);
             let serving = rpc::serve(listener, endpoint.dialer.tls, handler, options, stop.clone());
@@ -276,6 +290,7 @@ impl ClusterService {
             wan_pool: servers,
             relay_handler,
             role,
+            external,
             liveness,
             rpc_limiter,
             backend,
@@ -286,6 +301,7 @@ impl ClusterService {
     }
 
     pub(crate) fn reload(&self, config: &Config) {
+        self.external.reload(config);
         if let Some((limiter, raft)) = self.rpc_limiter.as_ref().zip(self.backend.raft()) {
             limiter.set_per_client_max(config.limits.rpc_max_conns_per_client);
             raft.set_multiplier_min(config.raft_multiplier);

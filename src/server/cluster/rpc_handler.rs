@@ -20,6 +20,7 @@ use crate::cluster::datacenters::DatacenterRouter;
 use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsServer;
 use crate::dns::handler::DnsHandler;
+use crate::external::ExternalAccess;
 
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,
@@ -28,6 +29,7 @@ pub(super) struct ServerRpcHandler {
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
     subscription_load: SubscriptionLoad,
+    external: Arc<ExternalAccess>,
     contacts: AgentContacts,
     datacenters: Option<DatacenterRouter>,
     dns: DnsHandler,
@@ -41,6 +43,7 @@ impl ServerRpcHandler {
         catalog: &CatalogAccess,
         dns: &DnsServer,
         contacts: AgentContacts,
+        external: &Arc<ExternalAccess>,
         stop: &CancellationToken,
     ) -> Self {
         // Export the counters before their first event, so that `rate` sees that event.
@@ -52,6 +55,7 @@ impl ServerRpcHandler {
             shedding: raft.subscribe_should_redirect_clients(),
             reader: catalog.reader.clone(),
             subscription_load: SubscriptionLoad::default(),
+            external: Arc::clone(external),
             contacts,
             datacenters: catalog.datacenters.clone(),
             dns: dns.handler.clone(),
@@ -182,6 +186,7 @@ impl ServerRpcHandler {
                 let callers: Vec<SocketAddr> = remote::decode_message(&body)?;
                 Ok(remote::encode_message(&self.contacts.query_and_prompt(&callers)))
             }),
+            RpcMethod::SecondOpinion => Box::pin(self.external.give_opinion(body)),
             _ => self.raft.handle(method, body),
         }
     }

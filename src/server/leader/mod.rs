@@ -9,6 +9,7 @@ mod acl_replication;
 mod autopilot;
 mod deadlines;
 mod duties;
+mod external_checks;
 mod upkeep;
 
 use std::sync::Arc;
@@ -74,6 +75,7 @@ pub(crate) fn spawn_tasks(
         reader: catalog.reader.clone(),
         members: cluster.lan_pool.clone(),
         data_dir: config.data_dir.clone(),
+        external: Arc::clone(&cluster.external),
     };
     spawn_with_restart_on_panic("upkeep", stop, tasks, move |stop| {
         stop.run_until_cancelled_owned(upkeep.clone().run()).map(drop)
@@ -83,6 +85,7 @@ pub(crate) fn spawn_tasks(
     runner.spawn(Arc::clone(&cluster.liveness));
     runner.spawn(Arc::new(duties::LeaderDuties::new(config, cluster)));
     runner.spawn(Arc::new(deadlines::Deadlines));
+    runner.spawn(Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
     runner.spawn(Arc::new(KubernetesSync::new(config.kubernetes.clone(), catalog)));
     if let Some(replicator) = acl_replication::AclReplicator::new(config, catalog) {
         runner.spawn(Arc::new(replicator));

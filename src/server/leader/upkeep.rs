@@ -1,6 +1,7 @@
 //! Runs the duties in which followers take part, and which therefore outlast a term.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_cluster::leader::{self, StagedRestoreReaper, TombstoneReaper};
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 use crate::clock;
 use crate::cluster::pool::PoolHandle;
 use crate::diagnostics::reachability::find_leader_outside_gossip;
+use crate::external::ExternalAccess;
 use crate::leader::duties::{propose_or_warn, register_member_node_waiter};
 
 #[derive(Clone)]
@@ -22,11 +24,17 @@ pub(super) struct Upkeep {
     pub(super) reader: ViewReader,
     pub(super) members: PoolHandle,
     pub(super) data_dir: Option<PathBuf>,
+    pub(super) external: Arc<ExternalAccess>,
 }
 
 impl Upkeep {
     pub(super) async fn run(self) {
-        tokio::join!(self.report_recovery(), self.reap(), self.introduce_members_to_leader());
+        tokio::join!(
+            self.report_recovery(),
+            self.reap(),
+            self.introduce_members_to_leader(),
+            self.external.compare_settings_with_peers()
+        );
     }
 
     /// Marks the failover records as unconfirmed, because the lost servers may have had newer ones.

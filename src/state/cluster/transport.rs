@@ -101,6 +101,8 @@ pub enum RpcMethod {
     Diagnostics = 18,
     /// Asks a server when certain agents last called it, and has it prompt them to call again.
     Contacts = 19,
+    /// Asks a server whether it reaches a target outside the cluster.
+    SecondOpinion = 20,
 }
 
 /// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
@@ -137,7 +139,7 @@ pub enum RpcError {
 
 impl RpcMethod {
     /// All methods, in numeric order.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::PreVote,
         Self::Vote,
         Self::Heartbeat,
@@ -157,6 +159,7 @@ impl RpcMethod {
         Self::SubscribeCrossDc,
         Self::Diagnostics,
         Self::Contacts,
+        Self::SecondOpinion,
     ];
 
     /// Returns the method with this number, or `None` if it is unknown, as from a newer agent.
@@ -202,7 +205,8 @@ impl RpcMethod {
             | Self::SubscribePrimary
             | Self::SubscribeCrossDc
             | Self::Diagnostics
-            | Self::Contacts => RpcLane::Requests,
+            | Self::Contacts
+            | Self::SecondOpinion => RpcLane::Requests,
         }
     }
 }

@@ -46,7 +46,8 @@ pub fn reconcile(
             (MemberStatus::Failed, Some(verdict)) => {
                 commands.extend(entry.and_then(|entry| plan_serf_health(entry, *verdict)));
             }
-            (MemberStatus::Left, _) if entry.is_some() => {
+            // An external node may reuse the name of an agent that has left.
+            (MemberStatus::Left, _) if entry.is_some_and(|it| !it.is_external()) => {
                 commands.push(deregister_node(&member.name));
             }
             // A leaving member is still responding.

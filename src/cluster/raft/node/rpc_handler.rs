@@ -87,6 +87,7 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::SubscribePrimary
                 | RpcMethod::Diagnostics
                 | RpcMethod::Contacts
+                | RpcMethod::SecondOpinion
                 | RpcMethod::SubscribeCrossDc => {
                     Err(refused_error("Raft does not handle requests from client agents"))
                 }

@@ -1,0 +1,188 @@
+//! Schedules the checks of nodes without an agent, and turns their results into commands.
+//!
+//! The leader runs this state machine. It compares each result with the catalog, so statuses
+//! survive elections, and it writes with check-and-set, so a late result restores no deleted check.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::check::Check;
+use lictor_base::model::external::ExternalCheckSettings;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::marker::NOT_CHECKED_PREFIX;
+use lictor_base::model::name::{CheckId, NodeName};
+use lictor_base::model::time::Now;
+use lictor_state::catalog::command::{CheckRegistration, Registration, Transaction};
+use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
+use lictor_state::catalog::{Command, View};
+
+use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId};
+use crate::threshold::StatusThreshold;
+use crate::{CheckConcurrency, DefinitionSource, ExternalResult};
+
+pub struct ExternalMonitor {
+    settings: ExternalCheckSettings,
+    schedule: CheckSchedule,
+    /// The schedule's key for each check, which is a number, because IDs are unique only per node.
+    keys: BTreeMap<(NodeName, CheckId), CheckId>,
+    checks: BTreeMap<CheckId, MonitoredCheck>,
+    last_key: u64,
+}
+
+struct MonitoredCheck {
+    stored: Arc<Check>,
+    /// The status that the catalog has unless another writer has changed it.
+    status: HealthStatus,
+    threshold: StatusThreshold,
+    critical_since: Option<Now>,
+    written_at: Now,
+}
+
+/// A probe to start now, and to pass to [`ExternalMonitor::finish_run`].
+pub struct ExternalRun {
+    run: DueRun,
+    pub check: Arc<Check>,
+}
+
+impl ExternalMonitor {
+    #[must_use]
+    pub fn new(settings: ExternalCheckSettings, running_max: CheckConcurrency) -> Self {
+        let schedule = CheckSchedule::new(0, running_max);
+        Self { settings, schedule, keys: BTreeMap::new(), checks: BTreeMap::new(), last_key: 0 }
+    }
+
+    /// Follows the catalog. A check that is new, or was registered again, runs at once.
+    pub fn update(&mut self, view: &View, now: Now) {
+        let mut obsolete = std::mem::take(&mut self.keys);
+        let is_active = !view.has_external_monitor();
+        let nodes = view.nodes().filter(|it| is_active && it.is_external());
+        for check in nodes.flat_map(|entry| entry.checks.values()) {
+            let name = (check.node.clone(), check.id.clone());
+            let known = obsolete.get(&name).and_then(|key| self.checks.get_mut(key));
+            let key = match known.filter(|it| it.is_unchanged(check)) {
+                Some(known) => {
+                    known.stored = Arc::clone(check);
+                    obsolete.remove(&name)
+                }
+                None => self.insert(check, now),
+            };
+            self.keys.extend(key.map(|key| (name, key)));
+        }
+        for key in obsolete.values() {
+            self.schedule.remove(key);
+            self.checks.remove(key);
+        }
+    }
+
+    fn insert(&mut self, check: &Arc<Check>, now: Now) -> Option<CheckId> {
+        let interval = check.definition.as_ref()?.to_probe()?.timing()?.interval;
+        self.last_key += 1;
+        let key = CheckId::new(&self.last_key.to_string()).ok()?;
+        let queue = QueueId { lane: ProbeLane::Socket, source: DefinitionSource::Http };
+        self.schedule.insert(&key, interval, queue, now);
+        let monitored = MonitoredCheck {
+            stored: Arc::clone(check),
+            status: check.status,
+            threshold: StatusThreshold::resume(&self.settings, check),
+            critical_since: None,
+            written_at: now,
+        };
+        self.checks.insert(key.clone(), monitored);
+        Some(key)
+    }
+
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Now> {
+        self.schedule.next_deadline()
+    }
+
+    /// Returns whether checks are overdue, because slow ones hold all slots.
+    #[must_use]
+    pub fn is_late(&self, now: Now) -> bool {
+        !self.schedule.late_checks(now).is_empty()
+    }
+
+    pub fn start_due_runs(&mut self, now: Now) -> Vec<ExternalRun> {
+        let runs = self.schedule.start_due_runs(now).into_iter();
+        runs.filter_map(|run| {
+            Some(ExternalRun { check: Arc::clone(&self.checks.get(&run.id)?.stored), run })
+        })
+        .collect()
+    }
+
+    /// Returns the write that a result requires, if any.
+    pub fn finish_run(
+        &mut self,
+        ExternalRun { run, check }: &ExternalRun,
+        result: Option<ExternalResult>,
+        view: &View,
+        now: Now,
+    ) -> Option<Command> {
+        let is_current = self.schedule.finish_run(run);
+        let monitored = self.checks.get_mut(&run.id).filter(|_| is_current)?;
+        let stored = view.node(check.node.folded())?.checks.get(&check.id);
+        let stored = stored.filter(|it| monitored.is_unchanged(it))?;
+        Some(Command::Transact(Transaction { operations: monitored.record(stored, result?, now)? }))
+    }
+}
+
+impl MonitoredCheck {
+    fn is_unchanged(&self, check: &Arc<Check>) -> bool {
+        Arc::ptr_eq(&self.stored, check)
+            || (self.status == check.status
+                && self.stored.create_revision == check.create_revision
+                && self.stored.definition == check.definition)
+    }
+
+    fn record(
+        &mut self,
+        check: &Check,
+        result: ExternalResult,
+        now: Now,
+    ) -> Option<Vec<TxnOperation>> {
+        let is_failure = result.status == Some(HealthStatus::Critical);
+        self.critical_since.take_if(|_| !is_failure);
+        self.status = match result.status {
+            Some(status) => self.threshold.record_result(status)?,
+            None => check.status,
+        };
+        let mut definition = check.definition.clone()?;
+        let (node, cas) = (check.node.clone(), Some(check.modify_revision));
+        let subject = TxnSubject::Check(node.clone(), check.id.clone());
+        let service_id = check.service.as_ref().map(|it| it.id.clone());
+        if is_failure
+            && !definition.deregister_after.is_zero()
+            && definition.deregister_after <= now.since(*self.critical_since.get_or_insert(now))
+            && let Some(id) = service_id
+        {
+            let service =
+                TxnOperation::Deregister { subject: TxnSubject::Service(node, id), cas: None };
+            return Some(vec![TxnOperation::Deregister { subject, cas }, service]);
+        }
+        // The output of a passing check may contain a timestamp, and must cause no writes.
+        let is_output_due = check.output.is_empty()
+            || check.output.starts_with(NOT_CHECKED_PREFIX) != result.status.is_none()
+            || (self.status != HealthStatus::Passing && OUTPUT_DELAY <= now.since(self.written_at));
+        if self.status == check.status && (!is_output_due || result.output == check.output) {
+            return None;
+        }
+        self.written_at = now;
+        definition.status.clear();
+        let checks = vec![CheckRegistration {
+            name: check.name.clone(),
+            notes: check.notes.clone(),
+            output: result.output,
+            service_id,
+            kind: check.kind.clone(),
+            definition: Some(definition),
+            settings: check.settings.clone(),
+            ..CheckRegistration::new(check.id.clone(), self.status)
+        }];
+        let registration = Box::new(Registration { node, node_info: None, service: None, checks });
+        Some(vec![TxnOperation::Register { subject, registration, cas }])
+    }
+}
+
+/// The minimum time between two writes that change only the output of a failing check.
+const OUTPUT_DELAY: Duration = Duration::from_secs(300);

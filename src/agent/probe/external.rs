@@ -1,0 +1,61 @@
+//! Runs the probe of an external check, whose definition any catalog writer may have chosen.
+
+use std::sync::{Arc, OnceLock};
+
+use lictor_base::model::check::ExternalCheckDefinition;
+use lictor_base::model::external::ProbeNetworks;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::CHECK_OUTPUT_BYTES_MAX;
+use lictor_base::model::marker::NOT_CHECKED_PREFIX;
+use lictor_base::model::name::CheckId;
+use lictor_base::network::Network;
+use lictor_base::tls::AgentTls;
+use serde::{Deserialize, Serialize};
+
+use crate::probe::NetworkProber;
+use crate::probe::connect::ProbeConnector;
+use crate::probe::resolver::{ProbeResolver, TargetGuard};
+
+/// A prober that connects only to allowed networks, runs no programs and has no certificate.
+pub struct ExternalProber(ProbeConnector);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExternalResult {
+    /// `None` if the target is outside the allowed networks, which is no evidence of a failure.
+    pub status: Option<HealthStatus>,
+    pub output: String,
+}
+
+impl ExternalProber {
+    #[must_use]
+    pub fn new(network: Network) -> Self {
+        Self(ProbeConnector {
+            resolver: ProbeResolver::default(),
+            agent_tls: AgentTls::default(),
+            network,
+        })
+    }
+
+    /// Returns `None` unless the definition has an HTTP, TCP or gRPC target.
+    pub async fn run(
+        &self,
+        id: &CheckId,
+        definition: &ExternalCheckDefinition,
+        networks: ProbeNetworks,
+    ) -> Option<ExternalResult> {
+        let guard = Arc::new(TargetGuard { networks, refused: OnceLock::new() });
+        let mut connector = self.0.clone();
+        connector.resolver.guard = Some(Arc::clone(&guard));
+        let prober = NetworkProber::with_connector("", "", connector);
+        let result = prober.shared.run(id, &definition.to_probe()?, CHECK_OUTPUT_BYTES_MAX).await?;
+        Some(match guard.refused.get() {
+            None => ExternalResult { status: Some(result.status), output: result.output },
+            Some(target) => ExternalResult {
+                status: None,
+                output: format!(
+                    "{NOT_CHECKED_PREFIX}{target} is outside `external_checks.allowed_networks`"
+                ),
+            },
+        })
+    }
+}
