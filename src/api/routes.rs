@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::{
-    acl, agent, catalog, consumers, coordinate, dns, event, failover, health, kv, maintenance,
-    mesh, metrics, operator, query, session, snapshot, status, txn, ui,
+    acl, agent, catalog, consumers, coordinate, dns, event, external, failover, health, kv,
+    maintenance, mesh, metrics, operator, query, session, snapshot, status, txn, ui,
 };
 use crate::read::pool::ReadPool;
 use crate::router::{Router, Routes};
@@ -26,6 +26,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(catalog::routes())
         .merge(maintenance::routes())
         .merge(failover::routes())
+        .merge(external::routes())
         .merge(consumers::routes())
         .merge(health::routes())
         .merge(coordinate::routes())

@@ -43,4 +43,6 @@ pub(crate) mod maintenance;
 
 pub(crate) mod failover;
 
+pub(crate) mod external;
+
 pub(crate) mod consumers;

@@ -37,6 +37,9 @@ pub(crate) enum ServicesCommand {
 /// Flags of `lictor services register`.
 #[derive(Args)]
 pub(crate) struct RegisterFlags {
+    /// Register on this node, which has no agent; see `lictor help external-services`
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     /// Name of the service
     #[arg(long)]
     name: Option<String>,
@@ -78,6 +81,9 @@ pub(crate) struct RegisterFlags {
 /// Flags of `lictor services deregister`.
 #[derive(Args)]
 pub(crate) struct DeregisterFlags {
+    /// Deregister from this node, which has no agent
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     /// ID of the service
     #[arg(long)]
     id: Option<String>,
@@ -123,10 +129,11 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
             .collect(),
     };
     let client = AgentClient::new(&flags.client, output)?;
+    let path = flags.node.as_deref().map_or("/v1/agent/service/register".to_owned(), external_path);
     for (name, body) in bodies {
         let context = format!("Error registering service \"{name}\"");
         let body = body.to_string().into_bytes();
-        client.fetch(&ApiRequest::put(&context, "/v1/agent/service/register", body))?;
+        client.fetch(&ApiRequest::put(&context, &path, body))?;
         output.print_line(&format!("Registered service: {name}"))?;
     }
     Ok(())
@@ -159,10 +166,18 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
     for id in ids {
         let context = format!("Error deregistering service \"{id}\"");
         let path = format!("/v1/agent/service/deregister/{}", endpoint::percent_encode(&id));
-        client.fetch(&ApiRequest::put(&context, path, Vec::new()))?;
+        client.fetch(&match &flags.node {
+            None => ApiRequest::put(&context, path, Vec::new()),
+            Some(node) => ApiRequest::delete(&context, external_path(node))
+                .with_param("service", Some(id.clone())),
+        })?;
         output.print_line(&format!("Deregistered service: {id}"))?;
     }
     Ok(())
+}
+
+fn external_path(node: &str) -> String {
+    format!("/v1/catalog/external/{}", endpoint::percent_encode(node))
 }
 
 /// Loads the service definitions from files. Returns an error if there are none.
