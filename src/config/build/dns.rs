@@ -49,6 +49,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
     let size = size.and_then(|size| u16::try_from(size).ok());
     set_if_some(&mut dns.max_udp_size, size.map(|size| size.min(UDP_ANSWER_BYTES_MAX)));
     set_if_some(&mut dns.disable_compression, read::get_bool(configured, "disable_compression"));
+    set_if_some(&mut dns.resolve_host_names, read::get_bool(configured, "resolve_host_names"));
     let meta_txt = read::get_bool(configured, "enable_additional_node_meta_txt");
     set_if_some(&mut dns.additional_node_meta_txt, meta_txt);
     set_if_some(&mut dns.enable_identity, read::get_bool(configured, "enable_identity"));

@@ -213,6 +213,8 @@ settings! {
         "dns_config.fail_open": MapOfIntegers, "never", Reload;
         /// maximum number of service records in a UDP answer without EDNS
         "dns_config.udp_answer_limit": Integer, "3", Reload;
+        /// add the addresses of [host names](external-services.md#host-names) to those of other instances
+        "dns_config.resolve_host_names": Bool, "`false`", Reload;
         /// maximum number of addresses in an answer
         "dns_config.a_record_limit": Integer, "0: no limit", Reload;
         /// maximum size of a UDP answer, in bytes

@@ -55,6 +55,10 @@ pub(super) fn build_answer_and_follow_cnames(
     let (client, context) = (DnsClient::from_question(question), answer_context.context);
     let (mut answer, mut dependency) =
         build_answer_for_name(answer_context, outcome, rng, observer);
+    if !answer.hosts.is_empty() {
+        dependency = None;
+        resolve_hosts(&mut answer, question.section.qtype, client, context, rng);
+    }
     if answer.cname_target.is_some() {
         if should_replace_cname_with_nodata(answer_context, client) {
             return (answer_context.negative_answer(ResponseCode::NoError, Ttl(0)), None);
@@ -176,7 +180,10 @@ fn follow_cnames(
         }
         let Some(qname) = QName::parse(name.bytes()) else { return };
         let section = QuestionSection { name: qname, qtype: section.qtype, class: CLASS_IN };
-        let (next, _) = resolve_name(&section, client, context, rng, observer);
+        let (mut next, _) = resolve_name(&section, client, context, rng, observer);
+        if !next.hosts.is_empty() && !client.is_resolving_host {
+            resolve_hosts(&mut next, section.qtype, client, context, rng);
+        }
         // If this agent cannot resolve the target, return only the CNAME; the client may be able to
         // resolve it.
         if next.rcode != ResponseCode::Refused {
@@ -184,6 +191,32 @@ fn follow_cnames(
         }
         names.push(name);
     }
+}
+
+/// Resolves the host names of instances that stand beside instances with IP addresses. A name that
+/// does not resolve is left out.
+fn resolve_hosts(
+    answer: &mut Answer,
+    qtype: RecordType,
+    client: DnsClient,
+    context: &QueryContext<'_>,
+    rng: &mut fastrand::Rng,
+) {
+    // A resolver that clears RD could not follow these names itself, because it never sees them.
+    let client = DnsClient { recursion_desired: true, is_resolving_host: true, ..client };
+    for host in &mut answer.hosts {
+        let RData::CNAME(target) = &host.cname else { continue };
+        let target = WireName::from(&target.0);
+        let Some(name) = QName::parse(target.bytes()) else { continue };
+        let section = QuestionSection { name, qtype, class: CLASS_IN };
+        let (mut found, _) = resolve_name(&section, client, context, rng, &mut NoObserver);
+        follow_cnames(&mut found, &section, client, context, rng, &mut NoObserver);
+        answer.pending.append(&mut found.pending);
+        let records = found.answers.iter().map(|it| &it.record);
+        host.ttl = host.ttl.min(records.clone().map(|it| it.ttl).min().unwrap_or(Ttl(0)));
+        host.addresses = records.filter_map(|it| it.data.ip()).collect();
+    }
+    answer.merge_host_addresses();
 }
 
 /// If several instances of a service are registered by host name, each yields a CNAME. Keeps only
@@ -232,6 +265,7 @@ fn append_cname_target(
     answer.additional_sets.extend(next.additional_sets);
     answer.additionals.extend(next.additionals.into_iter().map(|set| set + offset));
     answer.pending.extend(next.pending);
+    answer.hosts.extend(next.hosts);
     answer.cname_target = next.cname_target;
     answer.ede = next.ede.or(answer.ede);
 }

@@ -345,6 +345,7 @@ impl InProcessServer {
             ("max_udp_size", "") => {
                 config.settings.max_udp_size = value.parse().map_err(|_| error())?;
             }
+            ("resolve_host_names", "") => config.settings.resolve_host_names = flag()?,
             ("disable_compression", "") => config.settings.disable_compression = flag()?,
             ("enable_additional_node_meta_txt", "") => {
                 config.settings.additional_node_meta_txt = flag()?;

@@ -108,19 +108,19 @@ mod files {
         consul_apex_bare consul_apex_servers consul_clients_allowed consul_clients_denied
         consul_disable_compression consul_domain consul_enable_truncate consul_enable_truncate_on
         consul_forward consul_health consul_health_only_passing consul_hosts consul_identity_off
-        consul_max_udp_size consul_named_ports consul_node consul_odd_names consul_query consul_query_near
-        consul_query_template consul_record_too_large consul_reverse consul_service consul_service_defaults consul_service_tags
-        consul_srv consul_srv_without_meta consul_stale_off consul_tagged_addresses consul_udp_answer_limit consul_unknown
-        consul_zone_beside lictor_fail_open lictor_locality lictor_priority lictor_weights reverse_zone_and_catalog
-        rfc1034_aliases rfc1034_occluded rfc1034_referrals rfc1034_zones
-        rfc1035_malformed rfc1464_meta rfc2181_large_sets rfc2308_families rfc2308_negative
-        rfc2308_subzones rfc2782_cname_targets rfc2782_names
+        consul_max_udp_size consul_named_ports consul_node consul_odd_names consul_query
+        consul_query_near consul_query_template consul_record_too_large consul_reverse
+        consul_service consul_service_defaults consul_service_tags consul_srv
+        consul_srv_without_meta consul_stale_off consul_tagged_addresses consul_udp_answer_limit
+        consul_unknown consul_zone_beside lictor_fail_open lictor_host_names lictor_locality
+        lictor_priority lictor_weights reverse_zone_and_catalog rfc1034_aliases rfc1034_occluded
+        rfc1034_referrals rfc1034_zones rfc1035_malformed rfc1464_meta rfc2181_large_sets
+        rfc2308_families rfc2308_negative rfc2308_subzones rfc2782_cname_targets rfc2782_names
         rfc3225_dnssec_ok rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4035_truncation
-        rfc4343_case rfc4592_delegating
-        rfc4592_empty_nonterminals rfc4592_wildcards rfc5001_identity rfc5155_hashed rfc6672_dname
-        rfc6763_browse rfc6763_browse_off
-        rfc6891_truncation rfc7828_keepalive rfc7871_client_subnet rfc7873_cookies rfc8482_any rfc8906_edns
-        rfc9460_svcb rfc9462_resolver rfc9471_glue
+        rfc4343_case rfc4592_delegating rfc4592_empty_nonterminals rfc4592_wildcards
+        rfc5001_identity rfc5155_hashed rfc6672_dname rfc6763_browse rfc6763_browse_off
+        rfc6891_truncation rfc7828_keepalive rfc7871_client_subnet rfc7873_cookies rfc8482_any
+        rfc8906_edns rfc9460_svcb rfc9462_resolver rfc9471_glue
     }
 }
 

@@ -3,6 +3,7 @@
 pub(super) mod dns_sd;
 pub(super) mod effective_address;
 pub(super) mod glue;
+pub(super) mod hosts;
 pub(super) mod identity;
 pub(super) mod instances;
 pub(super) mod non_catalog;
@@ -19,6 +20,7 @@ use lictor_base::model::number::Ttl;
 use smallvec::smallvec;
 
 use crate::responder::answer::effective_address::{EffectiveAddress, NetworkScope};
+use crate::responder::answer::hosts::HostInstance;
 use crate::responder::config::CatalogDomain;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
@@ -63,6 +65,8 @@ pub(super) struct Answer {
     pub(super) requires_all_sections: bool,
     /// The target of a CNAME that has not been followed yet.
     pub(super) cname_target: Option<Name>,
+    /// The instances with host names whose addresses belong among `answers`.
+    pub(super) hosts: Vec<HostInstance>,
     /// Whether the answer depends on the client's address.
     pub(super) is_client_specific: bool,
     /// Queries to recursors, lictor servers or other datacenters whose results are still missing.
@@ -100,6 +104,7 @@ impl Answer {
             additionals: Vec::new(),
             requires_all_sections: false,
             cname_target: None,
+            hosts: Vec::new(),
             is_client_specific: false,
             pending: Vec::new(),
             ede: None,
@@ -245,10 +250,12 @@ pub(super) fn build_answer(
         LookupOutcome::DnsSdNames(names) => answer_context.ptr_answer(names),
     };
     if answer.answers.is_empty() {
-        return answer_context.negative_answer(
-            ResponseCode::NoError,
-            answer_context.nodata_ttl_for_address_query(outcome),
-        );
+        let ttl = answer_context.nodata_ttl_for_address_query(outcome);
+        let negative = answer_context.negative_answer(ResponseCode::NoError, ttl);
+        if answer.hosts.is_empty() {
+            return negative;
+        }
+        return Answer { authorities: negative.authorities, is_from_catalog: true, ..answer };
     }
     let cname_target = answer_context.cname_to_follow(&answer);
     Answer { cname_target, is_from_catalog: true, ..answer }

@@ -308,7 +308,10 @@ pub(super) fn collect_records_per_instance<'k>(
                     record_sources.push(describe_instance(instance));
                 }
                 InstanceOutcome::Cname(index) if is_cname => records.push(record(index)),
-                InstanceOutcome::Cname(_) => dropped = Some(cname_conflict_verdict(instance)),
+                InstanceOutcome::Cname(index) => match answer.hosts.get(index) {
+                    Some(host) => records.push(rdata_comparison_key(&host.cname)),
+                    None => dropped = Some(cname_conflict_verdict(instance)),
+                },
                 InstanceOutcome::Duplicate(index) => {
                     let source = record_sources.get(index).map(String::as_str).unwrap_or_default();
                     let reason = format!("{source} has the same record, which is sent once");
@@ -332,7 +335,9 @@ pub(super) fn collect_records_per_instance<'k>(
 
 fn cname_conflict_verdict(instance: &Instance) -> (InstanceVerdict, String) {
     let host = instance.address();
-    let reason = format!("`{host}` needs a CNAME, but other instances have IP addresses");
+    let reason = format!(
+        "`{host}` needs a CNAME, but other instances have IP addresses; see `resolve_host_names`"
+    );
     (InstanceVerdict::AliasBesideAddresses, reason)
 }
 

@@ -258,7 +258,13 @@ impl WrittenMessage<'_> {
             additionals: parsed.additionals.len(),
             left_out: self.describe_omitted_records(&parsed),
         };
-        (message, parsed.answers.iter().map(|record| rdata_comparison_key(&record.data)).collect())
+        let sent = parsed.answers.iter().map(|record| &record.data);
+        let is_sent = |ip: &_| sent.clone().any(|data| data.ip_addr() == Some(*ip));
+        let hosts = self.answer.hosts.iter().filter(|host| host.addresses.iter().any(is_sent));
+        (
+            message,
+            hosts.map(|host| &host.cname).chain(sent.clone()).map(rdata_comparison_key).collect(),
+        )
     }
 
     fn describe_omitted_records(&self, parsed: &Message) -> Vec<String> {

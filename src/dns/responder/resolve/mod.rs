@@ -78,11 +78,14 @@ pub(super) struct DnsClient {
     pub(super) checking_disabled: bool,
     /// The address from the EDNS Client Subnet option, or else the source address.
     pub(super) address: IpAddr,
+    /// Set while resolving an instance's host name, which must not resolve further ones.
+    pub(super) is_resolving_host: bool,
 }
 
 impl DnsClient {
     pub(super) fn from_question(question: &Question<'_>) -> Self {
         Self {
+            is_resolving_host: false,
             recursion_desired: question.header.recursion_desired,
             dnssec_ok: question.edns.is_some_and(|edns| edns.dnssec_ok),
             checking_disabled: question.header.checking_disabled,

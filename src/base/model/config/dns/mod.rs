@@ -69,6 +69,8 @@ pub struct DnsSettings {
     pub disable_compression: bool,
     /// Whether to add node metadata as TXT records.
     pub additional_node_meta_txt: bool,
+    /// Whether instances with host names are resolved, and join those with IP addresses in answers.
+    pub resolve_host_names: bool,
     /// Tells explanations and `status` whether the servers run a check.
     pub external_check_networks: ProbeNetworks,
     /// Whether to reveal the server's identity and version to clients (CHAOS queries, NSID).
@@ -175,6 +177,7 @@ impl Default for DnsSettings {
             truncation: TruncationPolicy::WhenFull,
             disable_compression: false,
             additional_node_meta_txt: true,
+            resolve_host_names: false,
             external_check_networks: ProbeNetworks::default(),
             enable_identity: true,
             enable_browsing: true,

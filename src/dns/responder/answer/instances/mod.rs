@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Ttl};
 use lictor_state::catalog::Instance;
@@ -20,6 +21,7 @@ use crate::responder::addresses::DualStackAddress;
 use crate::responder::answer::dns_sd;
 use crate::responder::answer::effective_address::EffectiveAddress;
 use crate::responder::answer::glue;
+use crate::responder::answer::hosts::HostInstance;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
@@ -206,7 +208,7 @@ impl AnswerContext<'_> {
     ) -> Answer {
         let mut seen = SmallIndexMap::new();
         let mut records = Vec::with_capacity(initial_capacity(&instances));
-        let mut cnames: Vec<RData> = Vec::new();
+        let mut cnames: Vec<(RData, u32)> = Vec::new();
         let mut weights: Vec<u32> = Vec::new();
         let mut has_address = false;
         let mut bytes = 0;
@@ -219,7 +221,7 @@ impl AnswerContext<'_> {
                 let data = cname_rdata(host);
                 let outcome = data.as_ref().map(|_| InstanceOutcome::Cname(cnames.len()));
                 observe(instance, outcome.unwrap_or(InstanceOutcome::Unrepresentable));
-                cnames.extend(data);
+                cnames.extend(data.map(|data| (data, dns_settings.weight(instance).into())));
             } else if address.ips.is_empty() {
                 // The instance was registered with an empty or invalid address.
                 observe(instance, InstanceOutcome::Unrepresentable);
@@ -252,17 +254,33 @@ impl AnswerContext<'_> {
             }
         }
         if !has_address {
-            // Instances that are registered by host name need a CNAME, which cannot coexist with
-            // other records (RFC 2181 §10.1). So send one CNAME, and only if no instance has an IP
-            // address. Its TTL is 0, because a resolver that cached it would also follow it for SRV
-            // queries, and miss this name's SRV records.
-            let cname = |data| AnswerRecord::new(OwnerName::Question, Ttl(0), data);
-            records.extend(cnames.into_iter().map(cname));
-            return Answer { answers_max: 1, ..shuffled_answer(records) };
+            return cname_answer(cnames);
         }
         let limits = [self.config().settings.a_record_limit, dns_settings.answers].into_iter();
         let answers_max = limits.filter(|limit| 0 < *limit).min().map_or(usize::MAX, usize::from);
-        Answer { answers_max, weights, is_sampled: bytes_max < bytes, ..shuffled_answer(records) }
+        let hosts = self.hosts_to_resolve(cnames, dns_settings);
+        Answer {
+            answers_max,
+            weights,
+            hosts,
+            is_sampled: bytes_max < bytes,
+            ..shuffled_answer(records)
+        }
+    }
+
+    fn hosts_to_resolve(
+        &self,
+        cnames: Vec<(RData, u32)>,
+        settings: ServiceDnsSettings,
+    ) -> Vec<HostInstance> {
+        if !self.config().settings.resolve_host_names || !self.qtype().is_ip_addr() {
+            return Vec::new();
+        }
+        let hosts = cnames.into_iter().take(DNS_GLUE_HOSTS_MAX).map(|(cname, weight)| {
+            let weight = (0 < settings.answers).then_some(weight);
+            HostInstance { cname, ttl: settings.ttl, weight, addresses: Vec::new() }
+        });
+        hosts.collect()
     }
 
     /// Builds one SRV record (RFC 2782) for each distinct target and port, with address glue.
@@ -410,6 +428,18 @@ struct SrvCandidate<'i> {
     priority: Priority,
     weight: u16,
     port: u16,
+}
+
+/// Builds the answer for instances that all have host names. A CNAME cannot coexist with other
+/// records (RFC 2181 §10.1), so each response has one, chosen by weight. Its TTL is 0, because a
+/// resolver that cached it would also follow it for SRV queries, and miss this name's SRV records.
+fn cname_answer(cnames: Vec<(RData, u32)>) -> Answer {
+    let record = |(data, weight)| (AnswerRecord::new(OwnerName::Question, Ttl(0), data), weight);
+    let (records, mut weights): (_, Vec<u32>) = cnames.into_iter().map(record).unzip();
+    if weights.iter().min() == weights.iter().max() {
+        weights.clear();
+    }
+    Answer { answers_max: 1, weights, ..shuffled_answer(records) }
 }
 
 fn shuffled_answer(answers: Vec<AnswerRecord>) -> Answer {
