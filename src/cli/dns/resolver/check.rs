@@ -345,6 +345,12 @@ impl<'a> ResolutionTrace<'a> {
         let text = format!("{} {}", self.agent.address, self.expected);
         let remedy = match self.expected {
             AddressLookupResult::Found(_) => return ResolutionHop::passed("agent", text),
+            AddressLookupResult::Alias(_) => {
+                return ResolutionHop::passed(
+                    "agent",
+                    format!("{text}; set `recursors` unless the resolver follows it"),
+                );
+            }
             AddressLookupResult::Failed(_) => {
                 "# Start the agent, or give its address with `-dns-addr`.".to_owned()
             }
@@ -363,6 +369,9 @@ impl<'a> ResolutionTrace<'a> {
     /// Each answer of the agent may be a random subset of the addresses, so the query is repeated
     /// until one matches or `REPEAT_ANSWERS_MAX` consecutive answers bring no new address.
     fn matches_agent_answer(&self, found: &AddressLookupResult) -> bool {
+        if let AddressLookupResult::Alias(_) = self.expected {
+            return matches!(found, AddressLookupResult::Found(_));
+        }
         let (AddressLookupResult::Found(found), AddressLookupResult::Found(expected)) =
             (found, &self.expected)
         else {

@@ -17,6 +17,8 @@ use crate::dns::resolver::setup::ResolverKind;
 pub(super) enum AddressLookupResult {
     /// At least one address.
     Found(BTreeSet<IpAddr>),
+    /// A CNAME to this name, without addresses.
+    Alias(String),
     /// The response contains no address.
     Empty(ResponseCode),
     /// No response was received.
@@ -38,7 +40,12 @@ impl AddressLookupResult {
     /// Returns whether the C library would accept this result (NOERROR or NXDOMAIN) instead of
     /// trying the next name server in resolv.conf.
     pub(super) fn is_conclusive_answer(&self) -> bool {
-        matches!(self, Self::Found(_) | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain))
+        matches!(
+            self,
+            Self::Alias(_)
+                | Self::Found(_)
+                | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain)
+        )
     }
 }
 
@@ -51,6 +58,7 @@ impl fmt::Display for AddressLookupResult {
                 let more = if listed.len() < addresses.len() { " and more" } else { "" };
                 write!(out, "answers {}{more}", listed.join(", "))
             }
+            Self::Alias(name) => write!(out, "answers with a CNAME to {name}, but no address"),
             Self::Empty(ResponseCode::NoError) => write!(out, "finds no address"),
             Self::Empty(rcode) => write!(out, "answers {}", format!("{rcode:?}").to_uppercase()),
             Self::Failed(kind) => write!(out, "does not answer: {kind}"),
@@ -125,12 +133,29 @@ fn query_with_options(
     let query_type = |rtype| match send_dns_query(server, name, rtype, options) {
         Ok(answer) => {
             let addresses = answer.answers.iter().filter_map(|record| record.data.ip_addr());
-            AddressLookupResult::from_answer(addresses.collect(), answer.metadata.response_code)
+            let alias = answer
+                .answers
+                .iter()
+                .rfind(|it| it.record_type() == hickory_proto::rr::RecordType::CNAME);
+            match (
+                AddressLookupResult::from_answer(
+                    addresses.collect(),
+                    answer.metadata.response_code,
+                ),
+                alias,
+            ) {
+                (AddressLookupResult::Empty(ResponseCode::NoError), Some(alias)) => {
+                    AddressLookupResult::Alias(alias.data.to_string())
+                }
+                (result, _) => result,
+            }
         }
         Err(error) => AddressLookupResult::Failed(error.kind()),
     };
     match query_type("A") {
-        AddressLookupResult::Empty(ResponseCode::NoError) => query_type("AAAA"),
+        AddressLookupResult::Alias(_) | AddressLookupResult::Empty(ResponseCode::NoError) => {
+            query_type("AAAA")
+        }
         lookup => lookup,
     }
 }
