@@ -53,6 +53,8 @@ mod json;
 
 mod summary;
 
+mod caveats;
+
 mod page;
 
 mod error;

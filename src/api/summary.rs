@@ -20,6 +20,7 @@ use lictor_state::catalog::severity::{LostInstance, LostInstances};
 use lictor_state::cluster::ClusterStatus;
 
 use crate::AgentBackend;
+use crate::caveats::describe_checks_not_run;
 
 /// The problems of one live agent.
 pub struct AgentReport {
@@ -66,6 +67,8 @@ impl ClusterSummary {
         }
         summary.add_reports(&reports, acl);
         summary.facts.others.extend(find_flapping_checks(backend, acl));
+        let networks = backend.dns_settings().external_check_networks;
+        summary.facts.others.extend(describe_checks_not_run(view, &networks, acl));
         let holds = view.maintenance_and_holds().filter(|it| it.is_failover);
         summary.facts.others.extend(holds.filter_map(|it| describe_failover(&it, acl)));
         for (name, record) in &view.failover_records() {

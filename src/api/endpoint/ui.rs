@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::caveat::Caveat;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::Verdict;
@@ -15,6 +16,7 @@ use lictor_state::catalog::severity::HealthEvaluator;
 use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 
 use crate::Api;
+use crate::caveats::CaveatFinder;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
@@ -116,8 +118,18 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         let has_dns = call.params.has("dns");
         let services =
             view.services().filter(|it| (has_dns || only.is_some()) && is_selected(&it.name));
-        let mut states = dns_states_by_node(&call, services, &evaluator);
-        let lost = find_lost_instances(&api.services.backend.agent_reports(), &call.acl);
+        let services: Vec<_> = services.collect();
+        let mut states = dns_states_by_node(&call, services.iter().copied(), &evaluator);
+        let reports = api.services.backend.agent_reports();
+        let finder = CaveatFinder::new(view, &settings, &reports);
+        for service in services {
+            let visible = evaluator.verdicts(service).filter(|it| call.can_see_instance(it.0));
+            for (instance, caveat) in finder.find(&visible.collect::<Vec<_>>()) {
+                let state = states.entry(instance.node.name.folded()).or_default();
+                state.caveats.insert(instance.service.id.as_str(), caveat);
+            }
+        }
+        let lost = find_lost_instances(&reports, &call.acl);
         for it in lost.iter().filter(|it| has_dns && is_selected(&it.service)) {
             let json =
                 LostInstanceJson { id: &it.id, service: it.service.as_str(), output: &it.cause };
@@ -130,7 +142,8 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
             }
             let mut dump = build_node_dump(&call, entry, is_selected);
             if has_dns {
-                let NodeDnsState { excluded, standby, lost } = state.unwrap_or_default();
+                let NodeDnsState { excluded, standby, lost, caveats } = state.unwrap_or_default();
+                dump.caveats = caveats;
                 (dump.not_in_dns, dump.standby, dump.lost) = (Some(excluded), standby, lost);
             }
             Some(dump)
@@ -239,6 +252,7 @@ struct NodeDnsState<'a> {
     excluded: Vec<&'a str>,
     standby: Vec<&'a str>,
     lost: Vec<LostInstanceJson<'a>>,
+    caveats: BTreeMap<&'a str, Caveat>,
 }
 
 /// Returns an entry for each node with a readable instance of `services`, by case-folded name.

@@ -9,6 +9,7 @@ use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::Tag;
 use lictor_base::model::node::{Meta, Node};
+use lictor_base::model::report::caveat::Caveat;
 use lictor_base::model::report::severity::{InstanceStates, ServiceHealth, ServiceState};
 use lictor_base::model::service::{CONSUL_SERVICE, Service};
 use lictor_base::model::time::Now;
@@ -46,6 +47,9 @@ pub(crate) struct NodeDumpJson<'a> {
     /// The instances that were deregistered because they crashed (`?dns`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost: Vec<LostInstanceJson<'a>>,
+    /// By service ID.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) caveats: BTreeMap<&'a str, Caveat>,
 }
 
 #[derive(Serialize)]
@@ -75,6 +79,7 @@ impl<'a> NodeDumpJson<'a> {
             not_in_dns: None,
             standby: Vec::new(),
             lost: Vec::new(),
+            caveats: BTreeMap::new(),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_base::model::check::CheckTexts;
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::report::caveat::Caveat;
 use serde::{Deserialize, Serialize};
 
 /// An element of `/v1/catalog/nodes` or `/v1/catalog/service/NAME`.
@@ -46,6 +47,9 @@ pub(crate) struct NodeInfo {
     pub(crate) standby: BTreeSet<String>,
     #[serde(default)]
     pub(crate) lost: Vec<LostInstance>,
+    /// By service ID.
+    #[serde(default)]
+    pub(crate) caveats: BTreeMap<String, Caveat>,
 }
 
 /// An instance that was deregistered because it crashed.

@@ -21,6 +21,7 @@ import { historyLoader, timeline } from './timeline.js';
  * @property {{ meaning: string, outcome: string, instances: DnsReport[] }[]} names
  * @property {{ rcode: string, answers: string[], errors: { text: string }[] } | null} answer
  * @typedef {{ value?: Explanation, reason?: unknown }} Lookup
+ * @typedef {Record<string, { Kind: string, Text: string }>} Caveats
  */
 
 /**
@@ -79,9 +80,10 @@ export function service(name, chosen) {
       h('a', { class: 'button', href: `${href('dig')}?name=${encode(dnsName)}&type=SRV` }, 'Explain DNS'),
       await serviceAction(name, instances),
     ];
-    const crashes = await fetchCrashes(name);
-    const marks = crashes.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows);
-    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), crashes);
+    const { crashes, caveats, isUncertain } = await fetchRemarks(name);
+    const marks =
+      crashes.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows, isUncertain);
+    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), crashes, caveats);
     show(dns, rows.length > 0 && h('div', { class: 'columns' }, namesCard(name, rows), answerCard(lookups)));
     await fill(rows, meta);
     consumersCard(name, !rows.some(isInDns)).then(content => show(consumers, content));
@@ -89,15 +91,27 @@ export function service(name, chosen) {
 }
 
 /**
- * Returns a paragraph for each instance that was deregistered because it crashed.
+ * Returns a paragraph for each instance that was deregistered because it crashed, and for each caveat.
  * @param {string} service
  */
-async function fetchCrashes(service) {
-  /** @type {{ value?: { Node: string, Lost?: { ID: string, Output: string }[] }[] }} */
+async function fetchRemarks(service) {
+  /** @type {{ value?: { Node: string, Lost?: { ID: string, Output: string }[], Caveats?: Caveats }[] }} */
   const { value } = await tryFetchJson('internal/ui/nodes', { dns: '', service });
-  return (value ?? []).flatMap(({ Node, Lost = [] }) =>
+  const crashes = (value ?? []).flatMap(({ Node, Lost = [] }) =>
     Lost.map(({ ID, Output }) => p([badge('critical', 'crashed'), ` ${ID} on ${Node}: `, prose(Output)])),
   );
+  /** @type {Map<string, { Kind: string, first: string, total: number }>} */
+  const groups = new Map();
+  for (const { Node, Caveats = {} } of value ?? []) {
+    for (const [id, { Kind, Text }] of Object.entries(Caveats)) {
+      const group = groups.get(Text) ?? { Kind, first: `${id} on ${Node}`, total: 0 };
+      groups.set(Text, { ...group, total: group.total + 1 });
+    }
+  }
+  const caveats = [...groups].map(([text, { Kind, first, total }]) =>
+    p([badge('warning', Kind), ` ${first}${total > 1 ? ` and ${total - 1} more` : ''}: `, prose(text)]),
+  );
+  return { crashes, caveats, isUncertain: [...groups.values()].some(it => it.Kind !== 'SRV only') };
 }
 
 /** @param {Instance} instance */
@@ -143,7 +157,7 @@ function summary(rows, { value, reason }) {
 }
 
 /** @param {Row[]} rows */
-function stateBadges(rows) {
+function stateBadges(rows, isUncertain = false) {
   if (rows.length === 0) return null;
   const active = rows.filter(row => worstOf(row.Checks) !== 'maintenance');
   const critical = active.filter(row => worstOf(row.Checks) === 'critical');
@@ -152,7 +166,7 @@ function stateBadges(rows) {
   if (critical.some(isInDns)) return [badge('degraded'), badge('warning', 'failing open')];
   if (active.length > 0 && !active.some(isAvailable)) return badge('down');
   if (!active.every(isAvailable)) return badge('degraded');
-  if (active.some(row => worstOf(row.Checks) === 'warning')) return badge('warning');
+  if (isUncertain || active.some(row => worstOf(row.Checks) === 'warning')) return badge('warning');
   return badge(active.length < rows.length ? 'maintenance' : 'healthy');
 }
 

@@ -36,6 +36,9 @@ pub struct AgentProblem {
     /// Some of the running agents that this agent cannot reach, if that is the problem.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<NodeName>,
+    /// The node of a Kubernetes cluster whose instances may be outdated because of this problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unconfirmed_node: Option<NodeName>,
 }
 
 /// The severities of a problem, most severe first.

@@ -7,6 +7,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
+use lictor_base::model::report::caveat::Caveat;
 use lictor_base::model::report::severity::AWAITED_AGENT_WARNING;
 use lictor_base::model::report::severity::{
     ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState, rank_problems,
@@ -108,6 +109,8 @@ pub(super) struct InstanceStatusReport {
     /// The container that runs the instance, from the metadata key `container-name`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) container_name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) caveat: Option<Caveat>,
 }
 
 /// The name and the instances of each service, by lowercase name, as in the catalog.
@@ -119,6 +122,10 @@ fn is_awaiting_agent(node: &NodeInfo) -> bool {
 }
 
 impl InstanceStatusReport {
+    pub(super) fn unknown_health(&self) -> Option<&'static str> {
+        self.caveat.as_ref()?.kind.unknown_health()
+    }
+
     fn from_lost(node: &str, LostInstance { id, output, .. }: LostInstance) -> Self {
         let (status, node) = (HealthSeverity::Critical, node.to_owned());
         let [check_id, name, notes, address, external_source, container_name] = Default::default();
@@ -141,6 +148,7 @@ impl InstanceStatusReport {
             in_dns: false,
             standby: false,
             crashed: true,
+            caveat: None,
             external_source,
             container_name,
         }
@@ -168,8 +176,16 @@ impl StatusData {
 
     /// Returns the report of a node, and adds its instances to `by_name`.
     fn split_node(&self, info: NodeInfo, by_name: &mut InstancesByService) -> NodeStatusReport {
-        let NodeInfo { node, address: node_address, services, checks, not_in_dns, standby, lost } =
-            info;
+        let NodeInfo {
+            node,
+            address: node_address,
+            services,
+            checks,
+            not_in_dns,
+            standby,
+            lost,
+            mut caveats,
+        } = info;
         let mut add = |service: String, instance| {
             by_name.entry(service.to_lowercase()).or_insert((service, Vec::new())).1.push(instance);
         };
@@ -192,6 +208,7 @@ impl StatusData {
             };
             let instance = InstanceStatusReport {
                 standby: standby.contains(&id),
+                caveat: caveats.remove(&id),
                 id,
                 node: node.clone(),
                 address: if address.is_empty() { node_address.clone() } else { address },
@@ -246,7 +263,9 @@ impl StatusReport {
         let problems = rank_problems(&cluster, &failing_nodes, &health);
         let states: Vec<_> = health.into_iter().map(|it| it.state()).collect();
         for (service, state) in services.iter_mut().zip(states) {
-            service.state = state;
+            let is_uncertain = matches!(state, ServiceState::Healthy | ServiceState::Maintenance)
+                && service.instances.iter().any(|it| it.unknown_health().is_some());
+            service.state = if is_uncertain { ServiceState::Warning } else { state };
         }
         let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();

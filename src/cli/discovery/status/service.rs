@@ -1,6 +1,9 @@
 //! Implements `lictor status SERVICE`, which lists the instances of one service.
 
+use std::collections::BTreeMap;
+
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::report::caveat::CaveatKind;
 
 use crate::api::catalog::HealthCheck;
 use crate::arguments::suggest_similar_name;
@@ -24,7 +27,14 @@ pub(super) fn unknown_service_error<'a>(
 pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -> String {
     let in_dns = service.instances.iter().filter(|instance| instance.in_dns).count();
     let (state, total) = (palette.paint(service.state.as_str()), service.instances.len());
-    format!("{} {state}: {in_dns} of {total} instances in DNS", service.service)
+    let mut counts = BTreeMap::<_, usize>::new();
+    for caveat in service.instances.iter().filter_map(|it| it.caveat.as_ref()) {
+        *counts
+            .entry(caveat.kind.unknown_health().unwrap_or("only in SRV answers"))
+            .or_default() += 1;
+    }
+    let caveats: Vec<_> = counts.iter().map(|(kind, count)| format!(", {count} {kind}")).collect();
+    format!("{} {state}: {in_dns} of {total} instances in DNS{}", service.service, caveats.concat())
 }
 
 /// Renders the table of instances. It has the column `Source` only if an instance has a source.
@@ -56,9 +66,13 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
     let check = maintenance.or(checks.first());
     let status = check.map_or(HealthSeverity::Passing, |check| check.status);
     let is_node_check = check.is_some_and(|check| check.service_id.is_empty());
+    let caveat = instance.caveat.as_ref().filter(|_| maintenance.is_none());
     let in_dns = match (instance.in_dns, status) {
         (true, HealthSeverity::Critical) => "yes: fails open",
         (true, _) if instance.standby => "standby: SRV only",
+        (true, _) if caveat.is_some_and(|it| it.kind == CaveatKind::SrvOnly) => {
+            "host name: SRV only"
+        }
         (true, _) => "yes",
         (false, _) if instance.crashed => "no: crashed",
         (false, HealthSeverity::Maintenance) => "no: maintenance",
@@ -67,7 +81,9 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         (false, _) => "no: check failed",
     };
     let output = check.map_or("", HealthCheck::one_line_summary);
-    row(&[id, node, &address, status.as_str(), in_dns, &format_source(instance), output])
+    let output = caveat.map_or(output, |it| &it.text);
+    let health = caveat.and_then(|it| it.kind.unknown_health()).unwrap_or(status.as_str());
+    row(&[id, node, &address, health, in_dns, &format_source(instance), output])
 }
 
 /// Returns a string such as `docker container web-1` or `nomad`; empty if the source is unknown.

@@ -224,6 +224,13 @@ pub(super) fn explain_instances_with_filter(
             Some(eligible) => eligible.final_verdict(evaluation),
             None => (evaluation.verdict, evaluation.reason, Vec::new()),
         };
+        let networks = &answer_context.config().settings.external_check_networks;
+        let view = answer_context.context.view;
+        let not_checked = instance.checks().find_map(|it| view.why_not_checked(it, networks));
+        let reason = match not_checked.filter(|_| view.has_entire_catalog()) {
+            Some(cause) => format!("not checked: {cause}; by its stored status, {reason}"),
+            None => reason,
+        };
         let reason = match instance.service.meta.get(KUBERNETES_NAMESPACE_META_KEY) {
             Some(namespace) => format!("{reason}; from Kubernetes namespace {namespace:?}"),
             None => reason,

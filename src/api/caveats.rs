@@ -1,0 +1,107 @@
+//! Finds the instances that look healthier, or more available, than they are known to be.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lictor_base::model::address::Address;
+use lictor_base::model::config::dns::DnsSettings;
+use lictor_base::model::external::ProbeNetworks;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::caveat::{Caveat, CaveatKind};
+use lictor_base::model::report::severity::Problem;
+use lictor_state::acl::Authorizer;
+use lictor_state::catalog::selection::Verdict;
+use lictor_state::catalog::{Instance, View};
+
+use crate::summary::AgentReport;
+
+pub(crate) struct CaveatFinder<'a> {
+    view: &'a View,
+    settings: &'a DnsSettings,
+    unconfirmed: BTreeSet<&'a NodeName>,
+}
+
+impl<'a> CaveatFinder<'a> {
+    pub(crate) fn new(
+        view: &'a View,
+        settings: &'a DnsSettings,
+        reports: &'a [AgentReport],
+    ) -> Self {
+        let problems = reports.iter().flat_map(|it| &it.report.problems);
+        Self {
+            view,
+            settings,
+            unconfirmed: problems.filter_map(|it| it.unconfirmed_node.as_ref()).collect(),
+        }
+    }
+
+    /// Takes all instances of one service, and returns those that have a caveat.
+    pub(crate) fn find<'i>(
+        &self,
+        instances: &[(&'i Arc<Instance>, Verdict)],
+    ) -> Vec<(&'i Instance, Caveat)> {
+        let with = |verdict| instances.iter().filter(move |it| it.1 == verdict).map(|it| &**it.0);
+        let is_confirmed = |it: &Instance| !self.unconfirmed.contains(&it.node.name);
+        let blocks_standby =
+            !with(Verdict::Preferred).any(is_confirmed) && with(Verdict::Standby).any(is_confirmed);
+        let omits_hosts = !self.settings.resolve_host_names
+            && with(Verdict::Preferred).any(|it| it.address().ip().is_some());
+        let networks = &self.settings.external_check_networks;
+        let caveats = instances.iter().filter_map(|&(instance, verdict)| {
+            let not_checked =
+                instance.checks().find_map(|it| self.view.why_not_checked(it, networks));
+            let (kind, text) = if let Some(reason) = not_checked {
+                (CaveatKind::NotChecked, reason.to_string())
+            } else if verdict.is_available() && !is_confirmed(instance) {
+                let standby = if blocks_standby {
+                    "; the standby takes over only after `unreachable_timeout`"
+                } else {
+                    ""
+                };
+                (CaveatKind::Unconfirmed, format!("its cluster is not synced{standby}"))
+            } else if omits_hosts
+                && verdict == Verdict::Preferred
+                && matches!(instance.address(), Address::Host(_))
+            {
+                (
+                    CaveatKind::SrvOnly,
+                    "A answers leave out its host name; set `dns_config.resolve_host_names`"
+                        .to_owned(),
+                )
+            } else {
+                return None;
+            };
+            Some((&**instance, Caveat { kind, text }))
+        });
+        caveats.collect()
+    }
+}
+
+/// Returns one problem for each reason for which checks that `acl` may read are not run.
+pub(crate) fn describe_checks_not_run(
+    view: &View,
+    networks: &ProbeNetworks,
+    acl: &Authorizer,
+) -> Vec<Problem> {
+    let mut by_reason = BTreeMap::new();
+    let nodes = view.nodes().filter(|it| it.serf_health().is_none());
+    for check in nodes.flat_map(|entry| entry.checks.values()) {
+        if let Some(reason) = view.why_not_checked(check, networks)
+            && acl.can_read_node(&check.node)
+            && check.service.as_ref().is_none_or(|it| acl.can_read_service(&it.name))
+        {
+            by_reason.entry(reason).or_insert((check, 0_usize)).1 += 1;
+        }
+    }
+    let problems = by_reason.into_iter().map(|(reason, (first, count))| {
+        let more = if count == 1 { String::new() } else { format!(" and {} more", count - 1) };
+        let cause = format!("not checked: nothing runs the check `{}`{more}", first.id);
+        let subject = first.service.as_ref().map_or("checks", |it| it.name.as_str());
+        Problem::from_agent(
+            first.node.as_str(),
+            &AgentProblem::warning(subject, &cause, &reason.to_string()),
+        )
+    });
+    problems.collect()
+}
