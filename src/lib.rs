@@ -54,6 +54,7 @@
 //! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/start/takeover.rs` a data dir, and `cli/cluster/migration` a running cluster |
 //! | session expiry | `cluster/leader/sessions`, `server/leader/duties.rs` |
 //! | the leader's tasks | `cluster/raft/node/leadership.rs` publishes the term; `server/leader` runs them |
+//! | external services | `api/endpoint/external.rs` registers them; `agent/external.rs` schedules their checks; `server/external.rs` confirms failures; `api/caveats.rs` finds those that nothing checks |
 //! | containers | `agent/containers` |
 //! | cluster maintenance | `api/endpoint/maintenance.rs`, `state/catalog/apply/maintenance` |
 //! | consumers of a service | `base/model/report/consumers`, `server/diagnostics/consumers.rs` |

@@ -36,6 +36,7 @@ mod manual;
 
 mod reloads;
 
+mod external;
 mod kubernetes;
 
 mod lifecycle;

@@ -25,7 +25,7 @@ const GROUPS: &[(&str, &[Page])] = &[
     ("Start", pages!["tutorial" "concepts"]),
     (
         "Guides",
-        pages!["checks" "containers" "kubernetes" "resolvers" "kv" "queries" "watches" "selection" "deploys" "zones" "dnssec" "encrypted-dns" "page" "moving"],
+        pages!["checks" "containers" "external-services" "kubernetes" "resolvers" "kv" "queries" "watches" "selection" "deploys" "zones" "dnssec" "encrypted-dns" "page" "moving"],
     ),
     (
         "Operations",

@@ -27,6 +27,8 @@ mod second_cluster;
 
 mod succession;
 
+mod external;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
