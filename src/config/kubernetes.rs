@@ -39,6 +39,11 @@ pub struct KubernetesConfig {
     pub namespace_suffix: bool,
     pub tags: Vec<String>,
     pub load_balancer_endpoints: bool,
+    pub sync_cluster_ip_services: bool,
+    /// Whether to honor `publishNotReadyAddresses`.
+    pub publish_not_ready: bool,
+    /// The types of node address that a NodePort uses, in order of preference.
+    pub node_address_types: &'static [&'static str],
     pub priority: Priority,
     pub locality: Option<Arc<Locality>>,
     /// How long the API may be unusable before the node becomes critical.
@@ -107,11 +112,31 @@ fn read_cluster(
         namespace_suffix: read::get_bool(block, "namespace_suffix").unwrap_or(true),
         tags: list("tags", &["k8s"]),
         load_balancer_endpoints: read::get_bool(block, "load_balancer_endpoints").unwrap_or(false),
+        sync_cluster_ip_services: read::get_bool(block, "sync_cluster_ip_services").unwrap_or(true),
+        publish_not_ready: read::get_bool(block, "publish_not_ready").unwrap_or(false),
+        node_address_types: read_node_address_types(diagnostics, block),
         priority: priority.and_then(|number| number.try_into().ok()).unwrap_or_default(),
         locality: read_locality(diagnostics, block),
         unreachable_timeout: read::get_duration(block, "unreachable_timeout")
             .filter(|it| !it.is_zero()),
         restore_grace: read::get_duration(block, "restore_grace").unwrap_or(RESTORE_GRACE),
+    }
+}
+
+fn read_node_address_types(
+    diagnostics: &mut Diagnostics,
+    block: &ConfigValue,
+) -> &'static [&'static str] {
+    let text = read::get_str(block, "node_port_sync_type");
+    match text.to_ascii_lowercase().replace(['_', '-', ' '], "").as_str() {
+        "" | "externalfirst" => &["ExternalIP", "InternalIP"],
+        "externalonly" => &["ExternalIP"],
+        "internalonly" => &["InternalIP"],
+        _ => {
+            let error = "`node_port_sync_type` must be ExternalFirst, ExternalOnly or InternalOnly";
+            report_error_at_key(diagnostics, block, "node_port_sync_type", error);
+            &[]
+        }
     }
 }
 
@@ -141,6 +166,9 @@ pub(crate) static KUBERNETES_SCHEMA: Schema = Schema {
         supported_key("namespace_suffix", SchemaType::Bool),
         supported_key("tags", SchemaType::Texts),
         supported_key("load_balancer_endpoints", SchemaType::Bool),
+        supported_key("sync_cluster_ip_services", SchemaType::Bool),
+        supported_key("publish_not_ready", SchemaType::Bool),
+        supported_key("node_port_sync_type", SchemaType::Text),
         supported_key("priority", SchemaType::Integer),
         supported_key("locality", SchemaType::Object(&LOCALITY_SCHEMA)),
         supported_key("unreachable_timeout", SchemaType::Duration),

@@ -40,8 +40,7 @@ pub(super) fn map_service(
     key: &str,
     authorize: NameCheck<'_>,
 ) -> MappedService {
-    let Some(service) = inventory.services.get(key).filter(|it| is_selected(config, &it.metadata))
-    else {
+    let Some(service) = inventory.services.get(key).filter(|it| is_selected(config, it)) else {
         return MappedService::default();
     };
     let template = Template::parse(config, service).and_then(|it| authorize(&it.name).map(|()| it));
@@ -64,7 +63,10 @@ pub(super) fn service_key_of(id: &ServiceId) -> Option<&str> {
     id.folded().split_once(ID_SEPARATOR).map(|(key, _)| key)
 }
 
-fn is_selected(config: &KubernetesConfig, metadata: &Metadata) -> bool {
+fn is_selected(
+    config: &KubernetesConfig,
+    KubeService { metadata, spec, .. }: &KubeService,
+) -> bool {
     let is_in = |list: &[String]| {
         list.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(&metadata.namespace))
     };
@@ -79,6 +81,7 @@ fn is_selected(config: &KubernetesConfig, metadata: &Metadata) -> bool {
         _ => config.sync_all,
     };
     is_enabled
+        && (config.sync_cluster_ip_services || !matches!(&*spec.kind, "ClusterIP" | ""))
         && (config.namespaces.is_empty() || is_in(&config.namespaces))
         && !is_in(&config.exclude_namespaces)
 }

@@ -28,9 +28,13 @@ pub(super) enum Readiness {
 }
 
 impl Readiness {
-    /// `publishNotReadyAddresses` keeps `ready` true, so `serving` takes precedence.
-    fn of(Conditions { ready, serving, terminating }: &Conditions) -> Self {
+    /// `publishNotReadyAddresses` keeps `ready` true, so `serving` takes precedence by default.
+    fn of(
+        Conditions { ready, serving, terminating }: &Conditions,
+        config: &KubernetesConfig,
+    ) -> Self {
         match (terminating, serving.or(*ready)) {
+            _ if config.publish_not_ready && *ready == Some(true) => Self::Ready,
             (Some(true), _) => Self::Terminating,
             (_, Some(false)) => Self::NotReady,
             _ => Self::Ready,
@@ -60,7 +64,7 @@ pub(super) fn find_targets<'a>(
         inventory.slices_of(key).flat_map(|slice| {
             slice.endpoints.iter().filter_map(|endpoint| {
                 let target = Target {
-                    readiness: Readiness::of(&endpoint.conditions),
+                    readiness: Readiness::of(&endpoint.conditions, config),
                     ports: collect_ports(&slice.ports, |it| it.number),
                     endpoint: Some(endpoint),
                     node: inventory.nodes.get(&endpoint.node_name),
@@ -90,7 +94,7 @@ pub(super) fn find_targets<'a>(
         "NodePort" => merge_targets(endpoints().filter_map(|(pod_address, target)| {
             let ports = collect_ports(&spec.ports, |it| it.on_node);
             Some((
-                find_node_address(target.node?, pod_address)?,
+                find_node_address(config, target.node?, pod_address)?,
                 Target { ports, endpoint: None, ..target },
             ))
         })),
@@ -119,8 +123,12 @@ fn collect_ports(ports: &[Port], number: fn(&Port) -> Option<i64>) -> BTreeMap<&
 }
 
 /// A node port forwards only to pods of the same address family.
-fn find_node_address<'a>(node: &'a KubeNode, pod_address: &str) -> Option<&'a str> {
-    ["ExternalIP", "InternalIP"].into_iter().find_map(|kind| {
+fn find_node_address<'a>(
+    config: &KubernetesConfig,
+    node: &'a KubeNode,
+    pod_address: &str,
+) -> Option<&'a str> {
+    config.node_address_types.iter().find_map(|&kind| {
         let of_kind = node.status.addresses.iter().filter(|it| it.kind == kind);
         of_kind
             .map(|it| it.address.as_str())

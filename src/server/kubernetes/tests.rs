@@ -14,8 +14,9 @@ use crate::kubernetes::objects::KubeObject;
 #[test]
 fn objects_map_to_the_expected_instances() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/kubernetes/mapping");
-    for name in ["annotations", "endpoints", "settings", "types"] {
-        let json = fs_err::read(dir.join(name).with_extension("json")).unwrap();
+    let paths = fs_err::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    for path in paths.filter(|path| path.extension().is_some_and(|it| it == "json")) {
+        let json = fs_err::read(&path).unwrap();
         let (settings, objects): (String, Vec<KubeObject>) = serde_json::from_slice(&json).unwrap();
         let fragments = vec![format!(r#"kubernetes "a" {{ {settings} }}"#)];
         let sources = ConfigSources { dev: true, fragments, ..ConfigSources::default() };
@@ -33,7 +34,7 @@ fn objects_map_to_the_expected_instances() {
                 writeln!(text, "  {id} {readiness:?}{definition}").unwrap();
             }
         }
-        expect_test::expect_file![dir.join(name).with_extension("txt")].assert_eq(&text);
+        expect_test::expect_file![path.with_extension("txt")].assert_eq(&text);
     }
 }
 
