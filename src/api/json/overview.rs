@@ -228,7 +228,7 @@ fn most_severe_check<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option
 }
 
 fn severity_of_check(check: &Check) -> HealthSeverity {
-    HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str())
+    HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str(), &check.output)
 }
 
 const URGENT_MAX: usize = 100;

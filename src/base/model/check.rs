@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::model::health::{HealthSeverity, HealthStatus};
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::marker::{
-    AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, NO_MAINTENANCE_REASON,
+    AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME,
+    NO_MAINTENANCE_REASON, TERMINATING_POD_OUTPUT,
 };
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
@@ -286,7 +287,9 @@ impl<'a> CheckTexts<'a> {
     /// to the name.
     #[must_use]
     pub fn summarize(self, severity: HealthSeverity) -> &'a str {
-        let text = if severity == HealthSeverity::Maintenance { self.notes } else { self.output };
+        let has_reason =
+            severity == HealthSeverity::Maintenance && self.output != TERMINATING_POD_OUTPUT;
+        let text = if has_reason { self.notes } else { self.output };
         text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or(self.name)
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use crate::model::marker::TERMINATING_POD_OUTPUT;
 
 /// The status of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -67,8 +68,10 @@ impl HealthSeverity {
     /// Returns `Maintenance` if the check with this `id` is a maintenance check and its severity,
     /// `self`, is not passing. Otherwise returns `self`.
     #[must_use]
-    pub fn adjust_for_maintenance(self, id: &str) -> Self {
-        let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
+    pub fn adjust_for_maintenance(self, id: &str, output: &str) -> Self {
+        let is_maintenance = id == NODE_MAINTENANCE
+            || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+            || output == TERMINATING_POD_OUTPUT;
         if is_maintenance && self != Self::Passing { Self::Maintenance } else { self }
     }
 

@@ -38,6 +38,9 @@ pub const CONTAINER_STATE_INFIX: &str = " is ";
 /// Starts the output of an external check whose target the servers may not connect to.
 pub const NOT_CHECKED_PREFIX: &str = "not checked: ";
 
+/// The output of the check of a terminating pod, which counts as in maintenance.
+pub const TERMINATING_POD_OUTPUT: &str = "Kubernetes: terminating";
+
 // Sent between agents, whose protocols carry a refusal as a string.
 
 pub const OUTDATED_SERVER: &str =
@@ -82,6 +85,7 @@ mod tests {
         assert_eq!(KUBERNETES_VERSION_PREFIX, "Written at resource version ");
         assert_eq!(ACL_REPLICA_INFIX, " [replicated from the primary datacenter at index ");
         assert_eq!(NOT_CHECKED_PREFIX, "not checked: ");
+        assert_eq!(TERMINATING_POD_OUTPUT, "Kubernetes: terminating");
         assert_eq!(CONTAINER_STATE_INFIX, " is ");
         assert_eq!(
             OUTDATED_SERVER,

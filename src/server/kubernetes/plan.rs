@@ -70,7 +70,7 @@ fn plan_instance(
                 .filter(|it| !it.eq_case_sensitive(stored))
         }
     };
-    let (status, output) = (status_of(readiness), format!("Kubernetes: {}", readiness.as_str()));
+    let (status, output) = (status_of(readiness), readiness.to_output().to_owned());
     if service.is_none()
         && find_check(node, &id).is_some_and(|it| it.status == status && it.output == output)
     {

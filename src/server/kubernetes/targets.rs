@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lictor_base::model::marker::TERMINATING_POD_OUTPUT;
 use lictor_config::KubernetesConfig;
 
 use crate::kubernetes::inventory::Inventory;
@@ -41,13 +42,13 @@ impl Readiness {
         }
     }
 
-    pub(super) fn as_str(self) -> &'static str {
+    pub(super) fn to_output(self) -> &'static str {
         match self {
-            Self::Ready => "ready",
-            Self::Unchecked => "an external name is not checked",
-            Self::NotReady => "not ready",
-            Self::Terminating => "terminating",
-            Self::NoEndpoints => "no endpoints",
+            Self::Ready => "Kubernetes: ready",
+            Self::Unchecked => "Kubernetes: an external name is not checked",
+            Self::NotReady => "Kubernetes: not ready",
+            Self::Terminating => TERMINATING_POD_OUTPUT,
+            Self::NoEndpoints => "Kubernetes: no endpoints",
         }
     }
 }

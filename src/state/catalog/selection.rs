@@ -23,6 +23,7 @@ use std::sync::Arc;
 use lictor_base::model::check::Check;
 use lictor_base::model::config::dns::{Proximity, SelectionPolicy};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::marker::TERMINATING_POD_OUTPUT;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Priority;
 
@@ -321,7 +322,10 @@ impl Instance {
     /// Returns why failing open cannot include this instance, or `None` if it can.
     #[must_use]
     pub fn fail_open_bar(&self) -> Option<FailOpenBar> {
-        if self.checks().any(|check| check.is_maintenance()) {
+        if self
+            .checks()
+            .any(|check| check.is_maintenance() || check.output == TERMINATING_POD_OUTPUT)
+        {
             return Some(FailOpenBar::Maintenance);
         }
         self.checks().any(|check| !check.has_passed()).then_some(FailOpenBar::NeverPassed)

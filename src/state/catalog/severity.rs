@@ -127,7 +127,8 @@ fn to_failing_check(check: &Arc<Check>) -> Option<FailingCheck<'_>> {
     if check.status == HealthStatus::Passing {
         return None;
     }
-    let severity = HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str());
+    let severity =
+        HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str(), &check.output);
     Some(FailingCheck {
         node: check.node.as_str(),
         id: check.id.as_str(),

@@ -22,7 +22,8 @@ export const STATES = Object.keys(TONES);
 export const toneOf = state => TONES[state] ?? 'neutral';
 export const badge = (state, text = state) => h('b', { class: `badge icon ${toneOf(state)}` }, text);
 export const isMaintenance = checkId => /^_(node_maintenance$|service_maintenance:)/.test(checkId);
-export const stateOfCheck = check => (isMaintenance(check.CheckID) ? 'maintenance' : check.Status);
+export const stateOfCheck = check =>
+  isMaintenance(check.CheckID) || check.Output === 'Kubernetes: terminating' ? 'maintenance' : check.Status;
 
 /** Maintenance comes first, because checks are expected to fail during it. */
 const CHECK_STATES = ['maintenance', 'critical', 'warning', 'passing'];

@@ -338,7 +338,7 @@ fn to_failing_check(check: &HealthCheck) -> FailingCheck<'_> {
 fn group_failing_checks(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
     for mut check in checks.into_iter().filter(|check| check.status != HealthSeverity::Passing) {
-        check.status = check.status.adjust_for_maintenance(&check.id);
+        check.status = check.status.adjust_for_maintenance(&check.id, &check.output);
         failing.entry(check.service_id.clone()).or_default().push(check);
     }
     failing
