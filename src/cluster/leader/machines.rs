@@ -12,10 +12,16 @@ use lictor_state::catalog::View;
 /// only if it enrolled as a server. In a cluster without machines, returns all members unchanged.
 #[must_use]
 pub fn admitted_members<'a>(view: &View, members: &'a [Member]) -> Cow<'a, [Member]> {
+    // A node has one owner, so an agent cannot take over the node of a Kubernetes cluster.
+    let is_name_free = |member: &&Member| {
+        view.node(member.name.folded()).is_none_or(|it| !it.is_kubernetes_cluster())
+    };
+    let candidates = members.iter().filter(is_name_free);
     if !view.pki().has_machines() {
-        return Cow::Borrowed(members);
+        let has_conflict = candidates.clone().count() < members.len();
+        return if has_conflict { candidates.cloned().collect() } else { Cow::Borrowed(members) };
     }
-    let admitted = members.iter().filter_map(|member| {
+    let admitted = candidates.filter_map(|member| {
         let id = member.tags.node_id().unwrap_or_default();
         let machine = view.pki().machine(&member.name).filter(|it| it.may_use_node_id(id))?;
         let mut member = member.clone();
