@@ -26,6 +26,9 @@ pub enum Network {
 pub trait SimulatedNetwork: Debug + Send + Sync {
     fn connect(&self, to: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn SimulatedStream>>>;
 
+    /// Sends a GET request, because reqwest can only use the system's sockets.
+    fn fetch(&self, url: reqwest::Url) -> BoxFuture<'_, io::Result<reqwest::Response>>;
+
     /// Resolves a host name or an IP address.
     ///
     /// # Errors

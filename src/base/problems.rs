@@ -41,6 +41,8 @@ pub enum ProblemSource {
     Tokens,
     AclReplication,
     Kubernetes,
+    /// A follower cannot use a cluster's API.
+    KubernetesAccess,
     /// On the leader, external checks run late.
     LateExternalChecks,
     /// Another server would run no external checks.
@@ -64,7 +66,7 @@ impl ProblemSource {
             Self::Reload => "reload",
             Self::Tokens => "tokens",
             Self::AclReplication => "acl_replication",
-            Self::Kubernetes => "kubernetes",
+            Self::Kubernetes | Self::KubernetesAccess => "kubernetes",
             Self::LateExternalChecks | Self::ExternalChecks => "external_checks",
         }
     }

@@ -13,21 +13,25 @@ use lictor_agent::{CheckConcurrency, ExternalProber, ExternalResult};
 use lictor_base::model::check::{Check, ExternalCheckDefinition};
 use lictor_base::model::external::ExternalCheckSettings;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::name::CheckId;
+use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::network::Network;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::remote::{decode_message, encode_message};
-use lictor_config::Config;
+use lictor_config::{Config, KubernetesConfig};
 use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cluster::{ClusterContext, RpcEndpoint};
+use crate::kubernetes::access::find_access_problem;
 
 pub(crate) struct ExternalAccess {
     pub(crate) checks: watch::Sender<ExternalCheckSettings>,
     pub(crate) checks_running_max: CheckConcurrency,
+    pub(crate) kubernetes: watch::Sender<Vec<KubernetesConfig>>,
+    pub(crate) network: Network,
     pub(crate) problems: ProblemList,
     pub(crate) proposer: Arc<dyn Proposer>,
     prober: ExternalProber,
@@ -41,6 +45,7 @@ pub(crate) enum OpinionRequest {
     /// A server that runs no external checks refuses this.
     RunsChecks,
     Check(CheckId, Box<ExternalCheckDefinition>),
+    Kubernetes(NodeName),
 }
 
 impl ExternalAccess {
@@ -52,6 +57,8 @@ impl ExternalAccess {
         Arc::new(Self {
             checks: watch::Sender::new(config.external_checks.clone()),
             checks_running_max,
+            kubernetes: watch::Sender::new(config.kubernetes.clone()),
+            network: endpoint.dialer.network.clone(),
             problems: catalog.problems.clone(),
             proposer: Arc::clone(&catalog.proposer),
             prober: ExternalProber::new(endpoint.dialer.network.clone()),
@@ -60,6 +67,8 @@ impl ExternalAccess {
     }
 
     pub(crate) fn reload(&self, config: &Config) {
+        self.kubernetes
+            .send_if_modified(|it| std::mem::replace(it, config.kubernetes.clone()) != *it);
         self.checks
             .send_if_modified(|it| std::mem::replace(it, config.external_checks.clone()) != *it);
     }
@@ -137,11 +146,19 @@ impl ExternalAccess {
                 return Err(RpcError::Refused("external checks are disabled".to_owned()));
             }
             OpinionRequest::RunsChecks => None,
+            OpinionRequest::Kubernetes(name) => self.test_cluster(&name).await,
             OpinionRequest::Check(id, definition) => {
                 self.prober.run(&id, &definition, networks).await
             }
         };
         Ok(encode_message(&result))
+    }
+
+    async fn test_cluster(&self, name: &NodeName) -> Option<ExternalResult> {
+        let config = self.kubernetes.borrow().iter().find(|it| it.node == *name)?.clone();
+        let problem = find_access_problem(&config, &self.network).await;
+        let status = problem.map_or(HealthStatus::Passing, |_| HealthStatus::Critical);
+        Some(ExternalResult { status: Some(status), output: String::new() })
     }
 
     /// Reports the servers that would run no external checks although this one would. Never returns.

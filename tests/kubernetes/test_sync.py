@@ -17,6 +17,7 @@ class Sync(Place):
 
         client.put("agent/service/register", {"Name": "web", "Address": "10.9.0.1", "Priority": 2})
         cluster.add_service()
+        cluster.sh("cp -a etcd backup")
         cluster.add_pod("one", "10.1.0.1")
         resolves("10.1.0.1")
         self.assertEqual(client.dig("web.svc.example"), ["10.1.0.1"])
@@ -25,7 +26,6 @@ class Sync(Place):
         client.run("maint", "-enable", "-node", "prod-a")
         resolves("10.9.0.1")
         client.run("maint", "-disable", "-node", "prod-a")
-        cluster.sh("cp -a etcd backup")
         # The restored cluster must not reach the current resource version through its own writes.
         cluster.create(*({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"m{n}"}} for n in range(200)))
         cluster.add_pod("two", "10.1.0.2")
@@ -40,5 +40,7 @@ class Sync(Place):
             cluster.sh("mv valid token")
             reports("was restored")
         self.assertEqual({len(answer) for answer in answers if answer is not None}, {2})
-        cluster.sh("kubectl delete pod one --wait=false")
-        resolves("10.1.0.2")
+        cluster.add_pod("three", "10.1.0.3")
+        resolves("10.1.0.3")
+        cluster.sh("kubectl delete pod three --wait=false")
+        resolves("10.9.0.1")

@@ -355,7 +355,7 @@ settings! {
         /// consecutive failures until an external check is critical
         "external_checks.failures_before_critical": Integer, "1", Reload;
         /// [Kubernetes clusters](kubernetes.md#settings) by name, whose Services the leader registers
-        "kubernetes": MapOfObjects(&KUBERNETES_SCHEMA), "none", Restart;
+        "kubernetes": MapOfObjects(&KUBERNETES_SCHEMA), "none", Reload;
     }
 
     "Log, files and metrics" {

@@ -1,31 +1,31 @@
-//! Lists and watches the Nodes, Services and endpoint slices of one API server.
+//! Sends single list and watch requests to one API server.
 
 use std::error::Error;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream, StreamExt as _};
 use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
 use lictor_base::model::address::Address;
-use lictor_base::model::limits::{KUBERNETES_OBJECTS_MAX, KUBERNETES_RESPONSE_BYTES_MAX};
+use lictor_base::model::limits::KUBERNETES_RESPONSE_BYTES_MAX;
+use lictor_base::network::Network;
 use lictor_base::supervise::process::block_in_place;
 use lictor_base::tls::{TrustRoots, client_config};
 use lictor_base::util::error_chain::root_cause_message;
+use lictor_base::util::lock::lock;
 use lictor_base::util::text::decode_lossy;
 use lictor_config::KubernetesConfig;
 use reqwest::{Client, Url};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep_until};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::time::timeout;
 
-use crate::kubernetes::inventory::Inventory;
-use crate::kubernetes::objects::{KubeObject, null_as_default};
+use crate::kubernetes::objects::{KubeObject, Resource, null_as_default};
 
-/// The reason why a list or watch has ended. The caller must list again.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum KubeError {
     #[error("{0}")]
     Settings(String),
@@ -37,24 +37,48 @@ pub(super) enum KubeError {
     Forbidden(String),
     #[error("the resource version has expired")]
     Expired,
+    /// Contains the `Retry-After` delay.
+    #[error("the API server is overloaded")]
+    Throttled(Duration),
+    #[error("the API server has sent status {0} {1}")]
+    Status(u16, String),
     #[error("the API server has sent {0}")]
     Response(String),
 }
 
 impl KubeError {
+    /// Returns whether the error suggests a broken cluster, and not a mistake in this server's
+    /// settings or a busy API server.
+    pub(super) fn is_outage(&self) -> bool {
+        !matches!(
+            self,
+            Self::Settings(_) | Self::Unauthorized | Self::Forbidden(_) | Self::Throttled(_)
+        )
+    }
+
     pub(super) fn next_step(&self) -> &'static str {
         match self {
             Self::Settings(_) => "correct the `kubernetes` block",
             Self::Unauthorized => "write a valid token to `token_file`",
             Self::Forbidden(_) => "apply the role in `lictor help kubernetes`",
-            Self::Unreachable(_) | Self::Expired | Self::Response(_) => "check the API server",
+            Self::Unreachable(_)
+            | Self::Throttled(_)
+            | Self::Status(..)
+            | Self::Expired
+            | Self::Response(_) => "check the API server",
         }
     }
 }
 
 impl From<reqwest::Error> for KubeError {
     fn from(error: reqwest::Error) -> Self {
-        Self::Unreachable(root_cause_message(&error))
+        let message = root_cause_message(&error);
+        // rustls has rejected the certificate, so the API server runs.
+        if message.starts_with("invalid peer certificate") {
+            Self::Settings(message)
+        } else {
+            Self::Unreachable(message)
+        }
     }
 }
 
@@ -82,7 +106,7 @@ impl From<Status> for KubeError {
             401 => Self::Unauthorized,
             403 => Self::Forbidden(message),
             410 => Self::Expired,
-            _ => Self::Response(format!("status {code} {message}")),
+            _ => Self::Status(code, message),
         }
     }
 }
@@ -97,153 +121,106 @@ pub(super) enum WatchEvent {
     Error(Status),
 }
 
-impl WatchEvent {
-    fn version(&self) -> &str {
-        match self {
-            Self::Modified(it) | Self::Deleted(it) | Self::Bookmark(it) => {
-                &it.metadata().resource_version
-            }
-            Self::Error(_) => "",
-        }
-    }
-
-    pub(super) fn apply_to(self, inventory: &mut Inventory) -> Result<(), KubeError> {
-        inventory.observe_version(self.version());
-        match self {
-            Self::Modified(object) => inventory.insert(object),
-            Self::Deleted(object) => inventory.remove(&object),
-            Self::Bookmark(_) => {}
-            Self::Error(status) => return Err(status.into()),
-        }
-        if KUBERNETES_OBJECTS_MAX < inventory.object_count() {
-            return Err(KubeError::Response(format!(
-                "more than {KUBERNETES_OBJECTS_MAX} objects and endpoints"
-            )));
-        }
-        Ok(())
-    }
-}
-
 /// Both fields are required, so that a proxy's `{}` does not count as an empty list.
 #[derive(Deserialize)]
 #[serde(bound = "T: DeserializeOwned")]
-struct ListPage<T> {
-    metadata: ListMetadata,
+pub(super) struct ListPage<T> {
+    pub(super) metadata: ListMetadata,
     #[serde(deserialize_with = "null_as_default")]
-    items: Vec<T>,
+    pub(super) items: Vec<T>,
 }
 
 #[derive(Deserialize)]
-struct ListMetadata {
+pub(super) struct ListMetadata {
     #[serde(rename = "resourceVersion")]
-    version: String,
+    pub(super) version: String,
     #[serde(default, rename = "continue")]
-    next_page: String,
+    pub(super) next_page: String,
 }
 
-pub(super) type WatchEvents<'a> = BoxStream<'a, Result<WatchEvent, KubeError>>;
-
-pub(super) struct KubeClient {
-    http: Client,
-    server: Url,
-    pub(super) host: Address,
-    token_file: Option<PathBuf>,
+pub(super) struct KubeClient<'a> {
+    pub(super) config: &'a KubernetesConfig,
+    network: &'a Network,
+    /// Dropped after a failure, so that the next request reads `ca_file` again.
+    http: Mutex<Option<Client>>,
 }
 
-impl KubeClient {
-    /// Reads the CA certificates from disk.
-    pub(super) fn new(config: &KubernetesConfig) -> Result<Self, KubeError> {
-        let invalid =
-            |key, error: &dyn Error| KubeError::Settings(format!("`{key}` is invalid: {error}"));
-        let server = config.server.clone().or_else(find_own_cluster);
-        let server = server
-            .ok_or_else(|| KubeError::Settings("`server` is required outside a pod".to_owned()))?;
-        let server =
-            Url::parse(&format!("{server}/")).map_err(|error| invalid("server", &error))?;
-        let host = Address::new(server.host_str().unwrap_or_default().trim_matches(['[', ']']));
-        let host = host.map_err(|error| invalid("server", &error))?;
-        let roots = match &config.ca_file {
-            Some(path) => {
-                let pem = read_text(path)?;
-                let roots: Vec<_> =
-                    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
-                if roots.is_empty() {
-                    return Err(KubeError::Settings(
-                        "`ca_file` contains no PEM certificate".to_owned(),
-                    ));
-                }
-                TrustRoots::Custom(roots)
-            }
-            None => TrustRoots::System,
-        };
-        let tls = client_config(roots, None).map_err(|error| invalid("ca_file", &error))?;
-        let builder = http_client::builder(Some(tls), ProxyUse::Never);
-        let builder = builder.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
-        let http = builder.user_agent("lictor").build()?;
-        Ok(Self { http, server, host, token_file: config.token_file.clone() })
+impl<'a> KubeClient<'a> {
+    pub(super) fn new(config: &'a KubernetesConfig, network: &'a Network) -> Self {
+        Self { config, network, http: Mutex::default() }
     }
 
-    /// Returns all objects and their later changes. Fails unless every list is complete.
-    pub(super) async fn list_and_watch(&self) -> Result<(Inventory, WatchEvents<'_>), KubeError> {
-        let mut inventory = Inventory::default();
-        let versions = [
-            (NODES, self.list(NODES, KubeObject::Node, &mut inventory).await?),
-            (SERVICES, self.list(SERVICES, KubeObject::Service, &mut inventory).await?),
-            (SLICES, self.list(SLICES, KubeObject::EndpointSlice, &mut inventory).await?),
-        ];
-        let mut watches = Vec::new();
-        for (path, version) in versions {
-            let events = stream::try_unfold(self.watch(path, version).await?, async |mut watch| {
-                Ok(Some((watch.next_event().await?, watch)))
-            });
-            watches.push(events.boxed());
-        }
-        Ok((inventory, stream::select_all(watches).boxed()))
+    /// Lists one object, and returns the current resource version. Unlike a watch, this needs etcd.
+    /// Unlike `/readyz`, it also tests the credentials.
+    pub(super) async fn probe(&self, resource: Resource) -> Result<String, KubeError> {
+        let body = async { Ok(self.get(resource, &[("limit", "1")]).await?.read_to_end().await?) };
+        Ok(decode::<ListPage<IgnoredAny>>(&within(PROBE_TIMEOUT, body).await?)?.metadata.version)
     }
 
-    /// Returns the resource version of the list.
-    async fn list<T: DeserializeOwned>(
+    pub(super) async fn list(
         &self,
-        path: &str,
-        wrap: fn(T) -> KubeObject,
-        inventory: &mut Inventory,
-    ) -> Result<String, KubeError> {
-        let mut next_page = String::new();
-        for _ in 0..PAGES_MAX {
-            let response =
-                self.get(path, &[("limit", PAGE_ITEMS), ("continue", &next_page)]).await?;
-            let body = response.read_to_end().await?;
-            let ListPage { metadata, items } = block_in_place(|| decode(&body))?;
-            for item in items {
-                WatchEvent::Modified(wrap(item)).apply_to(inventory)?;
-            }
-            if metadata.next_page.is_empty() {
-                inventory.observe_version(&metadata.version);
-                return Ok(metadata.version);
-            }
-            next_page = metadata.next_page;
-        }
-        Err(KubeError::Response(format!("a list of more than {PAGES_MAX} pages")))
+        resource: Resource,
+        page: &str,
+    ) -> Result<ListPage<KubeObject>, KubeError> {
+        let query = [("limit", PAGE_ITEMS), ("continue", page)];
+        let body = async { Ok(self.get(resource, &query).await?.read_to_end().await?) };
+        let body = within(PAGE_TIMEOUT, body).await?;
+        block_in_place(|| match resource {
+            Resource::Nodes => decode_page(&body, KubeObject::Node),
+            Resource::Services => decode_page(&body, KubeObject::Service),
+            Resource::Slices => decode_page(&body, KubeObject::EndpointSlice),
+        })
     }
 
-    async fn watch(&self, path: &'static str, version: String) -> Result<Watch<'_>, KubeError> {
+    pub(super) async fn watch(
+        &self,
+        resource: Resource,
+        version: &str,
+    ) -> Result<BodyReader, KubeError> {
         let query = [
             ("watch", "1"),
-            ("resourceVersion", &version),
+            ("resourceVersion", version),
             ("allowWatchBookmarks", "true"),
             ("timeoutSeconds", WATCH_SECONDS),
         ];
-        let response = self.get(path, &query).await?;
-        Ok(Watch { client: self, path, version, response, opened: Instant::now() })
+        within(WATCH_TIMEOUT, self.get(resource, &query)).await
     }
 
-    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<BodyReader, KubeError> {
-        let mut url = self.server.clone();
-        url.set_path(&format!("{}{path}", self.server.path()));
+    async fn get(
+        &self,
+        resource: Resource,
+        query: &[(&str, &str)],
+    ) -> Result<BodyReader, KubeError> {
+        let (mut url, _) = find_api_server(self.config)?;
+        url.set_path(&format!("{}{}", url.path(), resource.path()));
         url.query_pairs_mut().extend_pairs(query);
-        let mut request = self.http.get(url);
+        let response = match self.network {
+            Network::System => self.send(url).await.inspect_err(|_| *lock(&self.http) = None)?,
+            Network::Simulated(network) => {
+                let response = network.fetch(url).await;
+                response.map_err(|error| KubeError::Unreachable(error.to_string()))?
+            }
+        };
+        let code = response.status().as_u16();
+        let retry_after =
+            response.headers().get("retry-after").and_then(|it| it.to_str().ok()?.parse().ok());
+        let body = BodyReader::new(response, KUBERNETES_RESPONSE_BYTES_MAX);
+        match code {
+            200 => Ok(body),
+            429 => Err(KubeError::Throttled(Duration::from_secs(retry_after.unwrap_or(1)))),
+            code => {
+                Err(Status { code, ..decode(&body.read_to_end().await?).unwrap_or_default() }
+                    .into())
+            }
+        }
+    }
+
+    async fn send(&self, url: Url) -> Result<reqwest::Response, KubeError> {
+        let cached = lock(&self.http).clone();
+        let http = cached.map_or_else(|| block_in_place(|| build_client(self.config)), Ok)?;
+        let mut request = lock(&self.http).insert(http).get(url);
         // The kubelet replaces a pod's token before it expires.
-        if let Some(path) = &self.token_file {
+        if let Some(path) = &self.config.token_file {
             let token = block_in_place(|| read_text(path))?;
             if token.trim().is_empty() {
                 return Err(KubeError::Settings(format!(
@@ -253,42 +230,67 @@ impl KubeClient {
             }
             request = request.bearer_auth(token.trim());
         }
-        let response = request.send().await?;
-        let code = response.status().as_u16();
-        let body = BodyReader::new(response, KUBERNETES_RESPONSE_BYTES_MAX);
-        match code {
-            200 => Ok(body),
-            code => {
-                Err(Status { code, ..decode(&body.read_to_end().await?).unwrap_or_default() }
-                    .into())
-            }
-        }
+        Ok(request.send().await?)
     }
 }
 
-struct Watch<'a> {
-    client: &'a KubeClient,
-    path: &'static str,
-    /// The version from which the next request resumes.
-    version: String,
-    response: BodyReader,
-    opened: Instant,
+/// Returns the next event of a watch, or `None` if the watch has ended or was cut.
+pub(super) async fn read_event(watch: &mut BodyReader) -> Result<Option<WatchEvent>, KubeError> {
+    match timeout(WATCH_TIMEOUT, watch.read_line()).await {
+        Ok(Err(BodyError::Read(_))) | Err(_) => Ok(None),
+        Ok(line) => line?.map(|line| decode(&line)).transpose(),
+    }
 }
 
-impl Watch<'_> {
-    /// Resumes only after a complete response. After a connection error, etcd may have been
-    /// restored, and a watch from a version that it has not reached stays silent.
-    async fn next_event(&mut self) -> Result<WatchEvent, KubeError> {
-        loop {
-            if let Some(line) = self.response.read_line().await? {
-                let event: WatchEvent = decode(&line)?;
-                event.version().clone_into(&mut self.version);
-                return Ok(event);
+/// Returns the API server's URL and host.
+pub(super) fn find_api_server(config: &KubernetesConfig) -> Result<(Url, Address), KubeError> {
+    let server = config.server.clone().or_else(find_own_cluster);
+    let server = server
+        .ok_or_else(|| KubeError::Settings("`server` is required outside a pod".to_owned()))?;
+    let server = Url::parse(&format!("{server}/")).map_err(|error| invalid("server", &error))?;
+    let host = Address::new(server.host_str().unwrap_or_default().trim_matches(['[', ']']));
+    let host = host.map_err(|error| invalid("server", &error))?;
+    Ok((server, host))
+}
+
+fn build_client(config: &KubernetesConfig) -> Result<Client, KubeError> {
+    let roots = match &config.ca_file {
+        Some(path) => {
+            let pem = read_text(path)?;
+            let roots: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+            if roots.is_empty() {
+                return Err(KubeError::Settings(
+                    "`ca_file` contains no PEM certificate".to_owned(),
+                ));
             }
-            sleep_until(self.opened + WATCH_INTERVAL_MIN).await;
-            *self = self.client.watch(self.path, self.version.clone()).await?;
+            TrustRoots::Custom(roots)
         }
-    }
+        None => TrustRoots::System,
+    };
+    let tls = client_config(roots, None).map_err(|error| invalid("ca_file", &error))?;
+    let builder = http_client::builder(Some(tls), ProxyUse::Never);
+    Ok(builder.connect_timeout(PROBE_TIMEOUT).user_agent("lictor").build()?)
+}
+
+fn invalid(key: &str, error: &dyn Error) -> KubeError {
+    KubeError::Settings(format!("`{key}` is invalid: {error}"))
+}
+
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, KubeError>>,
+) -> Result<T, KubeError> {
+    timeout(limit, request)
+        .await
+        .map_err(|_| KubeError::Unreachable("no response in time".to_owned()))?
+}
+
+fn decode_page<T: DeserializeOwned>(
+    json: &[u8],
+    wrap: fn(T) -> KubeObject,
+) -> Result<ListPage<KubeObject>, KubeError> {
+    let ListPage { metadata, items } = decode(json)?;
+    Ok(ListPage { metadata, items: items.into_iter().map(wrap).collect() })
 }
 
 fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, KubeError> {
@@ -310,23 +312,11 @@ fn find_own_cluster() -> Option<String> {
     })
 }
 
-const NODES: &str = "api/v1/nodes";
-
-const SERVICES: &str = "api/v1/services";
-
-const SLICES: &str = "apis/discovery.k8s.io/v1/endpointslices";
-
 const PAGE_ITEMS: &str = "250";
-
-/// Ends a list whose pages repeat. Any other list reaches the limit of objects first.
-const PAGES_MAX: usize = 10_000;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The API server sends no bookmarks in a watch of 10 seconds or less.
-const WATCH_SECONDS: &str = "30";
-
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(40);
+/// The API server sends no bookmarks in a watch of 10 seconds or less, and the load balancer in
+/// kubeadm's guide cuts an idle one after 20.
+const WATCH_SECONDS: &str = "15";
 /// Detects a watch that a load balancer has dropped silently.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-
-const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);

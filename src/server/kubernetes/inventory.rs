@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kubernetes::objects::{EndpointSlice, KubeNode, KubeObject, KubeService};
+use crate::kubernetes::objects::{EndpointSlice, KubeNode, KubeObject, KubeService, Resource};
 
 /// Services and slices are keyed by `NAME.NAMESPACE`.
 #[derive(Default)]
@@ -15,16 +15,13 @@ pub(super) struct Inventory {
     /// The number of endpoints and external addresses.
     address_count: usize,
     /// The Services that must be compared with the catalog.
-    pub(super) changed: BTreeSet<String>,
+    changed: BTreeSet<String>,
+    changed_nodes: BTreeSet<String>,
     /// The highest resource version so far; 0 if the versions are not numbers.
     pub(super) version: u64,
 }
 
 impl Inventory {
-    pub(super) fn observe_version(&mut self, version: &str) {
-        self.version = self.version.max(version.parse().unwrap_or(0));
-    }
-
     pub(super) fn object_count(&self) -> usize {
         self.services.len() + self.nodes.len() + self.slices.len() + self.address_count
     }
@@ -46,8 +43,8 @@ impl Inventory {
         {
             return;
         }
-        self.remove(&object);
-        let key = key_of(&object);
+        let (resource, key) = object.key();
+        self.remove(resource, key.clone());
         match object {
             KubeObject::Service(service) => {
                 self.address_count += count_addresses(&service);
@@ -59,37 +56,63 @@ impl Inventory {
                 self.slices_by_service.insert((owner_of(&slice), key.clone()));
                 self.slices.insert(key, slice);
             }
-            KubeObject::Node(node) => _ = self.nodes.insert(node.metadata.name.clone(), node),
+            KubeObject::Node(node) => _ = self.nodes.insert(key, node),
         }
     }
 
-    pub(super) fn remove(&mut self, object: &KubeObject) {
-        let key = key_of(object);
-        match object {
-            KubeObject::Service(_) => {
+    /// Removes the objects that a complete list lacks.
+    pub(super) fn retain(&mut self, resource: Resource, listed: &BTreeSet<String>) {
+        let known: BTreeSet<_> = match resource {
+            Resource::Nodes => self.nodes.keys().cloned().collect(),
+            Resource::Services => self.services.keys().cloned().collect(),
+            Resource::Slices => self.slices.keys().cloned().collect(),
+        };
+        known.difference(listed).for_each(|key| self.remove(resource, key.clone()));
+    }
+
+    /// Returns the addresses of all pods that do not share their node's.
+    pub(super) fn pod_addresses(&self) -> BTreeSet<&str> {
+        let endpoints = self.slices.values().flat_map(|it| &it.endpoints);
+        let mut addresses: BTreeSet<_> =
+            endpoints.flat_map(|it| &it.addresses).map(String::as_str).collect();
+        for shared in self.nodes.values().flat_map(|it| &it.status.addresses) {
+            addresses.remove(&*shared.address);
+        }
+        addresses
+    }
+
+    pub(super) fn remove(&mut self, resource: Resource, key: String) {
+        match resource {
+            Resource::Services => {
                 self.address_count -=
                     self.services.remove(&key).as_ref().map_or(0, count_addresses);
                 self.changed.insert(key);
             }
-            KubeObject::EndpointSlice(_) => {
+            Resource::Slices => {
                 let Some(slice) = self.slices.remove(&key) else { return };
                 self.address_count -= slice.endpoints.len();
                 self.changed.insert(owner_of(&slice));
                 self.slices_by_service.remove(&(owner_of(&slice), key));
             }
-            KubeObject::Node(KubeNode { metadata, .. }) => {
-                self.nodes.remove(&metadata.name);
-                let slices = self.slices.values();
-                let on_node =
-                    slices.filter(|it| it.endpoints.iter().any(|it| it.node_name == metadata.name));
-                self.changed.extend(on_node.map(owner_of));
+            Resource::Nodes => {
+                self.nodes.remove(&key);
+                self.changed_nodes.insert(key);
             }
         }
     }
-}
 
-fn key_of(object: &KubeObject) -> String {
-    format!("{}.{}", object.metadata().name, object.metadata().namespace)
+    /// Returns the Services that must be compared with the catalog, and forgets them.
+    pub(super) fn take_changed(&mut self) -> BTreeSet<String> {
+        let nodes = std::mem::take(&mut self.changed_nodes);
+        if !nodes.is_empty() {
+            let affected = self
+                .slices
+                .values()
+                .filter(|it| it.endpoints.iter().any(|it| nodes.contains(&it.node_name)));
+            self.changed.extend(affected.map(owner_of));
+        }
+        std::mem::take(&mut self.changed)
+    }
 }
 
 fn owner_of(EndpointSlice { metadata, .. }: &EndpointSlice) -> String {

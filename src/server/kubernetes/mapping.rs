@@ -1,5 +1,6 @@
 //! Maps a Service to catalog instances, with the annotations, names and metadata of consul-k8s.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -27,32 +28,45 @@ pub(super) struct MappedService {
     /// An instance without a definition keeps the one in the catalog, if it has any. An invalid
     /// annotation therefore neither removes a healthy pod nor retains a deleted one.
     pub(super) instances: BTreeMap<ServiceId, (Readiness, Option<Service>)>,
-    /// The reason why definitions are missing.
+    /// The name in the catalog; `None` unless the Service is selected.
+    pub(super) name: Option<ServiceName>,
+    /// The reason why definitions are missing or outdated.
     pub(super) error: Option<String>,
 }
 
 /// Returns the error to report if the cluster may not use a service name.
 pub(super) type NameCheck<'a> = &'a dyn Fn(&ServiceName) -> Result<(), String>;
 
+/// If the Service is invalid, its instances take their definition from `last_valid`.
 pub(super) fn map_service(
     config: &KubernetesConfig,
     inventory: &Inventory,
     key: &str,
+    last_valid: Option<&Service>,
     authorize: NameCheck<'_>,
 ) -> MappedService {
     let Some(service) = inventory.services.get(key).filter(|it| is_selected(config, it)) else {
         return MappedService::default();
     };
-    let template = Template::parse(config, service).and_then(|it| authorize(&it.name).map(|()| it));
+    let targets = find_targets(config, inventory, key, service);
+    let template = Template::parse(config, service);
+    let name = last_valid.map(|it| &it.name).or(template.as_ref().ok().map(|it| &it.name)).cloned();
+    let template = template.and_then(|it| authorize(&it.name).map(|()| it));
+    let fallback = LazyCell::new(|| {
+        let model = last_valid.filter(|it| authorize(&it.name).is_ok())?;
+        Some(Template::from_instance(config, service, model, &targets))
+    });
     let mut mapped =
-        MappedService { error: template.as_ref().err().cloned(), ..MappedService::default() };
-    for (address, target) in find_targets(config, inventory, key, service) {
+        MappedService { name, error: template.as_ref().err().cloned(), ..MappedService::default() };
+    for (address, target) in &targets {
         let Ok(id) = ServiceId::new(&format!("{key}{ID_SEPARATOR}{address}")) else { continue };
-        let definition = template.as_ref().ok().map(|it| it.build_instance(&id, address, &target));
+        let definition = template.as_ref().ok().map(|it| it.build_instance(&id, address, target));
         let definition = definition.transpose().unwrap_or_else(|error| {
             mapped.error = Some(error.to_string());
             None
         });
+        let definition =
+            definition.or_else(|| fallback.as_ref()?.build_instance(&id, address, target).ok());
         mapped.instances.insert(id, (target.readiness, definition));
     }
     mapped
@@ -94,7 +108,7 @@ struct Template<'a> {
     tags: Vec<String>,
     meta: Meta,
     weights: Weights,
-    default_port: Option<&'a str>,
+    default_port: Option<String>,
 }
 
 impl<'a> Template<'a> {
@@ -143,8 +157,39 @@ impl<'a> Template<'a> {
                 .collect(),
             meta: meta::parse(meta.collect()).map_err(|error| error.to_string())?,
             weights: Weights::clamped(weight.unwrap_or(1), 1),
-            default_port: annotation("port"),
+            default_port: annotation("port").map(str::to_owned),
         })
+    }
+
+    /// Recovers the template from an instance in the catalog, which outlasts an election.
+    fn from_instance(
+        config: &'a KubernetesConfig,
+        service: &'a KubeService,
+        model: &Service,
+        targets: &BTreeMap<&str, Target<'_>>,
+    ) -> Self {
+        let mut meta = Meta::clone(&model.meta);
+        let [_, pod_name, ..] = POD_META_KEYS.map(|key| meta.remove(key));
+        let mut host_names =
+            targets.values().filter_map(|it| it.endpoint?.hostname.as_ref()).chain(&pod_name);
+        let mut tags: Vec<_> = model.tags.iter().map(|it| it.as_str().to_owned()).collect();
+        tags.pop_if(|last| host_names.any(|name| name == last));
+        let default_port = model.ports.iter().enumerate().find(|(_, it)| it.is_default).and_then(
+            |(index, port)| {
+                let is_named = service.spec.ports.iter().any(|it| it.name == port.name);
+                (0 < index)
+                    .then(|| if is_named { port.name.clone() } else { port.port.to_string() })
+            },
+        );
+        Self {
+            config,
+            service,
+            name: model.name.clone(),
+            tags,
+            meta,
+            weights: model.weights,
+            default_port,
+        }
     }
 
     fn build_instance(
@@ -157,13 +202,10 @@ impl<'a> Template<'a> {
         let mut tags: Vec<_> = self.tags.iter().map(String::as_str).collect();
         if let Some(endpoint) = target.endpoint {
             tags.extend(endpoint.hostname.as_deref());
-            let entries = [
-                ("external-k8s-ref-kind", &endpoint.target_ref.kind),
-                ("external-k8s-ref-name", &endpoint.target_ref.name),
-                ("external-k8s-node-name", &endpoint.node_name),
-                ("external-k8s-topology-zone", &endpoint.zone),
-            ];
-            let entries = entries.into_iter().filter(|(_, value)| !value.is_empty());
+            let pod = &endpoint.target_ref;
+            let values = [&pod.kind, &pod.name, &endpoint.node_name, &endpoint.zone];
+            let entries =
+                POD_META_KEYS.into_iter().zip(values).filter(|(_, value)| !value.is_empty());
             meta.extend(entries.map(|(key, value)| (key.to_owned(), value.clone())));
         }
         let ports = NamedPorts::new(self.build_ports(target), 0)?;
@@ -187,9 +229,10 @@ impl<'a> Template<'a> {
         ports.sort_by_cached_key(|(name, _)| {
             declared.iter().take_while(|it| it.name != *name).count()
         });
-        let number = self.default_port.and_then(|it| it.parse().ok()).filter(|it| *it != 0);
+        let default_port = self.default_port.as_deref();
+        let number = default_port.and_then(|it| it.parse().ok()).filter(|it| *it != 0);
         let is_default =
-            |(name, port): &(&str, u16)| Some(*name) == self.default_port || Some(*port) == number;
+            |(name, port): &(&str, u16)| Some(*name) == default_port || Some(*port) == number;
         if !ports.iter().any(is_default) {
             ports.extend(number.map(|number| ("", number)));
         }
@@ -218,3 +261,9 @@ impl<'a> Template<'a> {
 
 /// Separates the Service's key from the address in an instance's ID.
 pub(super) const ID_SEPARATOR: char = '@';
+const POD_META_KEYS: [&str; 4] = [
+    "external-k8s-ref-kind",
+    "external-k8s-ref-name",
+    "external-k8s-node-name",
+    "external-k8s-topology-zone",
+];

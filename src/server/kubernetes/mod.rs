@@ -1,9 +1,12 @@
 //! Registers the Services of Kubernetes clusters, each cluster on one node without an agent.
 //!
-//! Only the Raft leader contacts the clusters. [`client`] lists and watches their [`objects`] into
-//! an [`inventory`]. The pure modules [`targets`], [`mapping`] and [`plan`] turn that into
-//! transaction operations, which [`cluster`] proposes. An inventory exists only once all its lists
-//! are complete, so no failure can make an instance look deleted.
+//! On the Raft leader, [`feed`] turns the responses of [`client`] into events. The pure [`machine`]
+//! keeps their [`objects`] in an [`inventory`], from which [`targets`], [`mapping`] and [`plan`]
+//! derive transaction operations. [`cluster`] proposes those. Followers only test their [`access`].
+
+pub(crate) mod access;
+mod feed;
+mod machine;
 
 mod objects;
 
@@ -26,22 +29,23 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_base::problems::ProblemSource;
 use lictor_base::util::lock::lock;
-use lictor_config::KubernetesConfig;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::state::NodeEntry;
 
 use self::cluster::ClusterSync;
 use crate::catalog_access::CatalogAccess;
+use crate::cluster::ClusterService;
+use crate::cluster::pool::PoolHandle;
+use crate::external::ExternalAccess;
 use crate::leader::{LeaderTask, LeaderTerm};
 
 pub(crate) struct KubernetesSync {
-    clusters: Vec<KubernetesConfig>,
+    access: Arc<ExternalAccess>,
+    members: PoolHandle,
 
     tokens: Arc<dyn TokenResolver>,
-    problems: ProblemList,
     /// The problems of each cluster. `None` has those of the clusters without a block.
     reported: Mutex<BTreeMap<Option<NodeName>, Vec<AgentProblem>>>,
 }
@@ -49,21 +53,32 @@ pub(crate) struct KubernetesSync {
 impl LeaderTask for KubernetesSync {
     const NAME: &'static str = "kubernetes";
 
+    /// Returns when a reload changes the blocks.
     async fn run(&self, term: &LeaderTerm) {
-        let clusters = self.clusters.iter().map(|it| ClusterSync::new(self, term, it).run());
-        join(join_all(clusters), self.report_clusters_without_block(term)).await;
+        let mut changes = self.access.kubernetes.subscribe();
+        let blocks = changes.borrow_and_update().clone();
+        let clusters = blocks.iter().map(|it| ClusterSync::new(self, term, it).run());
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            _ = join(join_all(clusters), self.report_clusters_without_block(term)) => {}
+        }
     }
 
     fn clean_up(&self) {
         lock(&self.reported).clear();
-        self.problems.set(ProblemSource::Kubernetes, []);
+        self.access.problems.set(ProblemSource::Kubernetes, []);
     }
 }
 
 impl KubernetesSync {
-    pub(crate) fn new(clusters: Vec<KubernetesConfig>, catalog: &CatalogAccess) -> Self {
-        let (tokens, problems) = (Arc::clone(&catalog.resolver), catalog.problems.clone());
-        Self { clusters, tokens, problems, reported: Mutex::default() }
+    pub(crate) fn new(cluster: &ClusterService, catalog: &CatalogAccess) -> Self {
+        Self {
+            access: Arc::clone(&cluster.external),
+            members: cluster.lan_pool.clone(),
+            tokens: Arc::clone(&catalog.resolver),
+            reported: Mutex::default(),
+        }
     }
 
     /// Never returns.
@@ -78,8 +93,9 @@ impl KubernetesSync {
 
     fn find_clusters_without_block(&self, term: &LeaderTerm) -> Vec<AgentProblem> {
         let view = term.reader.load();
-        let names = view.nodes().filter(|it| is_cluster_node(it)).map(|it| &it.node.name);
-        let unknown = names.filter(|name| self.clusters.iter().all(|it| it.node != **name));
+        let names = view.nodes().filter(|it| it.is_kubernetes_cluster()).map(|it| &it.node.name);
+        let blocks = self.access.kubernetes.borrow();
+        let unknown = names.filter(|name| blocks.iter().all(|it| it.node != **name));
         let problems = unknown.map(|name| {
             let cause =
                 format!("Kubernetes cluster {name} is not synced: the leader lacks its block");
@@ -95,18 +111,9 @@ impl KubernetesSync {
     fn report(&self, cluster: Option<&NodeName>, problems: Vec<AgentProblem>) {
         let mut reported = lock(&self.reported);
         reported.insert(cluster.cloned(), problems);
-        self.problems.set(ProblemSource::Kubernetes, reported.values().flatten().cloned());
+        self.access.problems.set(ProblemSource::Kubernetes, reported.values().flatten().cloned());
     }
 }
-
-fn is_cluster_node(entry: &NodeEntry) -> bool {
-    entry.node.meta.contains_key(NODE_META_KEY)
-        && !entry.node_checks.iter().any(|it| it.is_serf_health())
-}
-
-/// The node metadata key that distinguishes a cluster's node from any other, including that of
-/// consul-k8s.
-const NODE_META_KEY: &str = "lictor-kubernetes";
 
 const NODE_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 

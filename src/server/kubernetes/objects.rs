@@ -146,7 +146,37 @@ pub(super) enum KubeObject {
     Node(KubeNode),
 }
 
+/// A collection that is listed and watched on its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Resource {
+    Nodes,
+    Services,
+    Slices,
+}
+
+impl Resource {
+    pub(super) const ALL: [Self; 3] = [Self::Nodes, Self::Services, Self::Slices];
+
+    pub(super) fn path(self) -> &'static str {
+        match self {
+            Self::Nodes => "api/v1/nodes",
+            Self::Services => "api/v1/services",
+            Self::Slices => "apis/discovery.k8s.io/v1/endpointslices",
+        }
+    }
+}
+
 impl KubeObject {
+    /// Returns the collection, and `NAME.NAMESPACE` or the name of a Node.
+    pub(super) fn key(&self) -> (Resource, String) {
+        let Metadata { name, namespace, .. } = self.metadata();
+        match self {
+            Self::Service(_) => (Resource::Services, format!("{name}.{namespace}")),
+            Self::EndpointSlice(_) => (Resource::Slices, format!("{name}.{namespace}")),
+            Self::Node(_) => (Resource::Nodes, name.clone()),
+        }
+    }
+
     pub(super) fn metadata(&self) -> &Metadata {
         match self {
             Self::Service(KubeService { metadata, .. })

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::marker::TERMINATING_POD_OUTPUT;
 use lictor_config::KubernetesConfig;
 
@@ -40,6 +41,10 @@ impl Readiness {
             (_, Some(false)) => Self::NotReady,
             _ => Self::Ready,
         }
+    }
+
+    pub(super) fn to_status(self) -> HealthStatus {
+        if self <= Self::Unchecked { HealthStatus::Passing } else { HealthStatus::Critical }
     }
 
     pub(super) fn to_output(self) -> &'static str {

@@ -26,7 +26,7 @@ fn objects_map_to_the_expected_instances() {
             inventory.insert(object);
         }
         for key in inventory.services.keys() {
-            let mapped = map_service(&config.kubernetes[0], &inventory, key, &|_| Ok(()));
+            let mapped = map_service(&config.kubernetes[0], &inventory, key, None, &|_| Ok(()));
             writeln!(text, "{key}{}", mapped.error.map(|it| format!(": {it}")).unwrap_or_default())
                 .unwrap();
             for (id, (readiness, service)) in mapped.instances {

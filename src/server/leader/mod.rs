@@ -86,7 +86,7 @@ pub(crate) fn spawn_tasks(
     runner.spawn(Arc::new(duties::LeaderDuties::new(config, cluster)));
     runner.spawn(Arc::new(deadlines::Deadlines));
     runner.spawn(Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
-    runner.spawn(Arc::new(KubernetesSync::new(config.kubernetes.clone(), catalog)));
+    runner.spawn(Arc::new(KubernetesSync::new(cluster, catalog)));
     if let Some(replicator) = acl_replication::AclReplicator::new(config, catalog) {
         runner.spawn(Arc::new(replicator));
     }

@@ -16,6 +16,7 @@ use crate::clock;
 use crate::cluster::pool::PoolHandle;
 use crate::diagnostics::reachability::find_leader_outside_gossip;
 use crate::external::ExternalAccess;
+use crate::kubernetes::access::report_unusable_clusters;
 use crate::leader::duties::{propose_or_warn, register_member_node_waiter};
 
 #[derive(Clone)]
@@ -33,7 +34,8 @@ impl Upkeep {
             self.report_recovery(),
             self.reap(),
             self.introduce_members_to_leader(),
-            self.external.compare_settings_with_peers()
+            self.external.compare_settings_with_peers(),
+            report_unusable_clusters(&self.external)
         );
     }
 

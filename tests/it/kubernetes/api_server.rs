@@ -90,7 +90,7 @@ impl ApiState {
             let metadata =
                 json!({"resourceVersion": self.events.len().to_string(), "continue": next});
             write_chunk(&stream, &json!({"metadata": metadata, "items": items}).to_string());
-            self.list_count += 1;
+            self.list_count += usize::from(number("limit=") != Some(1));
         }
         write_chunk(&stream, "");
     }

@@ -22,6 +22,11 @@ fn changes_arrive_through_resumed_and_expired_watches() {
     api.end_watches(r#"{"type": "half of a line"#);
     api.send("DELETED", slice("a", &[]));
     wait_for_hosts(&agent, "web", &[2]);
+    api.state().fault = Some(("watch=1", 429, "{}".to_owned()));
+    api.state().watches.clear();
+    wait_for_status(&agent, "is overloaded");
+    api.state().fault = None;
+    wait_until("the watches have resumed", || api.state().watches.len() == 3);
     assert_eq!(api.state().list_count, lists);
 
     api.state().events.push(json!({"object": slice("c", &[3])}));
@@ -81,7 +86,7 @@ fn instances_outlast_a_restored_etcd_for_the_grace_period() {
     let (api, dir) = start_api_server();
     let agent = start_agent(&api, dir.path(), "");
     wait_for_hosts(&agent, "web", &[1, 2]);
-    api.state().events.pop();
+    api.state().events.truncate(1);
     api.state().watches.clear();
     wait_for_status(&agent, "was restored");
     agent.kill();
@@ -90,7 +95,55 @@ fn instances_outlast_a_restored_etcd_for_the_grace_period() {
     wait_for_hosts(&agent, "web", &[1, 2]);
     agent.kill();
     let agent = start_agent(&api, dir.path(), r#"restore_grace = "1s""#);
-    wait_for_hosts(&agent, "web", &[1]);
+    wait_for_hosts(&agent, "web", &[]);
+}
+
+#[test]
+fn restore_retains_no_reused_address_and_nothing_beside_a_confirmed_pod() {
+    let (api, dir) = start_api_server();
+    let agent = start_agent(&api, dir.path(), "");
+    wait_for_hosts(&agent, "web", &[1, 2]);
+    api.state().events.truncate(1);
+    wait_for_status(&agent, "was restored");
+    let mut other = slice("c", &[1]);
+    other["metadata"]["labels"]["kubernetes.io/service-name"] = "db".into();
+    api.send("ADDED", other);
+    wait_for_hosts(&agent, "web", &[2]);
+    api.send("ADDED", slice("d", &[3]));
+    wait_for_hosts(&agent, "web", &[3]);
+}
+
+#[test]
+fn reloaded_cluster_keeps_its_node_and_reports_its_state() {
+    let (api, dir) = start_api_server();
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    let config = format!(
+        r#"kubernetes "a" {{ server = "http://{}" }} service {{ name = "web" address = "10.0.0.9" priority = 2 }}"#,
+        api.address
+    );
+    fs_err::write(dir.path().join("a.hcl"), config).unwrap();
+    agent.http_ok("PUT", "/v1/agent/reload", "");
+    wait_for_hosts(&agent, "web", &[1, 2, 9]);
+    let mut terminating = slice("b", &[2]);
+    terminating["endpoints"][0]["conditions"] = json!({"terminating": true});
+    api.send("MODIFIED", terminating);
+    wait_for_status(&agent, "OK: web maintenance");
+
+    let _rival = agent.client_agent("a").start();
+    wait_for_status(&agent, "the agent a is ignored");
+    api.state().fault = Some(("limit=", 500, "{}".to_owned()));
+    wait_until("the instances are unconfirmed", || {
+        agent
+            .http_ok("GET", "/v1/internal/ui/nodes?dns", "")
+            .contains("the standby takes over only")
+    });
+    wait_for_hosts(&agent, "web", &[1, 9]);
+
+    api.state().fault = None;
+    for name in ["a", "b"] {
+        api.send("DELETED", slice(name, &[]));
+    }
+    wait_for_status(&agent, "the Service web.ns in a has no address");
 }
 
 #[test]
@@ -118,15 +171,24 @@ fn cluster_claims_only_permitted_names_and_its_own_node() {
     wait_for_status(&agent, "`acl_token` is refused");
     wait_for_status(&agent, "another node has its name");
     let token = json!({"SecretID": secret, "ServiceIdentities": [{"ServiceName": "web"}]});
-    agent.http_ok("PUT", "/v1/acl/token?token=root", &token.to_string());
+    let token: Value =
+        agent.http_ok("PUT", "/v1/acl/token?token=root", &token.to_string()).parse().unwrap();
     wait_for_hosts(&agent, "web", &[1, 2]);
     api.send("MODIFIED", service(&"x".repeat(KUBERNETES_ANNOTATION_BYTES_MAX)));
     wait_for_status(&agent, "its annotations exceed");
     api.send("MODIFIED", service("vault"));
     wait_for_status(&agent, "lacks service:write on `vault`");
     api.send("MODIFIED", slice("b", &[3]));
-    wait_for_hosts(&agent, "web", &[1]);
+    wait_for_hosts(&agent, "web", &[1, 3]);
     wait_for_hosts(&agent, "vault", &[]);
+    agent.http_ok(
+        "DELETE",
+        &format!("/v1/acl/token/{}?token=root", token["AccessorID"].as_str().unwrap()),
+        "",
+    );
+    api.send("MODIFIED", slice("b", &[4]));
+    wait_for_hosts(&agent, "web", &[1]);
+    wait_for_status(&agent, "is losing its instances");
 }
 
 fn start_api_server() -> (ApiServer, tempfile::TempDir) {

@@ -86,6 +86,16 @@ impl StreamListener for SimListener {
 }
 
 impl SimulatedNetwork for SimHost {
+    fn fetch(&self, url: reqwest::Url) -> IoFuture<'_, reqwest::Response> {
+        Box::pin(async move {
+            // The request is the URL on one line, and the response is only a body.
+            let mut stream = self.open_stream(url.authority().parse().unwrap()).await?;
+            tokio::io::AsyncWriteExt::write_all(&mut stream, format!("{url}\n").as_bytes()).await?;
+            let body = reqwest::Body::wrap_stream(tokio_util::io::ReaderStream::new(stream));
+            Ok(hyper::Response::new(body).into())
+        })
+    }
+
     fn connect(&self, to: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedStream>> {
         Box::pin(async move { Ok(Box::new(self.open_stream(to).await?.discard_on_close()) as _) })
     }

@@ -29,6 +29,8 @@ mod succession;
 
 mod external;
 
+mod kubernetes;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;

@@ -1,0 +1,58 @@
+//! Tests whether a follower could sync the clusters, before an election makes it responsible.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::network::Network;
+use lictor_base::problems::ProblemSource;
+use lictor_config::KubernetesConfig;
+use tokio::time::sleep;
+
+use crate::external::ExternalAccess;
+use crate::kubernetes::client::{KubeClient, KubeError};
+use crate::kubernetes::objects::Resource;
+
+/// Reports each cluster that fails twice in a row. Never returns.
+pub(crate) async fn report_unusable_clusters(access: &ExternalAccess) {
+    let (mut blocks, mut leadership) =
+        (access.kubernetes.subscribe(), access.proposer.watch_leadership());
+    let mut failed = BTreeSet::new();
+    loop {
+        let mut clusters = blocks.borrow_and_update().clone();
+        // The leader's sync reports its own failures.
+        if leadership.borrow_and_update().is_some_and(|it| it.is_own) {
+            clusters.clear();
+        }
+        let tests = join_all(clusters.iter().map(|it| find_access_problem(it, &access.network)));
+        let problems: Vec<_> = tests.await.into_iter().flatten().collect();
+        let earlier =
+            std::mem::replace(&mut failed, problems.iter().map(|it| it.subject.clone()).collect());
+        access.problems.set(
+            ProblemSource::KubernetesAccess,
+            problems.into_iter().filter(|it| earlier.contains(&it.subject)),
+        );
+        let interval = if failed.is_empty() { TEST_INTERVAL } else { RETRY_INTERVAL };
+        tokio::select! {
+            biased;
+            _ = blocks.changed() => {}
+            Ok(()) = leadership.changed() => {}
+            () = sleep(interval), if !clusters.is_empty() => {}
+        }
+    }
+}
+
+pub(crate) async fn find_access_problem(
+    config: &KubernetesConfig,
+    network: &Network,
+) -> Option<AgentProblem> {
+    let (client, name) = (KubeClient::new(config, network), &config.node);
+    let error = try_join_all(Resource::ALL.map(|it| client.probe(it))).await.err();
+    let error = error.filter(|it| !matches!(it, KubeError::Throttled(_)))?;
+    let cause = format!("this server could not sync {name} as the leader: {error}");
+    Some(AgentProblem::warning(&format!("kubernetes {name}"), &cause, error.next_step()))
+}
+
+const TEST_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
