@@ -39,7 +39,14 @@ spec:
       serviceAccountName: lictor
       enableServiceLinks: false
       # Another policy would make the agent's keys readable for the group at each start.
-      securityContext: {runAsUser: 100, runAsGroup: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+      securityContext:
+        fsGroupChangePolicy: OnRootMismatch
+        fsGroup: 1000
+        runAsUser: 100
+        runAsGroup: 1000
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+      volumes: [{name: config, emptyDir: {medium: Memory}}]
       topologySpreadConstraints:
       - topologyKey: kubernetes.io/hostname
         maxSkew: 1
@@ -66,14 +73,15 @@ spec:
             */lictor-0) set -- -init ;;
             *) echo 'The Secret "join" does not exist yet.' && exit 1 ;;
           esac
+          echo "kubernetes \"cluster\" { acl_token = \"$ACL_TOKEN\" }" >/config/cluster.hcl
           exec lictor agent -server -data-dir /data -bind "$POD_IP" -client 0.0.0.0 -retry-join servers.lictor.svc \
-            -hcl "kubernetes \"cluster\" { acl_token = \"$ACL_TOKEN\" }" "$@"
+            -config-dir /config "$@"
         # This also succeeds without a leader, because such a server still answers DNS queries.
         readinessProbe: {httpGet: {path: /v1/status/leader, port: 8500}, periodSeconds: 2, timeoutSeconds: 3}
         lifecycle: {preStop: {exec: {command: [sleep, "2"]}}}
         resources: {requests: {cpu: 500m, memory: 256Mi}}
         securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-        volumeMounts: [{name: data, mountPath: /data}]
+        volumeMounts: [{name: data, mountPath: /data}, {name: config, mountPath: /config}]
   volumeClaimTemplates:
   - metadata: {name: data}
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
