@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{DistinguishedName, Error, RootCertStore};
 
 use crate::model::cluster::enrolment::{Digest, TrustedRoot};
 use crate::model::time::Now;
 use crate::tls::TlsError;
+use crate::tls::signatures::{ALGORITHMS, verify_signatures_with_ring};
 
 /// Accepts the certificates that the cluster CA has issued. It lets a client connect without a
 /// certificate, so the caller must restrict such a connection.
@@ -24,7 +22,6 @@ pub(in crate::tls) struct ClusterVerifier {
     anchors: TrustAnchors,
     /// Verifies the client certificates of the operator's CA, if those are accepted too.
     operator: Option<Arc<dyn ClientCertVerifier>>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 #[derive(Debug)]
@@ -47,13 +44,11 @@ impl ClusterVerifier {
             RootCertStore::empty().add(certificate.clone()).map_err(TlsError::unusable)?;
             parsed.push((certificate, root.until));
         }
-        let algorithms = ring::default_provider().signature_verification_algorithms;
-        Ok(Self { anchors: TrustAnchors::Roots(parsed), operator, algorithms })
+        Ok(Self { anchors: TrustAnchors::Roots(parsed), operator })
     }
 
     pub(in crate::tls) fn for_hash(hash: Digest) -> Self {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
-        Self { anchors: TrustAnchors::Hash(hash), operator: None, algorithms }
+        Self { anchors: TrustAnchors::Hash(hash), operator: None }
     }
 
     /// Returns whether the operator's CA has issued `chain`. That is false for a chain of the
@@ -93,7 +88,7 @@ impl ClusterVerifier {
             }
         }
         let leaf = ParsedCertificate::try_from(leaf)?;
-        let algorithms = self.algorithms.all;
+        let algorithms = ALGORITHMS.all;
         verify_server_cert_signed_by_trust_anchor(&leaf, &store, intermediates, now, algorithms)
     }
 }
@@ -112,27 +107,7 @@ impl ServerCertVerifier for ClusterVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    verify_signatures_with_ring!();
 }
 
 impl ClientCertVerifier for ClusterVerifier {
@@ -157,25 +132,5 @@ impl ClientCertVerifier for ClusterVerifier {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    verify_signatures_with_ring!();
 }

@@ -19,6 +19,8 @@ mod contexts;
 
 mod trust;
 
+mod signatures;
+
 mod cluster_trust;
 
 mod issued;
