@@ -83,6 +83,14 @@ pub(crate) enum ApiError {
 }
 
 impl ApiError {
+    pub(crate) fn invalid(message: &str) -> Self {
+        Self::Invalid(message.to_owned())
+    }
+
+    pub(crate) fn refused(message: &str) -> Self {
+        Self::Refused(message.to_owned())
+    }
+
     /// Builds Consul's error for an unparsable check-and-set index or flags value.
     pub(crate) fn invalid_number_error(text: &str) -> Self {
         let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

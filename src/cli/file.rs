@@ -28,9 +28,11 @@ pub(crate) fn read_bytes(file: &OsStr) -> Result<Vec<u8>, CliError> {
 
 pub(crate) fn read_text(file: &OsStr) -> Result<String, CliError> {
     let bytes = read_bytes(file)?;
-    let text = text::decode(&bytes).map_err(|error| CliError::WithHint {
-        message: format!("Error! {}: {}", error.location(&file.to_string_lossy()), error.kind),
-        hint: error.kind.hint().to_owned(),
+    let text = text::decode(&bytes).map_err(|error| {
+        CliError::with_hint(
+            format!("Error! {}: {}", error.location(&file.to_string_lossy()), error.kind),
+            error.kind.hint().to_owned(),
+        )
     })?;
     Ok(text.into_owned())
 }

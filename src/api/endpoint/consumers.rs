@@ -92,8 +92,8 @@ async fn list_consumers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         services.insert(name);
     }
     if api.services.consumers.is_none() {
-        return Err(ApiError::Invalid(
-            "Consumers are not tracked: `disable_consumer_tracking` is set".to_owned(),
+        return Err(ApiError::invalid(
+            "Consumers are not tracked: `disable_consumer_tracking` is set",
         ));
     }
     // Admit the request before it causes work on every server.

@@ -98,9 +98,9 @@ async fn annotate_check_failure_counts(api: &Api, explanation: &mut DnsExplanati
 
 fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
     let params = &call.params;
-    let name = params.non_empty_value("name").ok_or_else(|| {
-        ApiError::Invalid("Missing name: `?name=web.service.consul&type=A`".to_owned())
-    })?;
+    let name = params
+        .non_empty_value("name")
+        .ok_or_else(|| ApiError::invalid("Missing name: `?name=web.service.consul&type=A`"))?;
     let invalid = |key: &str, value: &str, expected: &str| {
         ApiError::Invalid(format!("Invalid {key} {value:?}: {expected}"))
     };

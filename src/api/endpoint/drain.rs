@@ -38,9 +38,7 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
             }
             let body = axum::body::to_bytes(response.into_body(), CLIENT_BODY_BYTES_MAX).await;
             let report = body.ok().and_then(|body| serde_json::from_slice(&body).ok());
-            report.ok_or_else(|| {
-                ApiError::Refused("The server's response was incomplete".to_owned())
-            })?
+            report.ok_or_else(|| ApiError::refused("The server's response was incomplete"))?
         }
     };
     // Report the longest DNS TTL that a resolver may have cached. This agent and the servers can be

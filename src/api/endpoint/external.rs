@@ -138,9 +138,8 @@ fn build_node(
     meta.insert(EXTERNAL_NODE_META_KEY.to_owned(), "true".to_owned());
     Ok(NodeAttributes {
         id: stored.map(|it| it.id.clone()).unwrap_or_default(),
-        address: address.ok_or_else(|| {
-            ApiError::Invalid("a service on a new node needs an address".to_owned())
-        })?,
+        address: address
+            .ok_or_else(|| ApiError::invalid("a service on a new node needs an address"))?,
         tagged_addresses: stored.map_or_else(BTreeMap::new, |it| it.tagged_addresses.clone()),
         meta,
         locality: stored.and_then(|it| it.locality.clone()),

@@ -46,8 +46,7 @@ async fn list_failovers(api: Api, call: SharedCall) -> Result<Response, ApiError
 
 /// Responds with whether the service uses `failback = false`.
 async fn confirm_primary(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let name = parse_name(&api, &call)?
-        .ok_or_else(|| ApiError::Invalid("Must provide ?name".to_owned()))?;
+    let name = parse_name(&api, &call)?.ok_or_else(|| ApiError::invalid("Must provide ?name"))?;
     call.acl.can_write_service(&name).or_deny("service:write", name.as_str())?;
     // The command prevents the rollback of a server, so propose it only if it can have an effect.
     let has_record = api.services.reader.load().failover_records().contains_key(&name);

@@ -211,7 +211,7 @@ async fn propose_kv_write(
 
 fn parse_key(path: &[u8]) -> Result<KvKey, ApiError> {
     if path.is_empty() {
-        return Err(ApiError::Invalid("Missing key name".to_owned()));
+        return Err(ApiError::invalid("Missing key name"));
     }
     KvKey::new(path).map_err(|error| ApiError::Invalid(format!("Invalid key name: {error}")))
 }

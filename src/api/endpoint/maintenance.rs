@@ -39,9 +39,7 @@ pub(super) fn parse_target(
     let [node, id, name] = ["node", "service", "name"].map(|it| call.params.non_empty_value(it));
     if let Some(name) = name {
         if node.or(id).is_some() {
-            return Err(ApiError::Invalid(
-                "?name cannot be combined with ?node or ?service".to_owned(),
-            ));
+            return Err(ApiError::invalid("?name cannot be combined with ?node or ?service"));
         }
         return ServiceName::new(name).map(MaintenanceTarget::Service).map_err(invalid);
     }
@@ -74,7 +72,7 @@ fn parse_explicit_target(
 }
 
 fn missing_target() -> ApiError {
-    ApiError::Invalid("Must provide ?node, ?node and ?service, or ?name".to_owned())
+    ApiError::invalid("Must provide ?node, ?node and ?service, or ?name")
 }
 
 async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
@@ -87,9 +85,7 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
     }
     let duration = call.params.first_value("for").map(|text| {
         let duration = parse_duration(text).ok().filter(|it| !it.is_zero());
-        duration.ok_or_else(|| {
-            ApiError::Invalid("?for must be a positive duration, such as 2h".to_owned())
-        })
+        duration.ok_or_else(|| ApiError::invalid("?for must be a positive duration, such as 2h"))
     });
     let accessor = api.services.tokens.token_accessor(&call.principal);
     let (duration, keeps_later_end) = (duration.transpose()?, accessor.is_some());

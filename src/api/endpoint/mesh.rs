@@ -96,7 +96,7 @@ async fn list_feature_gates(api: Api, call: ApiCall) -> Result<Response, ApiErro
 
 /// Rejects a request that needs the service mesh.
 async fn reject_connect_request(_: Api, _: ApiCall) -> Result<Response, ApiError> {
-    Err(ApiError::Refused("Connect must be enabled in order to use this endpoint".to_owned()))
+    Err(ApiError::refused("Connect must be enabled in order to use this endpoint"))
 }
 
 /// Responds with a list that is always empty. A blocking query waits until its timeout.

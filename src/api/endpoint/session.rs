@@ -126,7 +126,7 @@ async fn list_sessions(api: Api, call: SharedCall) -> Result<Response, ApiError>
 /// libraries match on.
 pub(crate) fn parse_lock_session_id(text: &str) -> Result<SessionId, ApiError> {
     if text.is_empty() {
-        return Err(ApiError::Refused("missing session".to_owned()));
+        return Err(ApiError::refused("missing session"));
     }
     parse_session_id(text)
 }

@@ -77,13 +77,13 @@ pub(crate) fn parse_coordinate_update(body: &[u8]) -> Result<(String, Coordinate
     let (node, segment) = (root.get_str("Node")?, root.get_str("Segment")?);
     let coordinate = match root.get_object("Coord", "Coordinate")? {
         Some(object) => object.reject_unknown_fields(&["Vec", "Error", "Adjustment", "Height"])?,
-        None => return Err(ApiError::Invalid("Must provide coordinate".to_owned())),
+        None => return Err(ApiError::invalid("Must provide coordinate")),
     };
     let vec = coordinate.get_f64_list("Vec")?;
     let (error, adjustment) = (coordinate.get_f64("Error")?, coordinate.get_f64("Adjustment")?);
     let height = coordinate.get_f64("Height")?;
     if node.is_empty() {
-        return Err(ApiError::Invalid("Must provide node".to_owned()));
+        return Err(ApiError::invalid("Must provide node"));
     }
     let node = NodeName::new(node).map_err(|fault| ApiError::Invalid(format!("Node: {fault}")))?;
     if NAME_BYTES_MAX < segment.len() || segment.chars().any(char::is_control) {
@@ -92,8 +92,7 @@ pub(crate) fn parse_coordinate_update(body: &[u8]) -> Result<(String, Coordinate
         );
         return Err(ApiError::Invalid(message));
     }
-    let vec =
-        vec.try_into().map_err(|_| ApiError::Refused("incompatible coordinate".to_owned()))?;
+    let vec = vec.try_into().map_err(|_| ApiError::refused("incompatible coordinate"))?;
     let values = CoordinateValues { vec, error, adjustment, height };
     let coordinate =
         Coordinate::new(&values).map_err(|fault| ApiError::Refused(fault.to_string()))?;

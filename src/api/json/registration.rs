@@ -51,8 +51,7 @@ pub(crate) fn parse_registration(body: &[u8], view: &View) -> Result<DatacenterC
     // request's fields, even if they contain only its name.
     let skip_node_update = root.get_bool("SkipNodeUpdate")?;
     if !skip_node_update && root.get_str("Address")?.is_empty() {
-        let text = "Must provide address if SkipNodeUpdate is not set";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("Must provide address if SkipNodeUpdate is not set"));
     }
     let stored = view.node(node.folded()).filter(|_| !skip_node_update).map(|entry| &*entry.node);
     let node_info = Some(parse_node_attributes(&root, "NodeMeta", stored)?);
@@ -108,7 +107,7 @@ pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, Api
 pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiError> {
     let text = root.get_str("Node")?;
     if text.is_empty() {
-        return Err(ApiError::Refused("Must provide node".to_owned()));
+        return Err(ApiError::refused("Must provide node"));
     }
     map_err_to_invalid_input(NodeName::new(text), "node name")
 }
@@ -168,7 +167,7 @@ fn validate_node_id(id: &str) -> Result<(), ApiError> {
 pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<Service, ApiError> {
     let (id, service) = (object.get_str("ID")?, object.get_str("Service")?);
     if service.is_empty() {
-        return Err(ApiError::Refused("Must provide service name with ID".to_owned()));
+        return Err(ApiError::refused("Must provide service name with ID"));
     }
     let id = if id.is_empty() { service } else { id };
     let id = map_err_to_invalid_input(ServiceId::new(id), "service ID")?;
@@ -176,7 +175,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
     let address = match Address::parse_optional(text) {
         Ok(address) => address,
         Err(AddressError::Unspecified) => {
-            return Err(ApiError::Refused("Invalid service address".to_owned()));
+            return Err(ApiError::refused("Invalid service address"));
         }
         Err(_) => Some(map_err_to_invalid_input(Address::parse_lenient(text), "service address")?),
     };
@@ -298,7 +297,7 @@ pub(crate) fn parse_check(
     let id = if id.is_empty() { check_name } else { id };
     if id.is_empty() {
         let text = "failed inserting check: a check needs a `CheckID` or a `Name`";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused(text));
     }
     for key in ["Name", "Notes"] {
         let result = validate_string(key, object.get_str(key)?, CHECK_TEXT_BYTES_MAX);
@@ -319,7 +318,7 @@ pub(crate) fn parse_check(
                 status_name.clone_into(&mut external.status);
                 HealthStatus::Warning
             }
-            None => return Err(ApiError::Invalid("Bad check status".to_owned())),
+            None => return Err(ApiError::invalid("Bad check status")),
         },
     };
     let service_id = object.get_str("ServiceID")?;

@@ -292,7 +292,7 @@ fn unknown_verb_error(kind: &str, verb: &str) -> ApiError {
 }
 
 fn validation_error(text: &str) -> ApiError {
-    ApiError::Refused(text.to_owned())
+    ApiError::refused(text)
 }
 
 /// An object that a transaction read or wrote.

@@ -266,8 +266,7 @@ pub(crate) async fn forward_to_primary(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     if call.params.has(FOR_PRIMARY) {
-        let text = "The datacenters disagree about `primary_datacenter`";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("The datacenters disagree about `primary_datacenter`"));
     }
     let directory = api.services.datacenters.as_ref().zip(api.options.primary_datacenter.as_ref());
     let relay =

@@ -270,7 +270,7 @@ impl ApiCall {
     }
 
     fn cache_control(&self) -> Result<CacheControl, ApiError> {
-        let invalid = || ApiError::Invalid("Invalid Cache-Control header.".to_owned());
+        let invalid = || ApiError::invalid("Invalid Cache-Control header.");
         self.cache_control.ok_or_else(invalid)
     }
 
@@ -295,7 +295,7 @@ impl ApiCall {
         let Some(index) = self.params.non_empty_value("index") else { return Ok(None) };
         // Rust's parser accepts a leading plus sign, but Go's does not.
         let index = if index.starts_with('+') { None } else { index.parse().ok() };
-        let index = index.ok_or_else(|| ApiError::Invalid("Invalid index".to_owned()))?;
+        let index = index.ok_or_else(|| ApiError::invalid("Invalid index"))?;
         let wait = wait.min(options.wait_max);
         Ok((0 < index).then_some(BlockingOptions {
             index: Revision(index),
@@ -311,7 +311,7 @@ impl ApiCall {
             Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
             // Go parses negative durations, and Consul uses the default for them.
             None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),
-            Some(Err(_)) => Err(ApiError::Invalid("Invalid wait time".to_owned())),
+            Some(Err(_)) => Err(ApiError::invalid("Invalid wait time")),
         }
     }
 }

@@ -129,18 +129,15 @@ impl ReadInputs {
     }
 
     fn decode_path_string(&self, encoded: &str) -> Result<String, ApiError> {
-        String::from_utf8(self.decode_path(encoded)?).map_err(|_| {
-            ApiError::Invalid("Invalid path: the decoded bytes are not valid UTF-8".to_owned())
-        })
+        String::from_utf8(self.decode_path(encoded)?)
+            .map_err(|_| ApiError::invalid("Invalid path: the decoded bytes are not valid UTF-8"))
     }
 
     fn decode_path(&self, encoded: &str) -> Result<Vec<u8>, ApiError> {
         let bytes = decode_percent_bytes(encoded, "path")?;
         let has_control = |chunk: Utf8Chunk<'_>| chunk.valid().chars().any(char::is_control);
         if !self.allows_unprintable && bytes.utf8_chunks().any(has_control) {
-            return Err(ApiError::Invalid(
-                "Invalid path: it contains control characters".to_owned(),
-            ));
+            return Err(ApiError::invalid("Invalid path: it contains control characters"));
         }
         Ok(bytes)
     }
@@ -148,7 +145,7 @@ impl ReadInputs {
     /// Returns [`Self::path_suffix`], or fails with `missing_message` if it is empty.
     pub(crate) fn required_path_suffix(&self, missing_message: &str) -> Result<String, ApiError> {
         let name = self.path_suffix()?;
-        if name.is_empty() { Err(ApiError::Invalid(missing_message.to_owned())) } else { Ok(name) }
+        if name.is_empty() { Err(ApiError::invalid(missing_message)) } else { Ok(name) }
     }
 
     pub(crate) fn path(&self) -> &str {

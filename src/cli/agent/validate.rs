@@ -90,9 +90,7 @@ pub(crate) fn run(
             Err(error) => errors.extend(error.errors),
         }
     } else if zones_dir.is_none() {
-        return Err(CliError::Message(
-            "Must specify at least one config file or directory".to_owned(),
-        ));
+        return Err(CliError::message("Must specify at least one config file or directory"));
     }
     let mut loaded = zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
     let signed = signing.check_zones(&mut loaded);
@@ -146,6 +144,6 @@ pub(crate) fn parse_config_format(name: &str) -> Result<ConfigFormat, CliError> 
     match name {
         "json" => Ok(ConfigFormat::Json),
         "hcl" => Ok(ConfigFormat::Hcl),
-        _ => Err(CliError::Message("-config-format must be either 'hcl' or 'json'".to_owned())),
+        _ => Err(CliError::message("-config-format must be either 'hcl' or 'json'")),
     }
 }

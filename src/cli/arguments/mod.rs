@@ -127,10 +127,10 @@ pub(super) fn warn_ignored_args(positionals: &[String], output: &mut Output) {
 /// Builds Consul's "Too many arguments" error, with a hint because the cause is often a flag after
 /// a positional argument.
 pub(super) fn too_many_args_error(expected: &str, count: usize) -> CliError {
-    CliError::WithHint {
-        message: format!("Too many arguments (expected {expected}, got {count})"),
-        hint: FLAGS_FIRST_HINT.to_owned(),
-    }
+    CliError::with_hint(
+        format!("Too many arguments (expected {expected}, got {count})"),
+        FLAGS_FIRST_HINT,
+    )
 }
 
 /// Where flags are allowed relative to positional arguments.

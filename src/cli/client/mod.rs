@@ -396,7 +396,7 @@ impl AgentClient {
             (context.to_owned(), redact(&self.endpoint.display_address).into_owned());
         if error.is_builder() {
             let message = format!("{context}: {address} is not a valid agent address");
-            return CliError::WithHint { message, hint: endpoint::ADDRESS_FORMS_HINT.to_owned() };
+            return CliError::with_hint(message, endpoint::ADDRESS_FORMS_HINT.to_owned());
         }
         let reason = if error.is_timeout() {
             "no answer in time".to_owned()

@@ -47,8 +47,8 @@ fn configure_tls(tls: &ClientTlsOptions) -> Result<ClientBuilder, CliError> {
         }
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {
-            return Err(CliError::Message(
-                "-client-cert and -client-key (or CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY) must be set together".to_owned(),
+            return Err(CliError::message(
+                "-client-cert and -client-key (or CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY) must be set together",
             ));
         }
     };

@@ -22,8 +22,7 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.addresses.is_empty() {
-        let message = "At least one address to join must be specified.";
-        return Err(CliError::Message(message.to_owned()));
+        return Err(CliError::message("At least one address to join must be specified."));
     }
     let client = AgentClient::new(&flags.client, output)?;
     let mut joined = 0;
@@ -43,7 +42,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         }
     }
     if joined == 0 {
-        return Err(CliError::Message("Failed to join any nodes.".to_owned()));
+        return Err(CliError::message("Failed to join any nodes."));
     }
     output.print_text(&format!("Successfully joined cluster by contacting {joined} nodes."))
 }

@@ -55,8 +55,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 /// Marks another member as having left the cluster.
 pub(crate) fn force_leave(flags: &ForceLeaveFlags, output: &mut Output) -> Result<(), CliError> {
     let [name] = flags.names.as_slice() else {
-        let message = "A single node name must be specified to force leave.";
-        return Err(CliError::Message(message.to_owned()));
+        return Err(CliError::message("A single node name must be specified to force leave."));
     };
     let client = AgentClient::new(&flags.client, output)?;
     let path = format!("/v1/agent/force-leave/{}", endpoint::percent_encode(name));

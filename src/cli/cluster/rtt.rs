@@ -33,13 +33,13 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let (source, target) = match flags.nodes.as_slice() {
         [source] => (source, None),
         [source, target] => (source, Some(target)),
-        _ => return Err(CliError::Message("One or two node names must be specified".to_owned())),
+        _ => return Err(CliError::message("One or two node names must be specified")),
     };
     let is_qualified =
         |name: &&String| name.rsplit_once('.').is_some_and(|(node, _)| !node.is_empty());
     if flags.wan && ![Some(source), target].iter().flatten().all(is_qualified) {
         let message = "Node names must be specified as <node name>.<datacenter> with -wan";
-        return Err(CliError::Message(message.to_owned()));
+        return Err(CliError::message(message));
     }
     let client = AgentClient::new(&flags.client, output)?;
     let target = match target {

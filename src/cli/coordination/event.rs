@@ -32,16 +32,15 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let Some(name) = flags.name.as_deref().filter(|name| !name.is_empty()) else {
         let message = "Event name must be specified".to_owned();
-        return Err(CliError::WithHint { message, hint: "for example `-name deploy`".to_owned() });
+        return Err(CliError::with_hint(message, "for example `-name deploy`"));
     };
     let payload = match flags.payload.as_slice() {
         [] => Vec::new(),
         [payload] => payload.clone().into_bytes(),
-        _ => return Err(CliError::Message("Too many command line arguments.".to_owned())),
+        _ => return Err(CliError::message("Too many command line arguments.")),
     };
     if flags.tag.is_some() && flags.service.is_none() {
-        let message = "Cannot provide tag filter without service filter.";
-        return Err(CliError::Message(message.to_owned()));
+        return Err(CliError::message("Cannot provide tag filter without service filter."));
     }
     let client = AgentClient::new(&flags.client, output)?;
     let path = format!("/v1/event/fire/{}", endpoint::percent_encode(name));

@@ -199,7 +199,7 @@ fn watch_query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
 
 fn missing_type_error() -> CliError {
     let hint = "`-type` is one of key, keyprefix, services, nodes, service, checks and event";
-    CliError::WithHint { message: "Watch type must be specified".to_owned(), hint: hint.to_owned() }
+    CliError::with_hint("Watch type must be specified", hint)
 }
 
 fn parse_passing_only(text: &str) -> Result<bool, CliError> {

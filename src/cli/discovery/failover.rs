@@ -66,8 +66,7 @@ pub(crate) fn run(command: &FailoverCommand, output: &mut Output) -> Result<(), 
 }
 
 fn confirm(flags: &ConfirmFlags, output: &mut Output) -> Result<(), CliError> {
-    let name =
-        flags.name.as_ref().ok_or_else(|| CliError::Message("-name is required".to_owned()))?;
+    let name = flags.name.as_ref().ok_or_else(|| CliError::message("-name is required"))?;
     let client = AgentClient::new(&flags.client, output)?;
     let request =
         ApiRequest::put("Error confirming the primary", format!("{PATH}/confirm"), Vec::new());
@@ -106,7 +105,7 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
 
 fn test_replaced(flags: &ReplacedFlags, output: &mut Output) -> Result<(), CliError> {
     let Some((node, id)) = flags.node.as_deref().zip(flags.service.as_deref()) else {
-        return Err(CliError::Message("-node and -service are required".to_owned()));
+        return Err(CliError::message("-node and -service are required"));
     };
     let client = AgentClient::new(&flags.client, output)?;
     let reports = fetch_reports(
@@ -191,10 +190,7 @@ fn fetch_reports(
 }
 
 fn with_list_hint(message: String) -> CliError {
-    CliError::WithHint {
-        message,
-        hint: "`lictor failover list` shows the services that do".to_owned(),
-    }
+    CliError::with_hint(message, "`lictor failover list` shows the services that do")
 }
 
 const PATH: &str = "/v1/catalog/failover";

@@ -59,9 +59,8 @@ pub(crate) fn run(command: &DnssecCommand, output: &mut Output) -> Result<(), Cl
 
 fn print_ds_record(DsFlags { zone, file }: &DsFlags, output: &mut Output) -> Result<(), CliError> {
     let pem = file::read_bytes(file.as_os_str())?;
-    let key = ZoneKey::from_pem(&pem).map_err(|error| CliError::WithHint {
-        message: format!("Error! {}: {error}", file.display()),
-        hint: error.hint().to_owned(),
+    let key = ZoneKey::from_pem(&pem).map_err(|error| {
+        CliError::with_hint(format!("Error! {}: {error}", file.display()), error.hint().to_owned())
     })?;
     let invalid_name = || CliError::Message(format!("Error! `{zone}` is not a domain name"));
     output.print_text(&key.format_ds_record(zone).ok_or_else(invalid_name)?)
@@ -69,15 +68,14 @@ fn print_ds_record(DsFlags { zone, file }: &DsFlags, output: &mut Output) -> Res
 
 fn create_key(flags: &KeygenFlags, output: &mut Output) -> Result<(), CliError> {
     if flags.file.as_os_str() == "-" {
-        return Err(CliError::Message("Error! A private key needs a file, not `-`".to_owned()));
+        return Err(CliError::message("Error! A private key needs a file, not `-`"));
     }
     let algorithm = match flags.algorithm {
         AlgorithmFlag::EcdsaP256 => KeyAlgorithm::EcdsaP256,
         AlgorithmFlag::Ed25519 => KeyAlgorithm::Ed25519,
     };
-    let pem = ZoneKey::generate_pem(algorithm).ok_or_else(|| {
-        CliError::Message("Error! The system's random number generator failed".to_owned())
-    })?;
+    let pem = ZoneKey::generate_pem(algorithm)
+        .ok_or_else(|| CliError::message("Error! The system's random number generator failed"))?;
     file::write_new(&flags.file, &pem, 0o600)?;
     output.print_text(&format!("==> Saved {}", flags.file.display()))
 }

@@ -109,6 +109,14 @@ pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
 }
 
 impl CliError {
+    pub(crate) fn message(text: &str) -> Self {
+        Self::Message(text.to_owned())
+    }
+
+    pub(crate) fn with_hint(message: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::WithHint { message: message.into(), hint: hint.into() }
+    }
+
     /// Converts clap's error for an invalid value to Consul's wording. All other argument errors
     /// are detected before clap runs.
     pub(super) fn from_clap(error: &clap::Error) -> Self {

@@ -78,7 +78,7 @@ fn reject_conflicting_flags(flags: &Flags) -> Result<(), CliError> {
     } else {
         return Ok(());
     };
-    Err(CliError::Message(message.to_owned()))
+    Err(CliError::message(message))
 }
 
 fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<(), CliError> {
@@ -154,9 +154,11 @@ fn parse_token_id(text: &str) -> Result<String, CliError> {
     if text.len() == JOIN_TOKEN_ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(text.to_ascii_lowercase());
     }
-    let invitation = text.parse::<Invitation>().map_err(|_| CliError::WithHint {
-        message: "-revoke requires the ID of a join token, or the complete token".to_owned(),
-        hint: "`lictor invite -list` shows the IDs".to_owned(),
+    let invitation = text.parse::<Invitation>().map_err(|_| {
+        CliError::with_hint(
+            "-revoke requires the ID of a join token, or the complete token",
+            "`lictor invite -list` shows the IDs",
+        )
     })?;
     Ok(join_token_id(invitation.secret.hash()))
 }

@@ -59,12 +59,12 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     match (change, lists, extra_changes) {
         (None, 0, _) => {
             let text = "specify an action: -list, -list-primary, -install, -use or -remove";
-            Err(CliError::Message(text.to_owned()))
+            Err(CliError::message(text))
         }
         (None, 1, _) => list(flags, output),
-        (Some(_), 0, 0) if flags.local_only => Err(CliError::Message(
-            "-local-only can only be used with -list or -list-primary".to_owned(),
-        )),
+        (Some(_), 0, 0) if flags.local_only => {
+            Err(CliError::message("-local-only can only be used with -list or -list-primary"))
+        }
         (Some((key, method, title)), 0, 0) => {
             output.print_text(&format!("==> {title}"))?;
             let body = json!({ "Key": key }).to_string().into_bytes();
@@ -72,7 +72,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             let request = request.with_param("relay-factor", Some(flags.relay_factor.to_string()));
             AgentClient::new_without_timeout(&flags.client, output)?.fetch(&request).map(drop)
         }
-        _ => Err(CliError::Message("Only a single action is allowed".to_owned())),
+        _ => Err(CliError::message("Only a single action is allowed")),
     }
 }
 

@@ -99,9 +99,7 @@ fn write_token_to_file(sink: &Path, secret: &str) -> io::Result<()> {
 /// do not help with a failed login or logout.
 fn replace_hint_on_403(error: CliError, hint: &str) -> CliError {
     match error {
-        CliError::HttpStatus { code: 403, .. } => {
-            CliError::WithHint { message: error.to_string(), hint: hint.to_owned() }
-        }
+        CliError::HttpStatus { code: 403, .. } => CliError::with_hint(error.to_string(), hint),
         other => other,
     }
 }

@@ -8,19 +8,14 @@ use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
 use crate::zone::field::TokenCursor;
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
-use crate::zone::{layout, rare_fields, token};
+use crate::zone::{layout, rare_fields};
 
 /// Parses a record type mnemonic and appends its 16-bit code.
 pub(super) fn encode_record_type(
     token: ZoneToken<'_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let invalid = || {
-        ZoneSyntaxError::new(
-            token.offset,
-            format!("`{}` is not a record type", token::abbreviate_token(token.raw)),
-        )
-    };
+    let invalid = || token.error("is not a record type");
     wire.extend(layout::parse_type_code(token.raw).ok_or_else(invalid)?.to_be_bytes());
     Ok(())
 }
@@ -32,12 +27,8 @@ pub(super) fn encode_type_bitmap(
 ) -> Result<(), ZoneSyntaxError> {
     let mut windows: BTreeMap<u8, BTreeSet<u16>> = BTreeMap::new();
     while let Some(token) = tokens.next() {
-        let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
-            ZoneSyntaxError::new(
-                token.offset,
-                format!("`{}` is not a record type", token::abbreviate_token(token.raw)),
-            )
-        })?;
+        let type_code = layout::parse_type_code(token.raw)
+            .ok_or_else(|| token.error("is not a record type"))?;
         let [window, low] = type_code.to_be_bytes();
         windows.entry(window).or_default().insert(low.into());
     }
@@ -59,10 +50,8 @@ pub(super) fn encode_timestamp(
         14 => parse_timestamp(token.raw),
         _ => token.raw.parse::<u32>().ok().filter(|_| !token.raw.starts_with('+')),
     };
-    let seconds = seconds.ok_or_else(|| {
-        let text = format!("`{}` is not a valid timestamp", token::abbreviate_token(token.raw));
-        ZoneSyntaxError::new(token.offset, text).hint("write `YYYYMMDDHHmmSS`")
-    })?;
+    let seconds = seconds
+        .ok_or_else(|| token.error("is not a valid timestamp").hint("write `YYYYMMDDHHmmSS`"))?;
     wire.extend(seconds.to_be_bytes());
     Ok(())
 }
@@ -97,12 +86,7 @@ pub(super) fn encode_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<()
         "-" => Some(Vec::new()),
         digits => HEXUPPER_PERMISSIVE.decode(digits.as_bytes()).ok(),
     };
-    let invalid = || {
-        ZoneSyntaxError::new(
-            token.offset,
-            format!("`{}` is not a valid salt", token::abbreviate_token(token.raw)),
-        )
-    };
+    let invalid = || token.error("is not a valid salt");
     append_length_prefixed(
         &salt.filter(|salt| !token.raw.is_empty() && salt.len() < 256).ok_or_else(invalid)?,
         wire,
@@ -122,12 +106,7 @@ pub(super) fn encode_nsec3_hash(
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
-    let invalid = || {
-        ZoneSyntaxError::new(
-            token.offset,
-            format!("`{}` is not a valid hash", token::abbreviate_token(token.raw)),
-        )
-    };
+    let invalid = || token.error("is not a valid hash");
     append_length_prefixed(
         &hash.filter(|hash| (1..256).contains(&hash.len())).ok_or_else(invalid)?,
         wire,

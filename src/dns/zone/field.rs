@@ -368,10 +368,7 @@ fn encode_remaining_hex_tokens(
     while let Some(token) = tokens.next() {
         for ch in token.raw.bytes() {
             let digit = char::from(ch).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-            let digit = digit.ok_or_else(|| {
-                let text = format!("`{}` is not hexadecimal", token::abbreviate_token(token.raw));
-                ZoneSyntaxError::new(token.offset, text)
-            })?;
+            let digit = digit.ok_or_else(|| token.error("is not hexadecimal"))?;
             match high.take() {
                 Some(high) => wire.push(high << 4 | digit),
                 None => high = Some(digit),
@@ -423,9 +420,8 @@ fn encode_eui(
         .collect();
     let pairs: Option<Vec<u8>> = pairs.into_iter().collect();
     let Some(pairs) = pairs.filter(|pairs| pairs.len() == bytes) else {
-        let text = format!("`{}` is not a valid EUI", token::abbreviate_token(token.raw));
         let hint = format!("write {bytes} pairs of hexadecimal digits separated by dashes");
-        return Err(ZoneSyntaxError::new(token.offset, text).hint(hint));
+        return Err(token.error("is not a valid EUI").hint(hint));
     };
     wire.extend(pairs);
     Ok(())

@@ -14,7 +14,6 @@ use crate::zone::field::TokenCursor;
 use crate::zone::layout::{self, RdataField};
 use crate::zone::lexer::{ZoneLexer, ZoneSyntaxError, ZoneToken};
 use crate::zone::reader::{FileContext, ZoneReader, is_class};
-use crate::zone::token;
 
 /// Expands a `$GENERATE` directive into records, stopping at the first error.
 pub(super) fn expand_generate_directive(
@@ -69,8 +68,7 @@ impl GenerateRange {
         });
         let range = range.filter(|range| 0 < range.step && range.first <= range.last);
         let range = range.ok_or_else(|| {
-            let text = format!("`{}` is not a valid range", token::abbreviate_token(token.raw));
-            ZoneSyntaxError::new(token.offset, text).hint("write `FIRST-LAST` or `FIRST-LAST/STEP`")
+            token.error("is not a valid range").hint("write `FIRST-LAST` or `FIRST-LAST/STEP`")
         })?;
         let steps = (range.last - range.first) / range.step;
         if GENERATE_STEPS_MAX <= steps {

@@ -4,6 +4,8 @@
 
 use lictor_base::model::limits::ZONE_ENTRY_TOKENS_MAX;
 
+use crate::zone::token::abbreviate_token;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ZoneToken<'t> {
     /// Byte offset of the token in the source text.
@@ -11,6 +13,13 @@ pub(super) struct ZoneToken<'t> {
     /// The token's text without surrounding quotes. Escapes are not decoded.
     pub(super) raw: &'t str,
     pub(super) is_quoted: bool,
+}
+
+impl ZoneToken<'_> {
+    /// Returns an error at this token, which quotes it before `predicate`.
+    pub(in crate::zone) fn error(self, predicate: &str) -> ZoneSyntaxError {
+        ZoneSyntaxError::new(self.offset, format!("`{}` {predicate}", abbreviate_token(self.raw)))
+    }
 }
 
 /// A syntax error in the file being parsed.

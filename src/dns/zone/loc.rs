@@ -117,8 +117,7 @@ fn parse_altitude(token: ZoneToken<'_>) -> Result<u32, ZoneSyntaxError> {
         None => parse_fixed_point(metres, 2).and_then(|height| SEA_LEVEL.checked_add(height)),
     };
     altitude.and_then(|altitude| u32::try_from(altitude).ok()).ok_or_else(|| {
-        let text = format!("`{}` is not a valid altitude", token::abbreviate_token(token.raw));
-        ZoneSyntaxError::new(token.offset, text).hint("write metres from -100000.00 to 42849672.95")
+        token.error("is not a valid altitude").hint("write metres from -100000.00 to 42849672.95")
     })
 }
 
@@ -128,8 +127,7 @@ fn parse_size_or_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> 
     let metres = token.raw.strip_suffix(['m', 'M']).unwrap_or(token.raw);
     let centimetres = parse_fixed_point(metres, 2).filter(|centimetres| *centimetres <= SIZE_MAX);
     let mut digit = centimetres.ok_or_else(|| {
-        let text = format!("`{}` is not a valid size", token::abbreviate_token(token.raw));
-        ZoneSyntaxError::new(token.offset, text).hint("write metres from 0 to 90000000.00")
+        token.error("is not a valid size").hint("write metres from 0 to 90000000.00")
     })?;
     let mut power = 0_u8;
     while 9 < digit {

@@ -20,9 +20,8 @@ pub(super) fn encode_apl_prefixes(
 ) -> Result<(), ZoneSyntaxError> {
     while let Some(token) = tokens.next() {
         wire.extend(encode_apl_prefix(token.raw).ok_or_else(|| {
-            let text =
-                format!("`{}` is not a valid address prefix", token::abbreviate_token(token.raw));
-            ZoneSyntaxError::new(token.offset, text)
+            token
+                .error("is not a valid address prefix")
                 .hint("write `1:192.0.2.0/24` or `2:2001:db8::/32`")
         })?);
     }
@@ -142,8 +141,8 @@ pub(super) fn encode_locator(
     };
     let groups: Option<Vec<u16>> = token.raw.split(':').map(group).collect();
     let groups = groups.filter(|groups| groups.len() == 4).ok_or_else(|| {
-        let text = format!("`{}` is not a valid locator", token::abbreviate_token(token.raw));
-        ZoneSyntaxError::new(token.offset, text)
+        token
+            .error("is not a valid locator")
             .hint("write four groups, such as `2001:db8:1140:1000`")
     })?;
     wire.extend(groups.into_iter().flat_map(u16::to_be_bytes));
@@ -162,8 +161,7 @@ pub(super) fn format_locator(wire: &[u8]) -> String {
 pub(super) fn encode_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let digits = token.raw.strip_prefix("0x").or_else(|| token.raw.strip_prefix("0X"));
     let invalid = || {
-        let text = format!("`{}` is not a valid OSI address", token::abbreviate_token(token.raw));
-        ZoneSyntaxError::new(token.offset, text).hint("write `0x` and pairs of hexadecimal digits")
+        token.error("is not a valid OSI address").hint("write `0x` and pairs of hexadecimal digits")
     };
     let digits = digits.filter(|digits| !digits.is_empty()).ok_or_else(invalid)?;
     let digits: Vec<u8> = digits.bytes().filter(|digit| *digit != b'.').collect();
@@ -208,11 +206,7 @@ pub(super) fn encode_nxt_bitmap(
     while let Some(token) = tokens.next() {
         // RFC 2535 §5.2: an NXT bitmap can only represent types below 128.
         let type_code = layout::parse_type_code(token.raw).filter(|type_code| *type_code < 128);
-        codes.insert(type_code.ok_or_else(|| {
-            let text =
-                format!("`{}` is not a type that NXT supports", token::abbreviate_token(token.raw));
-            ZoneSyntaxError::new(token.offset, text)
-        })?);
+        codes.insert(type_code.ok_or_else(|| token.error("is not a type that NXT supports"))?);
     }
     append_bitmap(&codes, wire);
     Ok(())

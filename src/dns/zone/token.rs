@@ -32,10 +32,8 @@ pub(super) fn encode_name(
     }
     if !is_absolute {
         let origin = origin.ok_or_else(|| {
-            let text =
-                format!("`{}` is relative, and there is no origin", abbreviate_token(token.raw));
             let hint = "end it with a dot, or write `$ORIGIN` before it";
-            ZoneSyntaxError::new(token.offset, text).hint(hint)
+            token.error("is relative, and there is no origin").hint(hint)
         })?;
         for label in origin {
             wire.push(u8::try_from(label.len()).unwrap_or(0));

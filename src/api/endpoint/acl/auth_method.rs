@@ -65,7 +65,7 @@ pub(super) async fn update_auth_method(
     }
     if !name.is_empty() && input.name != name {
         let message = "Bad request: AuthMethod Name in URL and payload do not match";
-        return Err(ApiError::Invalid(message.to_owned()));
+        return Err(ApiError::invalid(message));
     }
     store_auth_method(&api, &call, input).await
 }
@@ -91,8 +91,7 @@ async fn store_auth_method(
     let kind = match existing {
         Some(existing) if input.kind.is_empty() => existing.kind.clone(),
         Some(existing) if existing.kind != input.kind => {
-            let message = "the Type field of an Auth Method is immutable";
-            return Err(ApiError::Refused(message.to_owned()));
+            return Err(ApiError::refused("the Type field of an Auth Method is immutable"));
         }
         _ => input.kind,
     };

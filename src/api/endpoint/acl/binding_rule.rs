@@ -53,7 +53,7 @@ pub(super) async fn create_binding_rule(
     require_acl_write(&api, &call)?;
     let input = read_binding_rule(body).await?;
     if !input.id.is_empty() {
-        return Err(ApiError::Invalid(ID_MISMATCH.to_owned()));
+        return Err(ApiError::invalid(ID_MISMATCH));
     }
     store_binding_rule(&api, &call, generate_uuid()?, input).await
 }
@@ -71,7 +71,7 @@ pub(super) async fn update_binding_rule(
     let id = parse_acl_id("binding rule", &path)?;
     let mut input = read_binding_rule(body).await?;
     if !input.id.is_empty() && !id.eq_str(&input.id) {
-        return Err(ApiError::Invalid(ID_MISMATCH.to_owned()));
+        return Err(ApiError::invalid(ID_MISMATCH));
     }
     let existing = api.services.reader.load().binding_rule(&id).cloned();
     let unknown = || ApiError::Refused(format!("cannot find binding rule {id}"));
@@ -79,8 +79,7 @@ pub(super) async fn update_binding_rule(
     if input.method.is_empty() {
         input.method.clone_from(&existing.method);
     } else if input.method != existing.method {
-        let text = "the AuthMethod field of an Binding Rule is immutable";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("the AuthMethod field of an Binding Rule is immutable"));
     }
     store_binding_rule(&api, &call, id, input).await
 }

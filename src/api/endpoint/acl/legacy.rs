@@ -88,7 +88,7 @@ pub(super) async fn update_legacy_token(
     let body = read_json_body_bytes(body).await?;
     let input = read_legacy_token(body.clone().into()).await?;
     if input.id.is_empty() {
-        return Err(ApiError::Invalid("ACL ID must be set".to_owned()));
+        return Err(ApiError::invalid("ACL ID must be set"));
     }
     store_legacy_token(&api, &call, input, body).await
 }
@@ -120,8 +120,7 @@ pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Resp
     }
     if let Some(token) = find_token_by_secret(&api, &call)? {
         if token.is_anonymous() {
-            let text = "Delete operation not permitted on the anonymous token";
-            return Err(ApiError::Refused(text.to_owned()));
+            return Err(ApiError::refused("Delete operation not permitted on the anonymous token"));
         }
         reject_machine_token(&api, &token.accessor)?;
         let id = token.accessor.clone();
@@ -138,9 +137,10 @@ pub(super) async fn translate_token_rules(api: Api, call: ApiCall) -> Result<Res
     }
     let (view, _) = authorize_and_read_acls(&api, &call).await?;
     let token = view.acl_token(&parse_acl_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
-    let legacy = token.legacy.as_ref().ok_or_else(|| {
-        ApiError::Refused("The specified token does not have any rules set".to_owned())
-    })?;
+    let legacy = token
+        .legacy
+        .as_ref()
+        .ok_or_else(|| ApiError::refused("The specified token does not have any rules set"))?;
     let rules = translate_acl_rules(&legacy.text).map_err(ApiError::Refused)?;
     Ok(plain_text_response(axum::http::StatusCode::OK, &rules))
 }
@@ -172,7 +172,7 @@ async fn store_legacy_token(
     let is_management = match kind.as_str() {
         "" | "client" => false,
         "management" => true,
-        _ => return Err(ApiError::Refused("Invalid ACL Type".to_owned())),
+        _ => return Err(ApiError::refused("Invalid ACL Type")),
     };
     let rules = parse_legacy_acl_rules(&text)
         .map_err(|error| ApiError::Refused(format!("ACL rule compilation failed: {error}")))?;

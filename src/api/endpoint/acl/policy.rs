@@ -128,7 +128,7 @@ async fn store_policy(
     validate_policy_name(&name)?;
     if name.to_lowercase().starts_with("builtin/") {
         let text = "Invalid Policy: invalid Name. Names cannot be prefixed with 'builtin/'";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused(text));
     }
     let policy = AclPolicy {
         id: id.clone(),

@@ -201,8 +201,7 @@ pub(super) async fn create_token(
         return forward_to_primary(&api, &call, Method::PUT, body).await;
     }
     if !input.method.is_empty() {
-        let text = "AuthMethod field is disallowed outside of Login";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("AuthMethod field is disallowed outside of Login"));
     }
     let token = build_token_from_input(&api, &input)?;
     store_token(&api, &call, token, input).await
@@ -232,8 +231,7 @@ pub(super) async fn update_or_clone_token(
     let unknown = || ApiError::Refused(format!("Cannot find token {:?}", accessor.as_str()));
     let existing = api.services.reader.load().acl_token(&accessor).ok_or_else(unknown)?;
     if is_clone && existing.method.is_some() {
-        let text = "Cannot clone a token created from an auth method";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("Cannot clone a token created from an auth method"));
     }
     if !input.method.is_empty() && !was_issued_by_auth_method(&existing, &input.method) {
         return Err(ApiError::Refused(format!("Cannot change AuthMethod of {accessor}")));
@@ -245,7 +243,7 @@ pub(super) async fn update_or_clone_token(
     // An update cannot change the secret. Also accept `<hidden>`, the placeholder that a client
     // receives instead of the secret and may send back unchanged.
     if !["", "<hidden>", existing.secret.as_str()].contains(&input.secret.as_str()) {
-        return Err(ApiError::Refused("Changing a tokens SecretID is not permitted".to_owned()));
+        return Err(ApiError::refused("Changing a tokens SecretID is not permitted"));
     }
     if is_expiry_changed(&input, &existing)? {
         return Err(ApiError::Refused(format!("Cannot change expiration time of {accessor}")));
@@ -260,8 +258,7 @@ pub(super) async fn delete_token(api: Api, call: ApiCall) -> Result<Response, Ap
     require_acl_write(&api, &call)?;
     let id = parse_acl_id("token", &call.required_path_suffix(MISSING_ID)?)?;
     if AclToken::anonymous().accessor == id {
-        let text = "Delete operation not permitted on the anonymous token";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("Delete operation not permitted on the anonymous token"));
     }
     if primary::is_token_owned_by_primary_dc(&api, |view| view.acl_token(&id)).await {
         let copy = api.services.reader.load().acl_token(&id);
@@ -342,7 +339,7 @@ fn parse_or_generate_secret(input: &str) -> Result<TokenSecret, ApiError> {
         "" => Ok(TokenSecret::new(generate_uuid()?.as_str())),
         // Secrets are case-sensitive, so keep the original string instead of the parsed UUID.
         secret if UuidText::new(secret).is_ok() => Ok(TokenSecret::new(secret)),
-        _ => Err(ApiError::Refused("Invalid Token: SecretID is not a valid UUID".to_owned())),
+        _ => Err(ApiError::refused("Invalid Token: SecretID is not a valid UUID")),
     }
 }
 
@@ -356,8 +353,7 @@ fn is_expiry_changed(input: &TokenInput, existing: &AclToken) -> Result<bool, Ap
 
 /// Parses an RFC 3339 timestamp.
 fn parse_expiration_time(text: &str) -> Result<Now, ApiError> {
-    let invalid =
-        |_| ApiError::Refused("Invalid Token: ExpirationTime is not a valid time".to_owned());
+    let invalid = |_| ApiError::refused("Invalid Token: ExpirationTime is not a valid time");
     let time = OffsetDateTime::parse(text, &Rfc3339).map_err(invalid)?;
     Ok(Now(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)))
 }

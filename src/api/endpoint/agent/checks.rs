@@ -58,7 +58,7 @@ pub(crate) async fn register_check(
 pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
     if text.is_empty() {
-        return Err(ApiError::Refused("CheckID missing".to_owned()));
+        return Err(ApiError::refused("CheckID missing"));
     }
     let Ok(id) = CheckId::new(&text) else { return Ok(empty_ok_response()) };
     match api.services.agent.on_behalf_of(&call.acl).deregister_check(&id).await {

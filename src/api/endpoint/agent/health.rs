@@ -48,7 +48,7 @@ impl AggregatedStatus {
 pub(crate) async fn get_health_by_id(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let id = call.path_suffix()?;
     if id.is_empty() {
-        return Err(ApiError::Refused("Bad request: Missing serviceID".to_owned()));
+        return Err(ApiError::refused("Bad request: Missing serviceID"));
     }
     let local = api.services.agent.local();
     let service = ServiceId::new(&id).ok().and_then(|id| local.services.get(&id));
@@ -68,7 +68,7 @@ pub(crate) async fn get_health_by_id(api: Api, call: ApiCall) -> Result<Response
 pub(crate) async fn get_health_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let name = call.path_suffix()?;
     if name.is_empty() {
-        return Err(ApiError::Refused("Bad request: Missing service Name".to_owned()));
+        return Err(ApiError::refused("Bad request: Missing service Name"));
     }
     let local = api.services.agent.local();
     let wanted = ServiceName::new(&name).ok();

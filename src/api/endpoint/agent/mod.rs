@@ -116,7 +116,7 @@ async fn get_version(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     if call.params.non_empty_value("segment").is_some_and(|segment| segment != "_all") {
         let message = "Network segments are not supported in this version of lictor";
-        return Err(ApiError::Refused(message.to_owned()));
+        return Err(ApiError::refused(message));
     }
     let filter = call.parse_filter(FilterSchema::MEMBER)?;
     let backend = &api.services.backend;
@@ -225,7 +225,7 @@ async fn abandon_previous_cluster(api: Api, call: ApiCall) -> Result<Response, A
 /// and `None` to leave it.
 fn maintenance_reason_if_enabling(call: &ApiCall) -> Result<Option<String>, ApiError> {
     let Some(enable) = call.params.first_value("enable") else {
-        return Err(ApiError::Invalid("Missing value for enable".to_owned()));
+        return Err(ApiError::invalid("Missing value for enable"));
     };
     let invalid = || ApiError::Invalid(format!("Invalid value for enable: {enable:?}"));
     let is_enabled = parse_bool(enable).ok_or_else(invalid)?;

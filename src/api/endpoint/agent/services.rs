@@ -112,7 +112,7 @@ pub(crate) async fn register_service(
 pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
     if text.is_empty() {
-        return Err(ApiError::Refused("ServiceID missing".to_owned()));
+        return Err(ApiError::refused("ServiceID missing"));
     }
     let Ok(id) = ServiceId::new(&text) else { return Ok(empty_ok_response()) };
     match api.services.agent.on_behalf_of(&call.acl).deregister_service(&id).await {

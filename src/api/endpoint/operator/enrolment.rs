@@ -49,7 +49,7 @@ async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let view = load_view_for_write(&api, &call).await?;
     if !view.pki().has_machines() {
         let text = "Join tokens require a cluster that was created with `lictor agent -init`";
-        return Err(ApiError::Invalid(text.to_owned()));
+        return Err(ApiError::invalid(text));
     }
     let ca_hash = hash_ca(require_ca(&view)?)?;
     let replaced =
@@ -61,7 +61,7 @@ async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Respon
         token.services.clone_from(&machine.services);
     }
     if !api.propose(&call, Command::JoinTokenCreate(Box::new(token.clone()))).await? {
-        return Err(ApiError::Invalid("A join token with this SecretHash exists".to_owned()));
+        return Err(ApiError::invalid("A join token with this SecretHash exists"));
     }
     // The removal comes last, because it cannot be undone.
     if let Some(machine) = replaced

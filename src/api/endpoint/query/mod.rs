@@ -72,8 +72,7 @@ async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     let id = PreparedQueryId::new(&uuid).map_err(|error| ApiError::Internal(error.to_string()))?;
     let input = parse_prepared_query(&read_json_body_bytes(body).await?, id)?;
     if !input.id.is_empty() {
-        let text = "ID must be empty when creating a new prepared query";
-        return Err(ApiError::Refused(text.to_owned()));
+        return Err(ApiError::refused("ID must be empty when creating a new prepared query"));
     }
     let query = validate_query(input)?;
     let id = query.id.clone();

@@ -43,11 +43,11 @@ pub(crate) async fn restore_snapshot(
     call.acl.can_save_and_restore_snapshots().or_deny("acl:write", "")?;
     call.require_local_datacenter(&api.options)?;
     if call.params.has("stale") {
-        return Err(ApiError::Refused("stale not allowed for restore".to_owned()));
+        return Err(ApiError::refused("stale not allowed for restore"));
     }
     let grace = call.params.non_empty_value("grace").map(parse_duration).transpose();
     let grace = grace.map_err(|error| ApiError::Invalid(format!("Invalid grace: {error}")))?;
-    let busy = || ApiError::Refused("another snapshot is being restored; try again".to_owned());
+    let busy = || ApiError::refused("another snapshot is being restored; try again");
     let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let id = uuid::Uuid::new_v4().to_string();

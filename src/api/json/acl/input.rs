@@ -64,7 +64,7 @@ pub(crate) async fn read_token_input(body: Body) -> Result<TokenInput, ApiError>
         let object = JsonObject::from_value(&value, "structs.ACLToken")?
             .reject_unknown_fields(TOKEN_KEYS)?;
         if !object.get_str("Rules")?.is_empty() {
-            return Err(ApiError::Refused("Rules cannot be specified for this token".to_owned()));
+            return Err(ApiError::refused("Rules cannot be specified for this token"));
         }
         Ok(TokenInput {
             accessor: object.get_str("AccessorID")?.to_owned(),

@@ -89,7 +89,7 @@ pub(super) fn resolve_endpoint(
         Some((scheme, _)) => {
             let text =
                 format!("unknown scheme {scheme}:// in the agent's address {}", redact(&address));
-            return Err(CliError::WithHint { message: text, hint: ADDRESS_FORMS_HINT.to_owned() });
+            return Err(CliError::with_hint(text, ADDRESS_FORMS_HINT));
         }
         None if use_tls => ("https", with_default_port(&address, "8501")),
         None => ("http", with_default_port(&address, "8500")),
@@ -102,7 +102,7 @@ pub(super) fn resolve_endpoint(
         rest.split_once('/').map_or((rest, None), |(host, path)| (host, Some(path)));
     if host.is_empty() {
         let text = format!("the agent's address {address} has no host");
-        return Err(CliError::WithHint { message: text, hint: ADDRESS_FORMS_HINT.to_owned() });
+        return Err(CliError::with_hint(text, ADDRESS_FORMS_HINT));
     }
     let name = pick(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");
     let server_name_override =

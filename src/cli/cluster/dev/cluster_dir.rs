@@ -108,7 +108,7 @@ impl ClusterDir {
             ),
         };
         let hint = "omit `-servers` and `-clients`, or choose another directory with `-dir`";
-        Err(CliError::WithHint { message: text, hint: hint.to_owned() })
+        Err(CliError::with_hint(text, hint))
     }
 
     /// Cleans up after the cluster has stopped: deletes the whole directory if it is temporary, and

@@ -108,10 +108,10 @@ pub(super) fn validate_flags(flags: &Flags) -> Result<(), CliError> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     match flags.for_agents.first().filter(|word| !is_flag(word)) {
         None => Ok(()),
-        Some(word) => Err(CliError::WithHint {
-            message: format!("unexpected argument: {}", word.display()),
-            hint: "`status`, `start` and `stop` come before all flags; flags for the agents come after `--`".to_owned(),
-        }),
+        Some(word) => Err(CliError::with_hint(
+            format!("unexpected argument: {}", word.display()),
+            "`status`, `start` and `stop` come before all flags; flags for the agents come after `--`",
+        )),
     }
 }
 

@@ -100,11 +100,10 @@ async fn ensure_token_can_read_resources(
 }
 
 fn incomplete_read_access_error(context: &str, kind: &str) -> CliError {
-    CliError::WithHint {
-        message: format!("{context}: the token may not read every {kind}"),
-        hint: "use a token with the policy `global-management`, as in `-token-file FILE`"
-            .to_owned(),
-    }
+    CliError::with_hint(
+        format!("{context}: the token may not read every {kind}"),
+        "use a token with the policy `global-management`, as in `-token-file FILE`",
+    )
 }
 
 /// Returns a string field of an object, or `""` if it is missing.

@@ -138,7 +138,7 @@ fn set_config(flags: &SetConfigFlags, output: &mut Output) -> Result<(), CliErro
         .with_param("cas", Some(index.to_string()));
     if !decode_json::<bool>(context, &client.fetch(&request)?)? {
         let text = "Configuration could not be atomically updated, please try again";
-        return Err(CliError::Message(text.to_owned()));
+        return Err(CliError::message(text));
     }
     output.print_text("Configuration updated!")
 }

@@ -58,7 +58,7 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
 
 fn remove(flags: &RemoveFlags, output: &mut Output) -> Result<(), CliError> {
     if flags.names.is_empty() {
-        return Err(CliError::Message("A node name must be specified".to_owned()));
+        return Err(CliError::message("A node name must be specified"));
     }
     let client = AgentClient::new(&flags.client, output)?;
     let mut failures = 0;

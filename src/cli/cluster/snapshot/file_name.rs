@@ -19,7 +19,7 @@ pub(super) fn append_agent_properties(
     if !requested.iter().all(|name| PROPERTIES.iter().any(|(known, _)| known == name)) {
         let message =
             "-append-filename must be a comma-separated list of version, dc, node and status";
-        return Err(CliError::Message(message.to_owned()));
+        return Err(CliError::message(message));
     }
     let agent: Value =
         client.fetch_json(&ApiRequest::get("Error querying agent", "/v1/agent/self"))?;

@@ -378,7 +378,7 @@ fn read_and_verify_snapshot(file: File, context: &str) -> Result<Archive, CliErr
 
 fn parse_file_arg(args: &[String]) -> Result<&str, CliError> {
     match args {
-        [] => Err(CliError::Message("Missing FILE argument".to_owned())),
+        [] => Err(CliError::message("Missing FILE argument")),
         [file] => Ok(file),
         more => Err(too_many_args_error("1", more.len())),
     }

@@ -100,7 +100,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             biased;
             _ = signals.wait_for_terminating_signal() => Err(CliError::Silent(1)),
             () = session.renew_until_expired() => {
-                Err(CliError::Message("the session expired: the agents terminate the programs".to_owned()))
+                Err(CliError::message("the session expired: the agents terminate the programs"))
             }
             result = run_remote_job(&client, flags, &job, &call, output) => result,
         };
@@ -136,7 +136,7 @@ fn build_remote_job(flags: &Flags) -> Result<RemoteJob, CliError> {
     match flags.words.as_slice() {
         _ if is_script && !flags.start.uses_shell() => {
             let message = "Cannot configure -shell=false when reading from stdin";
-            Err(CliError::Message(message.to_owned()))
+            Err(CliError::message(message))
         }
         _ if is_script => {
             let mut script = Vec::new();
@@ -157,10 +157,7 @@ fn build_remote_job(flags: &Flags) -> Result<RemoteJob, CliError> {
 
 fn missing_command_error() -> CliError {
     let hint = "`lictor exec uptime` runs `uptime` on every node, and `lictor exec -` a script";
-    CliError::WithHint {
-        message: "Must specify a command to execute".to_owned(),
-        hint: hint.to_owned(),
-    }
+    CliError::with_hint("Must specify a command to execute", hint)
 }
 
 /// Stores the job in the KV store, fires the event that announces it, and prints the agents' output

@@ -32,7 +32,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if key.is_empty() && !flags.recurse {
         return Err(missing_key_error());
     }
-    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
+    let refused = |message: &str| Err(CliError::message(message));
     match (flags.cas, flags.modify_index, flags.recurse) {
         (true, 0, _) => return refused("Must specify -modify-index with -cas!"),
         (false, 1.., _) => return refused("Cannot specify -modify-index without -cas!"),

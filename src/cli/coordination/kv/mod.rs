@@ -68,5 +68,5 @@ fn parse_key_or_prefix(args: &[String]) -> Result<&str, CliError> {
 }
 
 fn missing_key_error() -> CliError {
-    CliError::Message("Error! Missing KEY argument".to_owned())
+    CliError::message("Error! Missing KEY argument")
 }

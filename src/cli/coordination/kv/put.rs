@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         [key, value] => (key, read_value_arg(value)?),
         more => {
             let text = format!("Error! Too many arguments (expected 1 or 2, got {})", more.len());
-            return Err(CliError::WithHint { message: text, hint: FLAGS_FIRST_HINT.to_owned() });
+            return Err(CliError::with_hint(text, FLAGS_FIRST_HINT));
         }
     };
     let key = key.to_str().ok_or_else(|| {
@@ -70,11 +70,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     // Accept `-modify-index=0`, which means "only if the key does not exist". Consul's CLI treats 0
     // as unset.
     if flags.cas && flags.modify_index.is_none() {
-        return Err(CliError::Message("Must specify -modify-index with -cas!".to_owned()));
+        return Err(CliError::message("Must specify -modify-index with -cas!"));
     }
     if (flags.acquire || flags.release) && flags.session.is_empty() {
-        return Err(CliError::Message(
-            "Error! Missing -session (required with -acquire and -release)".to_owned(),
+        return Err(CliError::message(
+            "Error! Missing -session (required with -acquire and -release)",
         ));
     }
     let client = AgentClient::new(&flags.client, output)?;

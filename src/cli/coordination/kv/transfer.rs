@@ -81,7 +81,7 @@ pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Cli
 /// decoded.
 pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), CliError> {
     let data = match flags.operands.as_slice() {
-        [] => return Err(CliError::Message("Error! Missing DATA argument".to_owned())),
+        [] => return Err(CliError::message("Error! Missing DATA argument")),
         [data] => match data.strip_prefix('@') {
             Some(file) => file::read_text(OsStr::new(file))?,
             None if data == "-" => file::read_text(OsStr::new(data))?,
@@ -89,13 +89,12 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         },
         more => return Err(too_many_args_error("1", more.len())),
     };
-    let entries: Vec<ExportedEntry> =
-        serde_json::from_str(&data).map_err(|error| CliError::WithHint {
-            message: format!("Cannot unmarshal data: {error}"),
-            hint:
-                "expected the output of `lictor kv export` or `/v1/kv/?recurse`; `@file` reads a file"
-                    .to_owned(),
-        })?;
+    let entries: Vec<ExportedEntry> = serde_json::from_str(&data).map_err(|error| {
+        CliError::with_hint(
+            format!("Cannot unmarshal data: {error}"),
+            "expected the output of `lictor kv export` or `/v1/kv/?recurse`; `@file` reads a file",
+        )
+    })?;
     let mut decoded = Vec::with_capacity(entries.len());
     for entry in entries {
         let key = format!("{}{}", flags.prefix, entry.key);

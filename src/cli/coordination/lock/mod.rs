@@ -71,14 +71,14 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
+    let refused = |message: &str| Err(CliError::message(message));
     let (prefix, program) = match flags.words.as_slice() {
         [prefix, program @ ..] if !program.is_empty() => (prefix.to_string_lossy(), program),
         _ => {
-            return Err(CliError::WithHint {
-                message: "Key prefix and child command must be specified".to_owned(),
-                hint: "`lictor lock jobs/backup ./backup` runs `./backup`".to_owned(),
-            });
+            return Err(CliError::with_hint(
+                "Key prefix and child command must be specified",
+                "`lictor lock jobs/backup ./backup` runs `./backup`",
+            ));
         }
     };
     let Some(limit) = u64::try_from(flags.limit).ok().filter(|limit| 0 < *limit) else {
@@ -102,7 +102,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             // no cleanup, because its TTL expires.
             biased;
             _ = job.signals.wait_for_terminating_signal() => {
-                return Err(CliError::Message(INTERRUPTED_MESSAGE.to_owned()));
+                return Err(CliError::message(INTERRUPTED_MESSAGE));
             }
             session = create_session(&client, &name, limit) => session?,
         };
@@ -119,7 +119,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         });
         let released = released.await.unwrap_or_else(|_| {
             let message = "Lock release failed: no answer in time; it expires by itself";
-            Err(CliError::Message(message.to_owned()))
+            Err(CliError::message(message))
         });
         match released {
             Ok(true) => job.print_verbose("Cleanup succeeded"),
@@ -180,7 +180,7 @@ async fn acquire_lock_and_run_program(
     job.print_verbose(&lock.describe());
     job.print_verbose("Attempting lock acquisition");
     let mut expired = pin!(session.renew_until_expired());
-    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
+    let refused = |message: &str| Err(CliError::message(message));
     tokio::select! {
         // Signals, the timeout and session expiry take priority over acquiring the lock.
         biased;

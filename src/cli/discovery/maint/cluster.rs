@@ -174,7 +174,7 @@ fn explain_not_found(client: &AgentClient, flags: &Flags, error: CliError) -> Cl
                 || "`lictor status -all` lists the nodes, services and instances".to_owned(),
                 |similar| format!("did you mean `{similar}`?"),
             );
-            CliError::WithHint { message: body, hint }
+            CliError::with_hint(body, hint)
         }
         error => explain_missing_endpoint(client, error),
     }
@@ -223,10 +223,10 @@ pub(crate) fn explain_missing_endpoint(client: &AgentClient, error: CliError) ->
     let names: Vec<_> = older.map(|it| format!("server {:?}", it.name)).collect();
     let subject =
         if names.is_empty() { "this agent or a server".to_owned() } else { names.join(", ") };
-    CliError::WithHint {
-        message: format!("{context}: not supported by the version of {subject}"),
-        hint: "upgrade all servers and this agent".to_owned(),
-    }
+    CliError::with_hint(
+        format!("{context}: not supported by the version of {subject}"),
+        "upgrade all servers and this agent",
+    )
 }
 
 const PATH: &str = "/v1/catalog/maintenance";

@@ -59,10 +59,10 @@ pub(super) fn confirm_draining_last_instance(
     {
         return Ok(());
     }
-    Err(CliError::WithHint {
-        message: format!("{text} Nothing was changed."),
-        hint: "start another instance first, or add `-force`".to_owned(),
-    })
+    Err(CliError::with_hint(
+        format!("{text} Nothing was changed."),
+        "start another instance first, or add `-force`",
+    ))
 }
 
 /// Waits until the maintenance has reached the catalog, which removes the instances from DNS
@@ -89,10 +89,10 @@ pub(super) fn wait_until_drained(
         }
         sleep(POLL_INTERVAL);
     }
-    Err(CliError::WithHint {
-        message: "Not drained: the catalog does not show the maintenance".to_owned(),
-        hint: "leave the process running, and check the agent's log".to_owned(),
-    })
+    Err(CliError::with_hint(
+        "Not drained: the catalog does not show the maintenance",
+        "leave the process running, and check the agent's log",
+    ))
 }
 
 fn fetch_drain_report(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {

@@ -113,7 +113,7 @@ impl Flags {
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(message) = flags.find_flag_error() {
-        return Err(CliError::Message(message.to_owned()));
+        return Err(CliError::message(message));
     }
     if flags.is_stored_in_cluster() {
         reject_extra_args(&flags.operands)?;
@@ -127,7 +127,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             quote_for_shell(id)
         ));
     }
-    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
+    let refused = |message: &str| Err(CliError::message(message));
     let is_enabled = match (flags.enable, flags.disable) {
         (true, true) => return refused("Only one of -enable or -disable may be provided"),
         (false, _) if !flags.reason.is_empty() => {
@@ -252,7 +252,7 @@ fn suggest_service_ids(client: &AgentClient, name: &str, error: CliError) -> Cli
         "`-service` takes an ID; on this agent, {name:?} is registered as {}",
         ids.join(", ")
     );
-    CliError::WithHint { message: error.to_string(), hint }
+    CliError::with_hint(error.to_string(), hint)
 }
 
 /// Prints the node and the services that are in maintenance, in that order. Prints nothing if there

@@ -37,18 +37,18 @@ pub(super) fn wait_until_healthy(
             Ok(Some(true)) => {
                 return output.print_line("Healthy: no check excludes an instance from DNS");
             }
-            Ok(Some(false)) => CliError::WithHint {
-                message: format!(
+            Ok(Some(false)) => CliError::with_hint(
+                format!(
                     "Not healthy after {}: an instance is failing, unregistered or still in maintenance",
                     GoDuration(timeout)
                 ),
-                hint: "`lictor status` shows the cause".to_owned(),
-            },
+                "`lictor status` shows the cause",
+            ),
             Ok(None) => {
-                return Err(CliError::WithHint {
-                    message: format!("{CONTEXT}: this agent or a server does not support -wait"),
-                    hint: "upgrade all servers and this agent".to_owned(),
-                });
+                return Err(CliError::with_hint(
+                    format!("{CONTEXT}: this agent or a server does not support -wait"),
+                    "upgrade all servers and this agent",
+                ));
             }
             // A leader election or an overloaded server must not fail a deploy.
             Err(error @ CliError::HttpStatus { code: 429 | 500.., .. }) => error,

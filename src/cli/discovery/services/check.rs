@@ -40,19 +40,16 @@ impl CheckFlags {
             (Some(url), None, None) => ("HTTP", url),
             (None, Some(address), None) => ("TCP", address),
             (None, None, _) if has_timing => {
-                return Err(CliError::Message(
-                    "-check-interval and -check-timeout require -check-http or -check-tcp"
-                        .to_owned(),
+                return Err(CliError::message(
+                    "-check-interval and -check-timeout require -check-http or -check-tcp",
                 ));
             }
             (None, None, ttl) => return Ok(ttl.map(|ttl| json!({ "TTL": duration_to_json(ttl) }))),
             _ => {
-                return Err(CliError::WithHint {
-                    message: "only one of -check-http, -check-tcp and -check-ttl can be used"
-                        .to_owned(),
-                    hint: "define a service with several checks in a file: `lictor help checks`"
-                        .to_owned(),
-                });
+                return Err(CliError::with_hint(
+                    "only one of -check-http, -check-tcp and -check-ttl can be used",
+                    "define a service with several checks in a file: `lictor help checks`",
+                ));
             }
         };
         let interval = self.interval.unwrap_or(INTERVAL_DEFAULT);

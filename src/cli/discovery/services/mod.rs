@@ -105,23 +105,22 @@ pub(crate) fn run(command: &ServicesCommand, output: &mut Output) -> Result<(), 
 fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> {
     let bodies = match (&flags.name, flags.files.as_slice()) {
         (Some(_), [_, ..]) => {
-            return Err(CliError::Message(
-                "Service registration requires arguments or -name, not both.".to_owned(),
+            return Err(CliError::message(
+                "Service registration requires arguments or -name, not both.",
             ));
         }
         (Some(name), []) => vec![(name.clone(), registration_body_from_flags(name, flags)?)],
         (None, []) => {
-            return Err(CliError::WithHint {
-                message: "Service registration requires at least one argument or flags.".to_owned(),
-                hint: "pass definition files, or define a service with -name".to_owned(),
-            });
+            return Err(CliError::with_hint(
+                "Service registration requires at least one argument or flags.",
+                "pass definition files, or define a service with -name",
+            ));
         }
         (None, _) if !flags.check.is_empty() => {
-            return Err(CliError::WithHint {
-                message: "the -check-* flags cannot be used with definition files".to_owned(),
-                hint: "add a `check` block to the file, or define the service with -name"
-                    .to_owned(),
-            });
+            return Err(CliError::with_hint(
+                "the -check-* flags cannot be used with definition files",
+                "add a `check` block to the file, or define the service with -name",
+            ));
         }
         (None, files) => load_definitions(files)?
             .iter()
@@ -142,21 +141,21 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
 fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliError> {
     let ids = match (&flags.id, flags.files.as_slice()) {
         (Some(_), [_, ..]) => {
-            return Err(CliError::Message(
-                "Service deregistration requires arguments or -id, not both.".to_owned(),
+            return Err(CliError::message(
+                "Service deregistration requires arguments or -id, not both.",
             ));
         }
         (Some(id), []) => vec![id.clone()],
         (None, []) => {
-            return Err(CliError::Message(
-                "Service deregistration requires at least one argument or -id.".to_owned(),
+            return Err(CliError::message(
+                "Service deregistration requires at least one argument or -id.",
             ));
         }
         (None, [file]) if !file.exists() => {
             let (file, text) = (file.display(), "no such file or directory");
             let hint =
                 format!("`-id {}` selects a service by its ID", quote_for_shell(&file.to_string()));
-            return Err(CliError::WithHint { message: format!("{file}: {text}"), hint });
+            return Err(CliError::with_hint(format!("{file}: {text}"), hint));
         }
         (None, files) => {
             load_definitions(files)?.iter().map(|service| service.id.as_str().to_owned()).collect()
@@ -185,7 +184,7 @@ fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliErro
     let sources = ConfigSources { paths: files.to_vec(), ..ConfigSources::default() };
     let services = lictor_config::load_services(&sources)?;
     if services.is_empty() {
-        return Err(CliError::Message("the files define no service".to_owned()));
+        return Err(CliError::message("the files define no service"));
     }
     Ok(services)
 }

@@ -73,7 +73,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(span) = flags.since {
         if flags.check || !flags.operands.is_empty() {
             let message = "-since cannot be combined with -check or a service name";
-            return Err(CliError::Message(message.to_owned()));
+            return Err(CliError::message(message));
         }
         let client = open_client(flags, output)?;
         return history::run(&client, span, flags, output);

@@ -19,10 +19,10 @@ pub(super) fn run(
     output: &mut Output,
 ) -> Result<(), CliError> {
     if flags.dns_addr.is_some() || flags.p.is_some() {
-        return Err(CliError::WithHint {
-            message: "-explain does not query a DNS server".to_owned(),
-            hint: "select the agent with `-http-addr` or CONSUL_HTTP_ADDR".to_owned(),
-        });
+        return Err(CliError::with_hint(
+            "-explain does not query a DNS server",
+            "select the agent with `-http-addr` or CONSUL_HTTP_ADDR",
+        ));
     }
     let client = AgentClient::new(&flags.http, output)?;
     let transport = if flags.tcp { DnsTransport::Tcp } else { DnsTransport::Udp };

@@ -68,7 +68,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let (name, rtype) = match flags.question.as_slice() {
         [name] => (name.as_str(), "A"),
         [name, rtype] => (name.as_str(), rtype.as_str()),
-        [] => return Err(CliError::Message("Error! Missing NAME argument".to_owned())),
+        [] => return Err(CliError::message("Error! Missing NAME argument")),
         more => {
             let count = more.len();
             return Err(CliError::Message(format!(
@@ -77,7 +77,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         }
     };
     if flags.explain && flags.short {
-        return Err(CliError::Message("+short cannot be used with -explain".to_owned()));
+        return Err(CliError::message("+short cannot be used with -explain"));
     }
     if flags.explain {
         return explain::run(flags, name, rtype, output);
@@ -129,9 +129,11 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 /// Prints one line per answer record. Like BIND's dig, prints nothing if there are none, whatever
 /// the RCODE.
 fn print_short(answer: &[u8], output: &mut Output) -> Result<(), CliError> {
-    let lines = text::format_answer_rdata(answer).ok_or_else(|| CliError::WithHint {
-        message: "the response is not a valid DNS message".to_owned(),
-        hint: "omit `+short` to see its bytes".to_owned(),
+    let lines = text::format_answer_rdata(answer).ok_or_else(|| {
+        CliError::with_hint(
+            "the response is not a valid DNS message",
+            "omit `+short` to see its bytes",
+        )
     })?;
     lines.iter().try_for_each(|line| output.print_line(line))
 }

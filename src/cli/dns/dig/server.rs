@@ -53,9 +53,11 @@ pub(crate) fn resolve_address(text: &str, port: u16) -> Result<SocketAddr, CliEr
         Err(_) if text.rsplit_once(':').is_some() => first_socket_addr(text),
         Err(_) => first_socket_addr((text, port)),
     };
-    found.ok_or_else(|| CliError::WithHint {
-        message: format!("`{text}` is not a valid DNS server address"),
-        hint: "use an address such as 127.0.0.1:8600, [::1]:8600 or dns.example.com".to_owned(),
+    found.ok_or_else(|| {
+        CliError::with_hint(
+            format!("`{text}` is not a valid DNS server address"),
+            "use an address such as 127.0.0.1:8600, [::1]:8600 or dns.example.com",
+        )
     })
 }
 

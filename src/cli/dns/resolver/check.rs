@@ -30,12 +30,10 @@ pub(super) fn run(
             ResolutionTrace::new(agent, name.to_owned())
         }
         Some(name) => {
-            return Err(CliError::WithHint {
-                message: format!("`{name}` is not in the domain `{domain}`"),
-                hint: format!(
-                    "give a full name such as web.service.{domain}, or another `-domain`"
-                ),
-            });
+            return Err(CliError::with_hint(
+                format!("`{name}` is not in the domain `{domain}`"),
+                format!("give a full name such as web.service.{domain}, or another `-domain`"),
+            ));
         }
     };
     let hops = trace.check_resolution_steps();

@@ -92,9 +92,8 @@ impl DockerEngine {
 
 /// Returns the script for this machine.
 pub(super) fn setup(agent: &AgentDns) -> Result<String, CliError> {
-    let engine = DockerEngine::find()?.ok_or_else(|| CliError::WithHint {
-        message: "Docker's bridge has no address on this machine".to_owned(),
-        hint: "start Docker first".to_owned(),
+    let engine = DockerEngine::find()?.ok_or_else(|| {
+        CliError::with_hint("Docker's bridge has no address on this machine", "start Docker first")
     })?;
     let bridge = SocketAddr::new(engine.bridge, DNS_PORT);
     let is_serving = |server| {
@@ -103,14 +102,14 @@ pub(super) fn setup(agent: &AgentDns) -> Result<String, CliError> {
     let has_resolved = Path::new(RESOLVED_STATE_FILE).exists() && is_serving(RESOLVED_STUB);
     if !has_resolved && !is_serving(bridge) {
         let ip = engine.bridge;
-        return Err(CliError::WithHint {
-            message: format!("containers need a DNS server at {bridge}, and none answers there"),
-            hint: format!(
+        return Err(CliError::with_hint(
+            format!("containers need a DNS server at {bridge}, and none answers there"),
+            format!(
                 "start systemd-resolved, or make this machine's resolver listen there, or give the agent \
                  `addresses {{ dns = \"127.0.0.1 {ip}\" }}`, `ports {{ dns = 53 }}` and `recursors`; \
                  then repeat this command"
             ),
-        });
+        ));
     }
     let containers = load_package_config().and_then(|config| config.containers);
     let needs = SetupNeeds {

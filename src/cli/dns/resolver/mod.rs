@@ -83,10 +83,10 @@ pub(crate) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), 
                 SetupTarget::CoreDns => setup::coredns_instructions(&agent),
             })
         }
-        ResolverCommand::Setup { kind: None, .. } => Err(CliError::WithHint {
-            message: "Error! Missing KIND argument".to_owned(),
-            hint: "`lictor resolver check` finds out which resolver this machine uses".to_owned(),
-        }),
+        ResolverCommand::Setup { kind: None, .. } => Err(CliError::with_hint(
+            "Error! Missing KIND argument",
+            "`lictor resolver check` finds out which resolver this machine uses",
+        )),
     }
 }
 

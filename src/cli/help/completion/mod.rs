@@ -37,11 +37,10 @@ pub(crate) fn print_completion_script(
         ["zsh"] => include_str!("lictor.zsh"),
         ["fish"] => include_str!("lictor.fish"),
         _ => {
-            return Err(CliError::WithHint {
-                message: "A single shell must be specified".to_owned(),
-                hint: "one of bash, zsh and fish; `lictor completion -help` has examples"
-                    .to_owned(),
-            });
+            return Err(CliError::with_hint(
+                "A single shell must be specified",
+                "one of bash, zsh and fish; `lictor completion -help` has examples",
+            ));
         }
     };
     output.print_text(script.trim_end())

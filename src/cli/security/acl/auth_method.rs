@@ -178,7 +178,7 @@ fn auth_method_path(name: &str) -> String {
 }
 
 fn require_name_flag(name: Option<&String>) -> Result<&String, CliError> {
-    name.ok_or_else(|| CliError::Message("Must specify the -name parameter".to_owned()))
+    name.ok_or_else(|| CliError::message("Must specify the -name parameter"))
 }
 
 /// Returns the value of a required flag, or an error if it is missing or empty.

@@ -26,11 +26,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let mut missing: AclMissingRules =
         client.fetch_json(&ApiRequest::get("Error listing missing rules", "/v1/acl/missing"))?;
     if !missing.enabled {
-        return Err(CliError::WithHint {
-            message: "The server does not record missing rules".to_owned(),
-            hint: "set `acl { log_missing_rules = true }` on all agents, and restart them"
-                .to_owned(),
-        });
+        return Err(CliError::with_hint(
+            "The server does not record missing rules",
+            "set `acl { log_missing_rules = true }` on all agents, and restart them",
+        ));
     }
     if missing.truncated {
         output.print_diagnostic(

@@ -150,7 +150,7 @@ impl IdOrNameFlags {
             }
             (None, None) => {
                 let text = "Must specify either the -id or -name parameters";
-                Err(CliError::Message(text.to_owned()))
+                Err(CliError::message(text))
             }
         }
     }
@@ -245,10 +245,10 @@ fn read_secret_file(path: &str) -> Result<String, CliError> {
             "Error reading provided token: the token file {path} is empty"
         ))),
         Ok(text) => Ok(text.trim().to_owned()),
-        Err(CliError::File(error)) => Err(CliError::WithHint {
-            message: format!("Error reading provided token: {}", error.kind()),
-            hint: "name a file that contains the secret, or `-` for standard input".to_owned(),
-        }),
+        Err(CliError::File(error)) => Err(CliError::with_hint(
+            format!("Error reading provided token: {}", error.kind()),
+            "name a file that contains the secret, or `-` for standard input",
+        )),
         Err(error) => Err(error),
     }
 }
@@ -261,11 +261,10 @@ fn whoami(flags: &AclOutputFlags, output: &mut Output) -> Result<(), CliError> {
 
 fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), CliError> {
     let [kind, token] = flags.words.as_slice() else {
-        return Err(CliError::WithHint {
-            message: "This command requires exactly two arguments: the token kind and the token"
-                .to_owned(),
-            hint: "for example `lictor acl set-agent-token agent TOKEN`".to_owned(),
-        });
+        return Err(CliError::with_hint(
+            "This command requires exactly two arguments: the token kind and the token",
+            "for example `lictor acl set-agent-token agent TOKEN`",
+        ));
     };
     let token = match token.strip_prefix('@') {
         Some(path) => read_secret_file(path)?,
@@ -323,7 +322,7 @@ fn resolve_id_prefix(
     // Reject an empty ID, as from `-id "$UNSET_VARIABLE"`, because an empty prefix would match
     // every object.
     let id = id.filter(|id| !id.is_empty());
-    let id = id.ok_or_else(|| CliError::Message("Must specify the -id parameter".to_owned()))?;
+    let id = id.ok_or_else(|| CliError::message("Must specify the -id parameter"))?;
     if id.len() == UUID_CHARS {
         return Ok(id.clone());
     }

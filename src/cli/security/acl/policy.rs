@@ -81,7 +81,7 @@ pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), Cl
 
 fn create(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     if flags.policy.name.is_none() {
-        return Err(CliError::Message("Missing required '-name' flag".to_owned()));
+        return Err(CliError::message("Missing required '-name' flag"));
     }
     let client = flags.listing.open_client(output)?;
     let mut policy = Policy::default();

@@ -80,11 +80,10 @@ fn preview(flags: &TemplatePreviewFlags, output: &mut Output) -> Result<(), CliE
     };
     let Some(policies) = source.read()? else {
         let text = "Cannot preview a templated policy without specifying -name or -file";
-        return Err(CliError::Message(text.to_owned()));
+        return Err(CliError::message(text));
     };
     let [policy] = policies.as_slice() else {
-        let text = "Can only preview a single templated policy at a time.";
-        return Err(CliError::Message(text.to_owned()));
+        return Err(CliError::message("Can only preview a single templated policy at a time."));
     };
     let client = flags.listing.open_client(output)?;
     let name = endpoint::percent_encode(&policy.template_name);
@@ -100,7 +99,7 @@ fn preview(flags: &TemplatePreviewFlags, output: &mut Output) -> Result<(), CliE
 
 fn read(flags: &TemplateReadFlags, output: &mut Output) -> Result<(), CliError> {
     let Some(name) = flags.name.as_deref().filter(|name| !name.is_empty()) else {
-        return Err(CliError::Message("Must specify the -name parameter".to_owned()));
+        return Err(CliError::message("Must specify the -name parameter"));
     };
     let client = flags.listing.open_client(output)?;
     let context = format!("Error reading templated policy {name:?}");

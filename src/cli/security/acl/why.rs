@@ -28,10 +28,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         words => return Err(too_many_args_error("1 or 2", words.len())),
     };
     let Some((resource, access)) = permission.split_once(':') else {
-        return Err(CliError::WithHint {
-            message: format!("`{permission}` is not a permission"),
-            hint: "write `service:write web`, `key:read app/config` or `operator:read`".to_owned(),
-        });
+        return Err(CliError::with_hint(
+            format!("`{permission}` is not a permission"),
+            "write `service:write web`, `key:read app/config` or `operator:read`",
+        ));
     };
     let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::get("Error looking for the rule", "/v1/acl/explain")

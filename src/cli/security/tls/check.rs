@@ -61,7 +61,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         add(host, findings.map_err(super::tls_to_cli_error)?);
     }
     output.print_lines(&table::render_rows(&rows).lines().collect::<Vec<_>>())?;
-    if is_ok { Ok(()) } else { Err(CliError::Message("these agents cannot use TLS".to_owned())) }
+    if is_ok { Ok(()) } else { Err(CliError::message("these agents cannot use TLS")) }
 }
 
 /// Returns the TLS files to use, and the name to expect in a server's certificate.
@@ -82,11 +82,10 @@ fn load_tls_settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), CliErr
     files.cert_file = flags.client_cert.clone().or(files.cert_file);
     files.key_file = flags.client_key.clone().or(files.key_file);
     if !files.has_ca() {
-        return Err(CliError::WithHint {
-            message: "no CA certificate is configured".to_owned(),
-            hint: "pass the agent's configuration with -config-dir, or the CA certificate with -ca-file"
-                .to_owned(),
-        });
+        return Err(CliError::with_hint(
+            "no CA certificate is configured",
+            "pass the agent's configuration with -config-dir, or the CA certificate with -ca-file",
+        ));
     }
     Ok((files, flags.tls_server_name.clone().or(name)))
 }

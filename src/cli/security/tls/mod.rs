@@ -124,8 +124,7 @@ fn create_ca(flags: &CaFlags, output: &mut Output) -> Result<(), CliError> {
         domains.extend([flags.domain.clone(), "localhost".to_owned()]);
         domains.extend(flags.additional_name_constraint.iter().cloned());
     } else if !flags.additional_name_constraint.is_empty() {
-        let text = "-additional-name-constraint needs -name-constraint";
-        return Err(CliError::Message(text.to_owned()));
+        return Err(CliError::message("-additional-name-constraint needs -name-constraint"));
     }
     let [certificate, key] = ca_file_paths(&flags.domain);
     let number: u64 = rand::random();
@@ -145,23 +144,20 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
         (false, true, false) => "client",
         (false, false, true) => "cli",
         (false, false, false) => {
-            let text = "Please provide either -server, -client, or -cli";
-            return Err(CliError::Message(text.to_owned()));
+            return Err(CliError::message("Please provide either -server, -client, or -cli"));
         }
         _ => {
-            return Err(CliError::Message(
-                "-server, -client and -cli are mutually exclusive".to_owned(),
-            ));
+            return Err(CliError::message("-server, -client and -cli are mutually exclusive"));
         }
     };
     let [ca, key] = ca_file_paths(&flags.domain);
     let (ca, key) = (flags.ca.clone().unwrap_or(ca), flags.key.clone().unwrap_or(key));
     let authority = CertificateAuthority::read(&ca, &key).map_err(|error| match error {
         TlsError::File(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            CliError::WithHint {
-                message: error.to_string(),
-                hint: "`lictor tls ca create` creates a CA in this directory".to_owned(),
-            }
+            CliError::with_hint(
+                error.to_string(),
+                "`lictor tls ca create` creates a CA in this directory",
+            )
         }
         error => tls_to_cli_error(error),
     })?;

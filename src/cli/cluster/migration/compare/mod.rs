@@ -141,13 +141,10 @@ fn ensure_distinct_clusters(
     new: &mut ComparedCluster,
 ) -> Result<(), CliError> {
     if is_same_cluster(&old.client, &new.client) {
-        return Err(CliError::WithHint {
-            message: "both HTTP addresses lead to the same cluster; nothing was compared"
-                .to_owned(),
-            hint:
-                "`-old` names an agent of the old cluster, and `-http-addr` one of the new cluster"
-                    .to_owned(),
-        });
+        return Err(CliError::with_hint(
+            "both HTTP addresses lead to the same cluster; nothing was compared",
+            "`-old` names an agent of the old cluster, and `-http-addr` one of the new cluster",
+        ));
     }
     // Two different DNS addresses may still lead to one cluster. Assume so if both return the same
     // servers for the service `consul` while the two HTTP APIs list different ones. Equal DNS
@@ -160,14 +157,13 @@ fn ensure_distinct_clusters(
                 .query_consul_service_records()
                 .is_some_and(|servers| Some(servers) == new.dns.query_consul_service_records()));
     if has_same_dns {
-        return Err(CliError::WithHint {
-            message: format!(
+        return Err(CliError::with_hint(
+            format!(
                 "the DNS addresses {} and {} lead to the same cluster; nothing was compared",
                 old.dns.address, new.dns.address
             ),
-            hint: "`-old-dns` names a DNS server of the old cluster, and `-dns-addr` one of the new cluster"
-                .to_owned(),
-        });
+            "`-old-dns` names a DNS server of the old cluster, and `-dns-addr` one of the new cluster",
+        ));
     }
     Ok(())
 }

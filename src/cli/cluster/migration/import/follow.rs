@@ -200,12 +200,10 @@ impl<'a> CatalogCopier<'a> {
             &response.into_body(OLD_CLUSTER_CONTEXT)?,
         )?);
         if !has_leader {
-            return Err(CliError::Message("the old cluster has no leader".to_owned()));
+            return Err(CliError::message("the old cluster has no leader"));
         }
         if source.0.is_empty() {
-            return Err(CliError::Message(
-                "the old cluster lists no nodes, not even its servers".to_owned(),
-            ));
+            return Err(CliError::message("the old cluster lists no nodes, not even its servers"));
         }
         let request = ApiRequest::get(OLD_CLUSTER_CONTEXT, "/v1/catalog/nodes");
         let nodes = self.old.send(&request).await?.into_body(OLD_CLUSTER_CONTEXT)?;
@@ -239,9 +237,8 @@ async fn acquire_import_lock(
     {
         return Ok(highest);
     }
-    Err(CliError::Message(
-        "another `lictor import -follow` is running, or was killed less than a minute ago"
-            .to_owned(),
+    Err(CliError::message(
+        "another `lictor import -follow` is running, or was killed less than a minute ago",
     ))
 }
 

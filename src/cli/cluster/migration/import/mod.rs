@@ -77,20 +77,20 @@ fn ensure_target_is_lictor(new: &AgentClient) -> Result<(), CliError> {
     {
         return Ok(());
     }
-    Err(CliError::WithHint {
-        message: "the target agent is not a lictor agent; nothing was changed".to_owned(),
-        hint: ADDRESS_FLAGS_HINT.to_owned(),
-    })
+    Err(CliError::with_hint(
+        "the target agent is not a lictor agent; nothing was changed",
+        ADDRESS_FLAGS_HINT,
+    ))
 }
 
 fn ensure_distinct_clusters(old: &AgentClient, new: &AgentClient) -> Result<(), CliError> {
     if !is_same_cluster(old, new) {
         return Ok(());
     }
-    Err(CliError::WithHint {
-        message: "both addresses lead to the same cluster; nothing was changed".to_owned(),
-        hint: ADDRESS_FLAGS_HINT.to_owned(),
-    })
+    Err(CliError::with_hint(
+        "both addresses lead to the same cluster; nothing was changed",
+        ADDRESS_FLAGS_HINT,
+    ))
 }
 
 fn explain_snapshot_download_error(error: CliError) -> CliError {
@@ -104,7 +104,7 @@ fn explain_snapshot_download_error(error: CliError) -> CliError {
         }
         _ => return error,
     };
-    CliError::WithHint { message: error.to_string(), hint: hint.to_owned() }
+    CliError::with_hint(error.to_string(), hint)
 }
 
 const ADDRESS_FLAGS_HINT: &str =
