@@ -11,6 +11,7 @@ use lictor_base::model::cluster::member::{ClusterTag, Member};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemList;
+use lictor_base::supervise::TaskGroup;
 use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::ClusterBinding;
 use lictor_cluster::raft::{DataDir, RaftNode};
@@ -21,7 +22,6 @@ use lictor_state::acl::{AclsDisabled, MissingRules, TokenResolver};
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::cluster::{Proposer, RaftPeer, RpcMethod};
 use lictor_state::publish::{self, ViewReader};
-use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +34,6 @@ use crate::dns::DnsCatalog;
 use crate::host::Host;
 use crate::relay::ServerRelay;
 use crate::start::settings::{self, AgentIdentity};
-use crate::start::spawn_with_restart_on_panic;
 use crate::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
 use crate::{ServerError, clock};
 
@@ -275,20 +274,11 @@ impl CatalogBackend {
 impl RemoteCatalog {
     /// Spawns the tasks that keep the cache and the server list up to date until `stop` is
     /// cancelled.
-    pub(crate) fn spawn_tasks(
-        &self,
-        members: &PoolHandle,
-        stop: &CancellationToken,
-        tasks: &mut JoinSet<()>,
-    ) {
+    pub(crate) fn spawn_tasks(&self, members: &PoolHandle, tasks: &mut TaskGroup<'_>) {
         let cache = self.cache.clone();
-        spawn_with_restart_on_panic("held catalog", stop, tasks, move |stop| {
-            cache.clone().run(stop)
-        });
+        tasks.spawn("held catalog", move |stop| cache.run(stop));
         let (remote, members) = (self.clone(), members.clone());
-        spawn_with_restart_on_panic("servers", stop, tasks, move |stop| {
-            remote.clone().keep_server_list_updated(members.clone(), stop)
-        });
+        tasks.spawn("servers", move |stop| remote.keep_server_list_updated(members, stop));
     }
 
     /// Fails over to another server after the connection to `server` broke. Returns the

@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use lictor_base::network::Network;
+use lictor_base::supervise::TaskGroup;
 use lictor_base::tls::AgentTls;
 use lictor_base::util::lock::lock;
 use lictor_cluster::raft::{self, RaftNode, RaftNodeError, RaftOptions};
 use lictor_config::Config;
 use lictor_state::publish::ViewPublisher;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use crate::ServerError;
 use crate::api_backend::RunningAgentHandle;
@@ -22,7 +21,6 @@ use crate::process::banner::{self, Banner};
 use crate::process::memory;
 use crate::process::open_files::OpenFileBudget;
 use crate::sockets::{DualStackBinder, InheritedSockets, ServerSockets};
-use crate::start::spawn_with_restart_on_panic;
 use crate::telemetry::log::{self, LogHandle};
 use crate::telemetry::metrics::MetricsRecorder;
 
@@ -55,8 +53,7 @@ pub(crate) trait Host: Sync {
         &self,
         handle: &Arc<RunningAgentHandle>,
         backend: &CatalogBackend,
-        stop: &CancellationToken,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskGroup<'_>,
     );
 
     fn report_ready(&self, config: &Config, banner: &Banner<'_>);
@@ -120,14 +117,11 @@ impl Host for SystemHost {
         &self,
         handle: &Arc<RunningAgentHandle>,
         _: &CatalogBackend,
-        stop: &CancellationToken,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskGroup<'_>,
     ) {
         let metrics = handle.metrics.clone();
-        spawn_with_restart_on_panic("dump of metrics", stop, tasks, move |stop| {
-            metrics.clone().dump_on_signal(stop)
-        });
-        spawn_with_restart_on_panic("memory", stop, tasks, memory::release_memory_periodically);
+        tasks.spawn("dump of metrics", move |stop| metrics.dump_on_signal(stop));
+        tasks.spawn("memory", memory::release_memory_periodically);
     }
 
     fn report_ready(&self, config: &Config, banner: &Banner<'_>) {

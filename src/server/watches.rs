@@ -15,13 +15,12 @@ use lictor_api::router::HttpService;
 use lictor_base::model::config::watch::{WatchDefinition, WatchProgress};
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::time::GoDuration;
+use lictor_base::supervise::TaskGroup;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-
-use crate::start::spawn_with_restart_on_panic;
 
 pub(crate) struct WatchSet {
     runner: Arc<WatchRunner>,
@@ -62,9 +61,8 @@ impl WatchSet {
 
     fn spawn(&mut self, watch: WatchDefinition) -> DropGuard {
         let (runner, stop) = (Arc::clone(&self.runner), CancellationToken::new());
-        spawn_with_restart_on_panic("watch", &stop, &mut self.tasks, move |stop| {
-            Arc::clone(&runner).run(watch.clone(), stop)
-        });
+        TaskGroup(&mut self.tasks, &stop)
+            .spawn("watch", move |stop| Arc::clone(&runner).run(watch.clone(), stop));
         stop.drop_guard()
     }
 }

@@ -16,6 +16,7 @@ mod panic;
 
 pub mod process;
 
+mod group;
 mod rate_window;
 mod throttle;
 
@@ -33,6 +34,7 @@ use crate::model::time::GoDuration;
 use crate::util::backoff::Backoff;
 use crate::util::lock::lock;
 
+pub use self::group::TaskGroup;
 pub use self::log_throttle::LogThrottle;
 pub use self::panic::{CaughtPanic, catch_panic, catch_panic_async, intercept_panic};
 pub use self::process::{block_in_place, in_current_sim_process, spawn_blocking};

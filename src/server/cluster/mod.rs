@@ -43,6 +43,7 @@ use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::cluster::member::ClusterTag;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::supervise::TaskGroup;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{
@@ -72,7 +73,6 @@ use crate::leader::liveness::LivenessMonitor;
 use crate::process::open_files::OpenFileBudget;
 use crate::relay::RelayHandler;
 use crate::start::settings::{self, AgentIdentity};
-use crate::start::spawn_with_restart_on_panic;
 
 /// This agent's RPC client, its own RPC address and its dialer. They are needed to
 /// create the Raft node, so they exist before the rest of the cluster service.
@@ -254,35 +254,29 @@ impl ClusterService {
             let serving = rpc::serve(listener, endpoint.dialer.tls, handler, options, stop.clone());
             tasks.spawn(in_current_sim_process(serving));
         }
+        let group = &mut TaskGroup(&mut tasks, &stop);
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup().await.map_err(ServerError::Join)?;
-        spawn_with_restart_on_panic("joining", &stop, &mut tasks, move |stop| {
-            joiner.clone().run(stop)
-        });
-        let role = spawn_server_or_client_tasks(context, &lan_pool, &stop, &mut tasks);
+        group.spawn("joining", move |stop| joiner.run(stop));
+        let role = spawn_server_or_client_tasks(context, &lan_pool, group);
         if let Some(primary) = catalog.primary_cache.clone() {
             let run = move |stop| primary.clone().run(stop);
-            spawn_with_restart_on_panic("tokens of the primary datacenter", &stop, &mut tasks, run);
+            group.spawn("tokens of the primary datacenter", run);
         }
         let servers = match (server, &catalog.datacenters) {
             (Some(server), Some(datacenters)) => {
                 let pool = sockets.wan;
                 let servers =
                     PoolHandle::start(PoolKind::Wan, config, server, pool, !seed, &stop_gossip)?;
-                spawn_wan_tasks(config, &lan_pool, &servers, datacenters, &stop, &mut tasks);
+                spawn_wan_tasks(config, &lan_pool, &servers, datacenters, group);
                 Some(servers)
             }
             _ => None,
         };
         let disconnects = Arc::new(endpoint.disconnects);
         let (pool_handle, watched) = (lan_pool.clone(), backend.clone());
-        spawn_with_restart_on_panic("broken connections", &stop, &mut tasks, move |stop| {
-            disconnects::probe_on_disconnect(
-                Arc::clone(&disconnects),
-                pool_handle.clone(),
-                watched.clone(),
-                stop,
-            )
+        group.spawn("broken connections", move |stop| {
+            disconnects::probe_on_disconnect(disconnects, pool_handle, watched, stop)
         });
         let (relay_handler, backend) = (endpoint.relay_handler, backend.clone());
         Ok(Self {
@@ -345,25 +339,22 @@ impl ClusterService {
 fn spawn_server_or_client_tasks(
     ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
     lan_pool: &PoolHandle,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskGroup<'_>,
 ) -> ClusterRole {
     let raft = match &catalog.backend {
         CatalogBackend::Raft(raft) => raft,
         CatalogBackend::Remote(remote) => {
-            remote.spawn_tasks(lan_pool, stop, tasks);
+            remote.spawn_tasks(lan_pool, tasks);
             return ClusterRole::Client(remote.clone());
         }
     };
     let responder = Arc::clone(&dns.handler.responder);
     let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft, responder));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
-    spawn_with_restart_on_panic("bootstrap", stop, tasks, move |stop| {
-        Arc::clone(&bootstrap).run(stop)
-    });
+    tasks.spawn("bootstrap", move |stop| bootstrap.run(stop));
     let (raft, reader, pool_handle) = (raft.clone(), catalog.reader.clone(), lan_pool.clone());
-    spawn_with_restart_on_panic("addresses of servers", stop, tasks, move |stop| {
-        peer_addresses::sync_peer_addresses(raft.clone(), reader.clone(), pool_handle.clone(), stop)
+    tasks.spawn("addresses of servers", move |stop| {
+        peer_addresses::sync_peer_addresses(raft, reader, pool_handle, stop)
     });
     role
 }
@@ -374,21 +365,16 @@ fn spawn_wan_tasks(
     lan_pool: &PoolHandle,
     servers: &PoolHandle,
     datacenters: &DatacenterRouter,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskGroup<'_>,
 ) {
     let joiner = PoolJoiner::new_wan(&config.join_wan, servers);
-    spawn_with_restart_on_panic("joining datacenters", stop, tasks, move |stop| {
-        joiner.clone().run(stop)
-    });
+    tasks.spawn("joining datacenters", move |stop| joiner.run(stop));
     let (agents, pool_handle) = (lan_pool.clone(), servers.clone());
-    spawn_with_restart_on_panic("servers of this datacenter", stop, tasks, move |stop| {
-        join::join_local_servers_to_wan(agents.clone(), pool_handle.clone(), stop)
+    tasks.spawn("servers of this datacenter", move |stop| {
+        join::join_local_servers_to_wan(agents, pool_handle, stop)
     });
     let (datacenters, pool_handle) = (datacenters.clone(), servers.clone());
-    spawn_with_restart_on_panic("datacenters", stop, tasks, move |stop| {
-        datacenters.clone().watch_wan_pool(pool_handle.clone(), stop)
-    });
+    tasks.spawn("datacenters", move |stop| datacenters.watch_wan_pool(pool_handle, stop));
 }
 
 async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {

@@ -14,6 +14,7 @@ use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringRep
 use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags, PingOutcome};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
+use lictor_base::supervise::TaskGroup;
 use lictor_base::util::lock::lock;
 use lictor_cluster::gossip::{
     BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
@@ -21,14 +22,12 @@ use lictor_cluster::gossip::{
 };
 use lictor_config::{Config, GossipEncryption, SeedAddress};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::join_error::JoinError;
 use crate::cluster::seeds::{ResolvedSeed, resolve_seeds};
 use crate::cluster::unavailability::MachineRejection;
-use crate::start::spawn_with_restart_on_panic;
 use crate::{ServerError, clock};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -384,17 +383,10 @@ impl PoolHandle {
     }
 
     /// Spawns the task that delivers user events from the gossip pool to the local agent.
-    pub(crate) fn spawn_event_delivery(
-        &self,
-        agent: &Agent,
-        stop: &CancellationToken,
-        tasks: &mut JoinSet<()>,
-    ) {
+    pub(crate) fn spawn_event_delivery(&self, agent: &Agent, tasks: &mut TaskGroup<'_>) {
         let Some(pool) = self.pool.clone() else { return };
         let agent = agent.clone();
-        spawn_with_restart_on_panic("user events", stop, tasks, move |stop| {
-            deliver_user_events(pool.clone(), agent.clone(), stop)
-        });
+        tasks.spawn("user events", move |stop| deliver_user_events(pool, agent, stop));
     }
 
     pub(crate) async fn leave(&self) {

@@ -15,19 +15,16 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
+use lictor_base::supervise::TaskGroup;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::catalog::Command;
 use lictor_state::cluster::{Leadership, Proposer as _};
 use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{ClusterContext, ClusterService};
 use crate::kubernetes::KubernetesSync;
-use crate::start::spawn_with_restart_on_panic;
 
 pub(crate) trait LeaderTask: Send + Sync + 'static {
     /// The name in the log and in `/v1/agent/tasks`.
@@ -66,8 +63,7 @@ pub(crate) fn spawn_tasks(
     context: ClusterContext<'_>,
     cluster: &ClusterService,
     raft: &RaftNode,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskGroup<'_>,
 ) {
     let ClusterContext { config, catalog, .. } = context;
     let upkeep = upkeep::Upkeep {
@@ -77,10 +73,8 @@ pub(crate) fn spawn_tasks(
         data_dir: config.data_dir.clone(),
         external: Arc::clone(&cluster.external),
     };
-    spawn_with_restart_on_panic("upkeep", stop, tasks, move |stop| {
-        stop.run_until_cancelled_owned(upkeep.clone().run()).map(drop)
-    });
-    let mut runner = LeaderRunner { raft, reader: &catalog.reader, stop, tasks };
+    tasks.spawn("upkeep", move |stop| stop.run_until_cancelled_owned(upkeep.run()));
+    let mut runner = LeaderRunner { raft, reader: &catalog.reader, tasks };
     runner.spawn(Arc::new(autopilot::AutopilotRunner::new(context, &cluster.lan_pool)));
     runner.spawn(Arc::clone(&cluster.liveness));
     runner.spawn(Arc::new(duties::LeaderDuties::new(config, cluster)));
@@ -92,27 +86,23 @@ pub(crate) fn spawn_tasks(
     }
 }
 
-struct LeaderRunner<'a> {
+struct LeaderRunner<'a, 'b> {
     raft: &'a RaftNode,
     reader: &'a ViewReader,
-    stop: &'a CancellationToken,
-    tasks: &'a mut JoinSet<()>,
+    tasks: &'a mut TaskGroup<'b>,
 }
 
-impl LeaderRunner<'_> {
+impl LeaderRunner<'_, '_> {
     fn spawn<T: LeaderTask>(&mut self, task: Arc<T>) {
         let (raft, reader) = (self.raft.clone(), self.reader.clone());
-        spawn_with_restart_on_panic(T::NAME, self.stop, self.tasks, move |stop| {
-            let (task, raft, reader) = (Arc::clone(&task), raft.clone(), reader.clone());
-            async move {
-                let run = |number| {
-                    let (task, term) =
-                        (&task, LeaderTerm { number, raft: raft.clone(), reader: reader.clone() });
-                    async move { task.run(&term).await }
-                };
-                let terms = run_in_own_terms(raft.watch_leadership(), run, || task.clean_up());
-                stop.run_until_cancelled(terms).await;
-            }
+        self.tasks.spawn(T::NAME, move |stop| async move {
+            let run = |number| {
+                let (task, term) =
+                    (&task, LeaderTerm { number, raft: raft.clone(), reader: reader.clone() });
+                async move { task.run(&term).await }
+            };
+            let terms = run_in_own_terms(raft.watch_leadership(), run, || task.clean_up());
+            stop.run_until_cancelled(terms).await;
         });
     }
 }

@@ -11,14 +11,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use lictor_agent::{Agent, AgentOptions, ContainerFeed};
 use lictor_api::router::HttpService;
 use lictor_api::{ApiServices, HttpRules};
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::supervise::TaskGroup;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_base::supervise::process::new_rng;
-use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::TcpDialer;
@@ -129,22 +128,23 @@ async fn start_components(
     let handle =
         build_agent_handle(context, &agent, &cluster, metrics, guard, &log_level, request_sender);
     let rules = share_http_rules(&config, &backend);
-    let mut tasks = spawn_monitoring_tasks(&handle, &backend, &tls, &shutdown.http);
+    let mut tasks = JoinSet::new();
+    let group = &mut TaskGroup(&mut tasks, &shutdown.http);
+    spawn_monitoring_tasks(&handle, &backend, &tls, group);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
-        tasks.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
+        group.0.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
     }
-    statsd::spawn_statsd_senders(&config.statsd, &handle, &shutdown.http, &mut tasks);
+    statsd::spawn_statsd_senders(&config.statsd, &handle, group);
     let services = Arc::clone(&handle).build_api_services(
         &rules,
         catalog.build_http_relay(&config, &shutdown.http),
         &shutdown.http,
     );
     let api = build_api_and_enable_relay(&config, &identity, services, &cluster.relay_handler);
-    let http_limiter =
-        start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
-    spawn_catalog_tasks(context, &cluster, &shutdown.leader, &mut tasks);
-    host.attach(&handle, &backend, &shutdown.http, &mut tasks);
+    let http_limiter = start_http(sockets.http, &config, &files, (api.clone(), &dns), group);
+    spawn_catalog_tasks(context, &cluster, &mut TaskGroup(group.0, &shutdown.leader));
+    host.attach(&handle, &backend, group);
     wait_until_ready(&config, &agent, &catalog, &identity.node, &cluster.lan_pool).await;
     Ok(RunningAgent {
         watches: WatchSet::start(api, &config.watches),
@@ -230,36 +230,27 @@ fn spawn_monitoring_tasks(
     handle: &RunningAgentHandle,
     backend: &CatalogBackend,
     tls: &AgentTls,
-    stop: &CancellationToken,
-) -> JoinSet<()> {
-    let (mut tasks, metrics, tls) = (JoinSet::new(), handle.metrics.clone(), tls.clone());
-    gauges::spawn_log_age_sampler(backend, stop, &mut tasks);
-    handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
-    spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| {
-        metrics.clone().rotate_intervals_periodically(stop)
-    });
+    group: &mut TaskGroup<'_>,
+) {
+    let (metrics, tls) = (handle.metrics.clone(), tls.clone());
+    gauges::spawn_log_age_sampler(backend, group);
+    handle.members.spawn_event_delivery(&handle.agent, group);
+    group.spawn("metrics", move |stop| metrics.rotate_intervals_periodically(stop));
     let (diagnostics, node, members) =
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
-    spawn_with_restart_on_panic("history of members", stop, &mut tasks, move |stop| {
-        Arc::clone(&diagnostics).record_member_changes(node.clone(), members.clone(), stop)
+    group.spawn("history of members", move |stop| {
+        diagnostics.record_member_changes(node, members, stop)
     });
     let (guard, members) = (Arc::clone(&handle.duplicate_guard), handle.members.clone());
-    spawn_with_restart_on_panic("duplicate cluster", stop, &mut tasks, move |stop| {
-        Arc::clone(&guard).run(members.clone(), stop)
-    });
+    group.spawn("duplicate cluster", move |stop| guard.run(members, stop));
     let (exchange, problems) = (Arc::clone(&handle.problems), handle.problems.own.clone());
-    spawn_with_restart_on_panic("problems", stop, &mut tasks, move |stop| {
-        Arc::clone(&exchange).run(stop)
-    });
+    group.spawn("problems", move |stop| exchange.run(stop));
     let (overlay, proposer) =
         (Arc::clone(&handle.dns.responder.overlay), Arc::clone(&handle.proposer));
-    spawn_with_restart_on_panic("DNS overlay", stop, &mut tasks, move |stop| {
-        Arc::clone(&overlay).track_sync(Arc::clone(&proposer), stop)
+    group.spawn("DNS overlay", move |stop| overlay.track_sync(proposer, stop));
+    group.spawn("certificates", move |stop| {
+        certificates::monitor_certificate_expiry(tls, problems, stop)
     });
-    spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
-        certificates::monitor_certificate_expiry(tls.clone(), problems.clone(), stop)
-    });
-    tasks
 }
 
 /// Spawns the background tasks that read or write the catalog, such as the leader loop. The local
@@ -267,8 +258,7 @@ fn spawn_monitoring_tasks(
 fn spawn_catalog_tasks(
     context: ClusterContext<'_>,
     cluster: &ClusterService,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskGroup<'_>,
 ) {
     let ClusterContext { config, identity, catalog, dns } = context;
     let (node, responder, members) = (&identity.node, &dns.handler.responder, &cluster.lan_pool);
@@ -281,24 +271,20 @@ fn spawn_catalog_tasks(
             proposer: Arc::clone(&proposer),
             view_has_coordinates: backend.raft().is_some(),
         };
-        spawn_with_restart_on_panic("coordinates", stop, tasks, move |stop| {
-            reporter.clone().run(stop)
-        });
+        tasks.spawn("coordinates", move |stop| reporter.run(stop));
     }
     let (diagnostics, own_node) = (Arc::clone(&catalog.diagnostics), node.clone());
-    spawn_with_restart_on_panic("consumers", stop, tasks, move |stop| {
-        Arc::clone(&diagnostics).track_consumers(own_node.clone(), stop)
-    });
+    tasks.spawn("consumers", move |stop| diagnostics.track_consumers(own_node, stop));
     if config.acl.enabled {
         let catalog = catalog.clone();
-        spawn_with_restart_on_panic("own tokens", stop, tasks, move |stop| {
-            stop.run_until_cancelled_owned(report_invalid_tokens(catalog.clone())).map(drop)
+        tasks.spawn("own tokens", move |stop| {
+            stop.run_until_cancelled_owned(report_invalid_tokens(catalog))
         });
     }
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
-        spawn_with_restart_on_panic("missing rules", stop, tasks, move |stop| {
-            Arc::clone(&diagnostics).report_missing_rules_periodically(stop)
+        tasks.spawn("missing rules", move |stop| {
+            diagnostics.report_missing_rules_periodically(stop)
         });
     }
     let raft = match &backend {
@@ -306,55 +292,25 @@ fn spawn_catalog_tasks(
         CatalogBackend::Remote(remote) => {
             let (responder, cache) = (Arc::clone(responder), remote.cache.clone());
             let selector = PrefetchSelector { responder, cache, members: members.clone() };
-            spawn_with_restart_on_panic("prefetch", stop, tasks, move |stop| {
-                selector.clone().run(stop)
-            });
+            tasks.spawn("prefetch", move |stop| selector.run(stop));
             return;
         }
     };
     let (zones, age) = (Arc::clone(&responder.zones), Arc::clone(&responder.age));
-    spawn_with_restart_on_panic("dynamic zones", stop, tasks, move |stop| {
-        Arc::clone(&zones).keep_updated(stop)
-    });
+    tasks.spawn("dynamic zones", move |stop| zones.keep_updated(stop));
     let sources: Vec<_> = config
         .dns_addrs()
         .iter()
         .map(|ip| if ip.is_unspecified() { config.bind_addr } else { *ip })
         .collect();
     let notifier = SecondaryNotifier::new(&dns.handler, sources);
-    spawn_with_restart_on_panic("secondaries", stop, tasks, move |stop| notifier.clone().run(stop));
-    spawn_with_restart_on_panic("age of the catalog", stop, tasks, move |stop| {
-        Arc::clone(&age).track_time_since_leader_contact(stop)
-    });
-    crate::leader::spawn_tasks(context, cluster, raft, stop, tasks);
+    tasks.spawn("secondaries", move |stop| notifier.run(stop));
+    tasks.spawn("age of the catalog", move |stop| age.track_time_since_leader_contact(stop));
+    crate::leader::spawn_tasks(context, cluster, raft, tasks);
     let node = node.clone();
-    spawn_with_restart_on_panic("log of the catalog", stop, tasks, move |stop| {
+    tasks.spawn("log of the catalog", move |stop| {
         CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
     });
-}
-
-/// Spawns a task that is restarted from scratch if it panics.
-pub(crate) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Send + 'static>(
-    name: &'static str,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-    run: impl Fn(CancellationToken) -> F + Send + 'static,
-) {
-    spawn_supervised(name, stop, tasks, Box::new(move |stop| Box::pin(run(stop))));
-}
-
-/// Not generic, because each type of task would get its own copy of Tokio's task code.
-fn spawn_supervised(
-    name: &'static str,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-    run: Box<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send>,
-) {
-    let stop = stop.clone();
-    tasks.spawn(in_current_sim_process(async move {
-        let mut supervisor = TaskSupervisor::new(name, &stop);
-        while supervisor.run_and_back_off_on_panic(run(stop.clone())).await {}
-    }));
 }
 
 fn build_banner<'a>(
@@ -395,8 +351,7 @@ fn start_http(
     config: &Config,
     files: &OpenFileBudget,
     (api, dns): (Arc<dyn HttpService>, &DnsServer),
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    TaskGroup(tasks, stop): &mut TaskGroup<'_>,
 ) -> Arc<ConnectionLimiter> {
     let per_client_max = config.limits.http_max_conns_per_client;
     let http_limiter = Arc::new(ConnectionLimiter::new(

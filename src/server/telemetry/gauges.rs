@@ -7,9 +7,9 @@ use lictor_agent::DefinitionSource;
 use lictor_api::{MetricsSnapshot, MetricsWindow};
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::version::CONSUL_VERSION;
+use lictor_base::supervise::TaskGroup;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::ClusterStatus;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
@@ -17,7 +17,6 @@ use tracing_appender::non_blocking::ErrorCounter;
 use crate::api_backend::RunningAgentHandle;
 use crate::catalog_access::CatalogBackend;
 use crate::clock;
-use crate::start::spawn_with_restart_on_panic;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::process;
 use crate::telemetry::service_health::service_gauges;
@@ -54,16 +53,10 @@ pub(crate) fn collect_metrics(
 
 /// On a server, spawns the task that measures the age of the oldest Raft log entry. That may read
 /// from disk, so a snapshot cannot do it. Followers measure too, to have a value once they lead.
-pub(crate) fn spawn_log_age_sampler(
-    backend: &CatalogBackend,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-) {
+pub(crate) fn spawn_log_age_sampler(backend: &CatalogBackend, tasks: &mut TaskGroup<'_>) {
     let CatalogBackend::Raft(raft) = backend else { return };
     let raft = raft.clone();
-    spawn_with_restart_on_panic("Raft log age", stop, tasks, move |stop| {
-        sample_log_age(raft.clone(), stop)
-    });
+    tasks.spawn("Raft log age", move |stop| sample_log_age(raft, stop));
 }
 
 async fn sample_log_age(raft: RaftNode, stop: CancellationToken) {

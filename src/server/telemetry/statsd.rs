@@ -7,24 +7,22 @@ use std::time::Duration;
 
 use lictor_api::{MetricSample, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::address::wildcard_bind_address;
+use lictor_base::supervise::TaskGroup;
 use lictor_base::supervise::block_in_place;
 use lictor_base::util::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api_backend::RunningAgentHandle;
-use crate::start::spawn_with_restart_on_panic;
 use crate::telemetry::gauges::collect_metrics;
 
 /// Spawns a task for each configured statsd or DogStatsD server.
 pub(crate) fn spawn_statsd_senders(
     settings: &StatsdSettings,
     handle: &Arc<RunningAgentHandle>,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskGroup<'_>,
 ) {
     let StatsdSettings { address, dogstatsd_address: dog_address, dogstatsd_tags: dog_tags } =
         settings.clone();
@@ -34,9 +32,7 @@ pub(crate) fn spawn_statsd_senders(
     ];
     for sink in sinks.into_iter().filter(|sink| !sink.address.is_empty()) {
         let handle = Arc::clone(handle);
-        spawn_with_restart_on_panic("statsd", stop, tasks, move |stop| {
-            sink.clone().run(Arc::clone(&handle), stop)
-        });
+        tasks.spawn("statsd", move |stop| sink.run(handle, stop));
     }
 }
 
