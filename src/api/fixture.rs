@@ -30,8 +30,9 @@ use lictor_base::model::report::history::{HistoryEntry, HistoryLog};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel};
-use lictor_state::acl::Denial;
-use lictor_state::acl::{AclsDisabled, Authorizer, DefaultPolicy, MissingRule, TokenResolver};
+use lictor_state::acl::{
+    AclsDisabled, Authorizer, DefaultPolicy, Denial, MissingRule, TokenResolver,
+};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::NodeAttributes;

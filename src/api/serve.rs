@@ -32,16 +32,12 @@ use crate::relay::{
     relay_request,
 };
 use crate::request::call::{ApiCall, require_local_datacenter};
-use crate::request::cross_site;
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
 use crate::request::rate::{RateClass, RequestLimiter, check_route_rate};
-use crate::request::unread_body;
-use crate::response::DEFAULT_ACL_POLICY;
-use crate::response::budget;
+use crate::request::{cross_site, unread_body};
 use crate::response::chunked::{ChunkedList, produce_chunks_on_read_pool};
-use crate::response::gzip;
-use crate::response::translate;
+use crate::response::{DEFAULT_ACL_POLICY, budget, gzip, translate};
 use crate::router::{DynHandler, ResponseFuture, Route, RouteInfo};
 use crate::telemetry::CatalogRequestCounter;
 use crate::{Api, HttpCaller};

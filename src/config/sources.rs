@@ -26,9 +26,8 @@ use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{self, InputOrigin, SchemaError, SchemaErrorKind};
 use crate::security::exposure::world_readable_secrets_warning;
 use crate::syntax::duplicates::{self, DuplicateKey};
-use crate::syntax::hcl;
-use crate::syntax::json;
 use crate::syntax::value::{ConfigValue, ValueKind};
+use crate::syntax::{hcl, json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigFormat {

@@ -9,9 +9,8 @@ use lictor_base::model::config::watch::{WatchDefinition, WatchHandler, WatchQuer
 use lictor_base::platform::process::shell;
 
 use crate::read::{self, Diagnostics};
-use crate::schema::ignore_reason as reason;
 use crate::schema::keys::{discarded_key, supported_key};
-use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType};
+use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType, ignore_reason as reason};
 use crate::sources::to_config_error;
 use crate::syntax::value::ConfigValue;
 

@@ -18,8 +18,7 @@ use crate::containers::labels::{
 };
 use crate::containers::{ContainerList, ContainerRegistration};
 use crate::probe::ProbeResult;
-use crate::probe::engine::EngineError;
-use crate::probe::engine::EngineKind;
+use crate::probe::engine::{EngineError, EngineKind};
 
 /// The running, paused and possibly crashed containers, by ID.
 #[derive(Debug, Default)]

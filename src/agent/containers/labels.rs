@@ -14,8 +14,7 @@ use lictor_base::model::maintenance::Failback;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::service::CONSUL_SERVICE;
-use lictor_base::model::service::split_tags;
+use lictor_base::model::service::{CONSUL_SERVICE, split_tags};
 use lictor_base::model::time::{GoDuration, parse_duration};
 use serde_json::{Value, json};
 

@@ -9,8 +9,7 @@ use lictor_state::acl::Denial;
 use lictor_state::catalog::command::SessionDestroy;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::ProposeError;
-use lictor_state::cluster::ReadConsistency;
+use lictor_state::cluster::{ProposeError, ReadConsistency};
 use uuid::Uuid;
 
 use crate::Api;

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::Acceptor;
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::ClientCertVerifier as _;
+use rustls::server::{Acceptor, ParsedCertificate};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -23,8 +22,7 @@ use crate::model::cluster::enrolment::{Digest, ENROLMENT_SERVER_NAME};
 use crate::model::config::tls::{Issuance, TlsFiles};
 use crate::network::TcpConnection;
 use crate::tls::cluster_trust::ClusterVerifier;
-use crate::tls::contexts::TlsContexts;
-use crate::tls::contexts::{ALPN_HTTP1, ALPN_HTTP2, HttpProtocol};
+use crate::tls::contexts::{ALPN_HTTP1, ALPN_HTTP2, HttpProtocol, TlsContexts};
 use crate::tls::{AgentTls, ServerCertNames, clock_skew, issued};
 
 /// A connection between two agents.

@@ -14,9 +14,8 @@ use serde_json::{Value as Json, json};
 
 use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
-use crate::schema::ignore_reason as reason;
 use crate::schema::keys::{discarded_key, supported_key};
-use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
+use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType, ignore_reason as reason};
 use crate::syntax::value::{ConfigValue, ValueKind};
 
 /// Reads a check's probe, reporting errors to `diagnostics`. Returns `None` if there is no valid

@@ -26,9 +26,8 @@ use crate::definition::probe::CHECK_SCHEMA;
 use crate::error::ConfigError;
 use crate::network;
 use crate::read::{self, Diagnostics};
-use crate::schema::ignore_reason as reason;
 use crate::schema::keys::{discarded_key, supported_key};
-use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
+use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType, ignore_reason as reason};
 use crate::syntax::value::{ConfigValue, ValueKind};
 
 /// Reads a service, reporting errors to `diagnostics`. Returns `None` if its name or ID is invalid.

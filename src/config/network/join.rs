@@ -10,8 +10,7 @@ use ipnet::IpNet;
 use crate::build::set_if_some;
 use crate::error::ConfigError;
 use crate::network::join_provider::{JoinProvider, strip_exec_prefix};
-use crate::network::render_template_or_report_error;
-use crate::network::template;
+use crate::network::{render_template_or_report_error, template};
 use crate::read::{self, Diagnostics};
 use crate::syntax::value::ConfigValue;
 

@@ -1,9 +1,8 @@
 //! Defines the schemas of nested configuration blocks. The keys in `settings/rows.rs` are added to
 //! them.
 
-use crate::schema::ignore_reason as reason;
 use crate::schema::keys::{discarded_key, ignored_key_with_warning, supported_key};
-use crate::schema::{KeyMatching, Schema, SchemaType};
+use crate::schema::{KeyMatching, Schema, SchemaType, ignore_reason as reason};
 
 pub(crate) static ADDRESSES: Schema = Schema {
     matching: KeyMatching::IgnoreCase,

@@ -10,8 +10,7 @@ use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_GLUE_HOSTS_MAX};
 use lictor_base::model::number::Ttl;
 
 use crate::responder::QueryContext;
-use crate::responder::answer::glue;
-use crate::responder::answer::{self, Answer, AnswerContext, AnswerOrder};
+use crate::responder::answer::{self, Answer, AnswerContext, AnswerOrder, glue};
 use crate::responder::cache::CacheDependency;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData};

@@ -11,8 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::zone::field::TokenCursor;
 use crate::zone::layout::RdataField;
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
-use crate::zone::token;
-use crate::zone::wire;
+use crate::zone::{token, wire};
 
 pub(super) fn encode_svc_params(
     tokens: &mut TokenCursor<'_, '_>,

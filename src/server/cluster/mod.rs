@@ -43,8 +43,7 @@ use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::cluster::member::ClusterTag;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::supervise::TaskGroup;
-use lictor_base::supervise::in_current_sim_process;
+use lictor_base::supervise::{TaskGroup, in_current_sim_process};
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{
     self, RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer,

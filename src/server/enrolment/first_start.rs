@@ -28,8 +28,7 @@ use crate::enrolment::{
 };
 use crate::host::Host;
 use crate::start::advertise::AdvertisedAddress;
-use crate::start::identity;
-use crate::start::settings;
+use crate::start::{identity, settings};
 use crate::{ServerError, clock};
 
 /// Enrols this agent if the configuration requests it and the data directory has no identity.

@@ -12,9 +12,8 @@ use lictor_base::model::name::{ServiceId, ServiceName};
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Weights;
-use lictor_base::model::service::split_tags;
 use lictor_base::model::service::{
-    CONSUL_SERVICE, KUBERNETES_NAMESPACE_META_KEY, Service, parse_tags,
+    CONSUL_SERVICE, KUBERNETES_NAMESPACE_META_KEY, Service, parse_tags, split_tags,
 };
 use lictor_config::KubernetesConfig;
 

@@ -7,8 +7,7 @@ use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
 use lictor_api::{OutlineSource, ReloadReport};
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::supervise::catch_panic_async;
-use lictor_base::supervise::spawn_blocking;
+use lictor_base::supervise::{catch_panic_async, spawn_blocking};
 use lictor_base::tls::AgentTls;
 use lictor_config::{
     Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,

@@ -19,9 +19,8 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::ServerCertNames;
 use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_config::Config;
-use lictor_state::acl::DefaultPolicy;
-use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::SecretHash;
+use lictor_state::acl::{DefaultPolicy, TokenResolver};
 use lictor_state::catalog::command::NodeAttributes;
 
 use crate::catalog_access::CatalogAccess;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use lictor_api::{MetricSample, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::address::wildcard_bind_address;
-use lictor_base::supervise::TaskGroup;
-use lictor_base::supervise::block_in_place;
+use lictor_base::supervise::{TaskGroup, block_in_place};
 use lictor_base::util::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};

@@ -12,8 +12,7 @@ use tokio::sync::watch;
 
 use crate::acl::Denial;
 use crate::catalog::{Command, CommandLevel, Reply};
-use crate::cluster::Leadership;
-use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
+use crate::cluster::{ClusterStatus, LeaderContact, Leadership, PeerChange, ReadConsistency};
 
 /// The future that a `Proposer` method returns, which completes when the servers have handled the
 /// request.

@@ -24,10 +24,9 @@ use crate::discovery::status::report::{StatusData, StatusReport};
 use crate::discovery::status::service::{render_headline, render_instances, unknown_service_error};
 use crate::discovery::status::summary::StatusSummary;
 use crate::error::CliError;
-use crate::output::Output;
 use crate::output::color::Palette;
 use crate::output::table::OutputFormat;
-use crate::output::terminal;
+use crate::output::{Output, terminal};
 
 mod fetch;
 

@@ -8,9 +8,9 @@ use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
 use lictor_base::model::report::caveat::Caveat;
-use lictor_base::model::report::severity::AWAITED_AGENT_WARNING;
 use lictor_base::model::report::severity::{
-    ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState, rank_problems,
+    AWAITED_AGENT_WARNING, ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState,
+    rank_problems,
 };
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};

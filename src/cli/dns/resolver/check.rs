@@ -15,8 +15,7 @@ use crate::dns::resolver::resolv_conf::ResolvConf;
 use crate::dns::resolver::setup::{BIND_RECORD_LIMIT_REMEDY, BIND_RECORDS_MAX, ResolverKind};
 use crate::dns::resolver::{AgentDns, read_libc_config_file};
 use crate::error::CliError;
-use crate::output::Output;
-use crate::output::table;
+use crate::output::{Output, table};
 
 pub(super) fn run(
     agent: &AgentDns,

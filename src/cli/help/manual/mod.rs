@@ -5,8 +5,7 @@
 //! pipe gets the Markdown source.
 
 use crate::error::CliError;
-use crate::output::Output;
-use crate::output::terminal;
+use crate::output::{Output, terminal};
 
 mod layout;
 

@@ -10,8 +10,7 @@ use lictor_base::tls::diagnose::{self, TlsFinding};
 use lictor_config::ConfigSources;
 
 use crate::error::CliError;
-use crate::output::Output;
-use crate::output::table;
+use crate::output::{Output, table};
 
 #[derive(Args)]
 pub(crate) struct Flags {

@@ -27,10 +27,9 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::backup;
 use lictor_state::catalog::command::{CommitRestore, StageRestorePart};
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Catalog, Command, CommandLevel, ExcerptKey, Reply, View};
+use lictor_state::catalog::{Catalog, Command, CommandLevel, ExcerptKey, Reply, View, backup};
 use lictor_state::cluster::{
     ProposeError, Proposer as _, RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport,
 };

@@ -29,8 +29,7 @@ use crate::responder::record::{
 };
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind, Target};
-use crate::responder::upstream::PendingLookup;
-use crate::responder::upstream::UpstreamResult;
+use crate::responder::upstream::{PendingLookup, UpstreamResult};
 use crate::responder::wire::name::WireName;
 use crate::responder::wire::question::QuestionSection;
 use crate::responder::{QueryContext, shuffle};

@@ -31,12 +31,10 @@ use crate::responder::cache::CacheDependency;
 use crate::responder::explain::names::NameTrace;
 use crate::responder::record::{AdditionalSet, OwnerName, RecordData, ResourceRecord};
 use crate::responder::upstream::{PendingLookup, UpstreamQuery};
-use crate::responder::wire::encoded_answer;
 use crate::responder::wire::encoded_answer::EncodedAnswer;
-use crate::responder::wire::message;
 use crate::responder::wire::message::{MessageBudget, ResponseEnvelope, ScratchBuffers};
-use crate::responder::wire::question;
 use crate::responder::wire::question::{CLASS_CHAOS, ClientEdns, QueryParseError, QuestionSection};
+use crate::responder::wire::{encoded_answer, message, question};
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext, chain, text};
 use crate::zone;
 

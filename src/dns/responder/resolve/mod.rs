@@ -19,17 +19,16 @@ use lictor_state::acl::Authorizer;
 use lictor_state::catalog::state::ServiceEntry;
 
 use self::service::{resolve_instance, resolve_service};
-use crate::responder::QueryContext;
 use crate::responder::addresses::DualStackAddress;
 use crate::responder::answer::dns_sd;
 use crate::responder::prepared::{PreparedQueryMatch, resolve_prepared_query};
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
-use crate::responder::remote;
 use crate::responder::target::{self, MatchedZone, NameKind, Target};
 use crate::responder::upstream::{PendingLookup, UpstreamQuery, UpstreamResult};
 use crate::responder::wire::name::WireName;
 use crate::responder::wire::qname::QName;
 use crate::responder::wire::question::{Question, QuestionSection};
+use crate::responder::{QueryContext, remote};
 use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome, folded_name};
 
 /// The result of looking up one name.

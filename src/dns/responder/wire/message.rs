@@ -18,12 +18,11 @@ use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN}
 use crate::responder::answer::AnswerOrder;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::Glue;
-use crate::responder::shuffle;
 use crate::responder::wire::encoded_answer::{EncodedAnswer, EncodedRecord};
 use crate::responder::wire::encoder::{HEADER_BYTES, POINTER_BITS, POINTER_OFFSET_MAX};
 use crate::responder::wire::opt;
 use crate::responder::wire::question::{ClientEdns, QueryHeader, QuestionSection};
-use crate::responder::{AnswerStats, DnsTransport, IncomingQuery, QueryContext};
+use crate::responder::{AnswerStats, DnsTransport, IncomingQuery, QueryContext, shuffle};
 
 /// Everything apart from the answer that is needed to write a response: the query's header,
 /// question, EDNS options and transport, and the agent's state.

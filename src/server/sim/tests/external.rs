@@ -8,8 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::sim::SimServers;
-use crate::sim::site::Site;
-use crate::sim::site::{APP_TOKEN, put_until_accepted};
+use crate::sim::site::{APP_TOKEN, Site, put_until_accepted};
 
 #[tokio::test(start_paused = true)]
 async fn only_the_target_changes_its_status() {

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use lictor_agent::CheckStatusChange;
 use lictor_base::model::limits::LOCKS_LISTED_MAX;
-use lictor_base::model::name::KvPrefix;
-use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::name::{CheckId, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};

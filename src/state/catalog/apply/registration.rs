@@ -11,8 +11,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::service::Service;
 
-use crate::catalog::apply::coordinates;
-use crate::catalog::apply::session;
+use crate::catalog::apply::{coordinates, session};
 use crate::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };

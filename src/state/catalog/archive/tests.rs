@@ -16,10 +16,9 @@ use lictor_base::model::time::Now;
 
 use crate::acl::stored::AclPolicy;
 use crate::catalog::apply::apply;
-use crate::catalog::archive::AclRuleParser;
 use crate::catalog::archive::trailer::TrailerWriter;
 use crate::catalog::archive::{
-    Archive, ArchiveError, ArchiveMeta, ArchivedServer, read, table_stats, write,
+    AclRuleParser, Archive, ArchiveError, ArchiveMeta, ArchivedServer, read, table_stats, write,
 };
 use crate::catalog::backup::encode;
 use crate::catalog::fixture::{kv_set, random_command};

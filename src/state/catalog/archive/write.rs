@@ -10,9 +10,8 @@ use lictor_base::model::name::Datacenter;
 use lictor_base::model::time::Now;
 use sha2::{Digest, Sha256};
 
-use crate::catalog::archive::records;
 use crate::catalog::archive::trailer::TrailerWriter;
-use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
+use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE, records};
 use crate::catalog::state::Catalog;
 
 /// Writes a snapshot of a datacenter's catalog.

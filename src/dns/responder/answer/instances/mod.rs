@@ -18,11 +18,9 @@ use lictor_state::catalog::state::ServiceEntry;
 use smallvec::SmallVec;
 
 use crate::responder::addresses::DualStackAddress;
-use crate::responder::answer::dns_sd;
 use crate::responder::answer::effective_address::EffectiveAddress;
-use crate::responder::answer::glue;
 use crate::responder::answer::hosts::HostInstance;
-use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
+use crate::responder::answer::{Answer, AnswerContext, AnswerOrder, dns_sd, glue};
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
     AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, cname_rdata, hex_addr_dns_name,

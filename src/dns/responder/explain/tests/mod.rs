@@ -22,11 +22,10 @@ use lictor_state::catalog::{Catalog, Command, View};
 use crate::responder::explain::instances::describe_check;
 use crate::responder::explain::{explain, render_explanation};
 use crate::responder::query::{EdnsOptions, QueryOptions};
-use crate::responder::tests;
 use crate::responder::upstream::NoUpstream;
 use crate::responder::{
     CookieSecret, DnsTransport, DnsWorker, IncomingQuery, QueryContext, ResponderConfig,
-    build_query, respond,
+    build_query, respond, tests,
 };
 use crate::zone::ZoneSet;
 
@@ -309,7 +308,7 @@ fn address_family_mismatch_is_explained() {
             outcome   3 of 3 instances eligible; revision 3
                       other_type      n1  web  192.0.2.1:80       its address 192.0.2.1 does not match the query type AAAA
                       included        n2  web  [2001:db8::2]:80   it has no checks
-                      cname_conflict  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses
+                      cname_conflict  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses; see `resolve_host_names`
             answer    NOERROR, authoritative
                       web.service.consul. 0 IN AAAA 2001:db8::2
                       cached while service `web` stays at revision 3
