@@ -276,9 +276,9 @@ impl RemoteCatalog {
     /// cancelled.
     pub(crate) fn spawn_tasks(&self, members: &PoolHandle, tasks: &mut TaskGroup<'_>) {
         let cache = self.cache.clone();
-        tasks.spawn("held catalog", move |stop| cache.run(stop));
+        tasks.spawn_with_cleanup("held catalog", move |stop| cache.run(stop));
         let (remote, members) = (self.clone(), members.clone());
-        tasks.spawn("servers", move |stop| remote.keep_server_list_updated(members, stop));
+        tasks.spawn("servers", || remote.keep_server_list_updated(members));
     }
 
     /// Fails over to another server after the connection to `server` broke. Returns the
@@ -321,7 +321,7 @@ impl RemoteCatalog {
         self.foreign_servers.store(problem.map(Arc::new));
     }
 
-    async fn keep_server_list_updated(self, mut members: PoolHandle, stop: CancellationToken) {
+    async fn keep_server_list_updated(self, mut members: PoolHandle) {
         let mut rebalance = tokio::time::interval(REBALANCE_INTERVAL);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut binding = ClusterBinding::new(self.cache.cluster());
@@ -335,7 +335,6 @@ impl RemoteCatalog {
             let wait = binding.cluster_switch_deadline().map(|deadline| deadline.since(now));
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
                 () = members.changed() => {}
                 () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 _ = rebalance.tick() => self.route.reshuffle_servers(),

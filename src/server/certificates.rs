@@ -6,32 +6,24 @@ use std::time::Duration;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::tls::AgentTls;
 use tokio::time::interval;
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 
-/// Checks the certificates periodically until `stop` is cancelled.
-pub(crate) async fn monitor_certificate_expiry(
-    tls: AgentTls,
-    problems: ProblemList,
-    stop: CancellationToken,
-) {
+/// Checks the certificates periodically.
+pub(crate) async fn monitor_certificate_expiry(tls: AgentTls, problems: ProblemList) {
     let mut ticks = interval(POLL_INTERVAL);
-    let polling = async {
-        loop {
-            ticks.tick().await;
-            report_expiring_certificates(&tls, &problems);
-            #[expect(
-                clippy::cast_precision_loss,
-                reason = "an f64 represents a century in seconds exactly"
-            )]
-            if let Some(seconds) = tls.seconds_until_expiry(clock::now()) {
-                // The metric has the same name and unit as in Consul.
-                metrics::gauge!("consul.agent.tls.cert.expiry").set(seconds as f64);
-            }
+    loop {
+        ticks.tick().await;
+        report_expiring_certificates(&tls, &problems);
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "an f64 represents a century in seconds exactly"
+        )]
+        if let Some(seconds) = tls.seconds_until_expiry(clock::now()) {
+            // The metric has the same name and unit as in Consul.
+            metrics::gauge!("consul.agent.tls.cert.expiry").set(seconds as f64);
         }
-    };
-    stop.run_until_cancelled(polling).await;
+    }
 }
 
 /// Raises a problem for each certificate that has expired or expires soon. Its cause counts the

@@ -120,7 +120,7 @@ impl Host for SystemHost {
         tasks: &mut TaskGroup<'_>,
     ) {
         let metrics = handle.metrics.clone();
-        tasks.spawn("dump of metrics", move |stop| metrics.dump_on_signal(stop));
+        tasks.spawn("dump of metrics", || metrics.dump_on_signal());
         tasks.spawn("memory", memory::release_memory_periodically);
     }
 

@@ -62,7 +62,7 @@ impl WatchSet {
     fn spawn(&mut self, watch: WatchDefinition) -> DropGuard {
         let (runner, stop) = (Arc::clone(&self.runner), CancellationToken::new());
         TaskGroup(&mut self.tasks, &stop)
-            .spawn("watch", move |stop| Arc::clone(&runner).run(watch.clone(), stop));
+            .spawn_with_cleanup("watch", move |stop| Arc::clone(&runner).run(watch.clone(), stop));
         stop.drop_guard()
     }
 }

@@ -10,8 +10,18 @@ use crate::supervise::{TaskSupervisor, in_current_sim_process};
 pub struct TaskGroup<'a>(pub &'a mut JoinSet<()>, pub &'a CancellationToken);
 
 impl TaskGroup<'_> {
-    /// Calls a clone of `run` in a new task, and another after each panic.
+    /// Calls a clone of `run` in a new task, and another after each panic. Stopping the group
+    /// cancels the task.
     pub fn spawn<F: Future + Send + 'static>(
+        &mut self,
+        name: &'static str,
+        run: impl FnOnce() -> F + Clone + Send + 'static,
+    ) {
+        self.spawn_with_cleanup(name, |stop| stop.run_until_cancelled_owned(run()));
+    }
+
+    /// Like [`Self::spawn`], for a task that watches the token itself.
+    pub fn spawn_with_cleanup<F: Future + Send + 'static>(
         &mut self,
         name: &'static str,
         run: impl FnOnce(CancellationToken) -> F + Clone + Send + 'static,

@@ -26,7 +26,6 @@ use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, SeedAddress};
 use lictor_state::cluster::{Proposer as _, RaftPeer};
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::pool::PoolHandle;
 use crate::dns::responder::DnsResponder;
@@ -186,11 +185,8 @@ impl BootstrapCoordinator {
         Ok(())
     }
 
-    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        stop.run_until_cancelled(async {
-            tokio::join!(self.advertise_cluster_gossip_tags(), self.run_bootstrap_loop())
-        })
-        .await;
+    pub(super) async fn run(self: Arc<Self>) {
+        tokio::join!(self.advertise_cluster_gossip_tags(), self.run_bootstrap_loop());
     }
 
     /// Keeps this server's `cluster` and `start_over` gossip tags up to date. Returns once the

@@ -17,7 +17,6 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::cluster::pool::PoolHandle;
@@ -37,7 +36,7 @@ impl CoordinateReporter {
     /// Reports this node's coordinate immediately if the catalog has the node without one, and
     /// later whenever the coordinate has changed noticeably. Early measurements change the most, so
     /// the first updates are sent at short intervals.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self) {
         let mut rng =
             fastrand::Rng::with_seed(crc32fast::hash(self.node.folded().as_bytes()).into());
         let topics =
@@ -66,17 +65,12 @@ impl CoordinateReporter {
                     + align_delay_to_batch_period(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }
             if should_report && has_node {
-                // An update that is waiting for a leader must not delay shutdown.
-                let is_reported =
-                    stop.run_until_cancelled(self.write_coordinate_to_catalog(current)).await
-                        == Some(true);
+                let is_reported = self.write_coordinate_to_catalog(current).await;
                 last = (is_reported && !self.view_has_coordinates).then_some(current);
             }
             tokio::select! {
-                // Check for shutdown first. If an update failed because there is no leader, a later
-                // iteration of the loop retries it.
+                // If an update failed for lack of a leader, a later iteration retries it.
                 biased;
-                () = stop.cancelled() => return,
                 () = changed.changed() => {}
                 () = sleep_until(next) => {}
             }

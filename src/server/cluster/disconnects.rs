@@ -8,7 +8,6 @@ use lictor_base::model::cluster::member::Member;
 pub(super) use lictor_cluster::rpc::DisconnectCallback;
 use lictor_state::cluster::Proposer as _;
 use tokio::sync::{Mutex, mpsc};
-use tokio_util::sync::CancellationToken;
 
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::pool::PoolHandle;
@@ -33,16 +32,9 @@ pub(super) async fn probe_on_disconnect(
     disconnects: Arc<DisconnectReceiver>,
     pool: PoolHandle,
     backend: CatalogBackend,
-    stop: CancellationToken,
 ) {
     let mut disconnects = disconnects.lock().await;
-    loop {
-        let address = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            address = disconnects.recv() => address,
-        };
-        let Some(address) = address else { return };
+    while let Some(address) = disconnects.recv().await {
         let server = match &backend {
             CatalogBackend::Raft(raft) => {
                 let peer =

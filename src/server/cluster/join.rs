@@ -8,7 +8,6 @@ use lictor_base::util::backoff::Backoff;
 use lictor_config::{JoinSettings, SeedAddress};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 use crate::api_backend::MainLoopRequest;
 use crate::cluster::discovery::SeedDiscovery;
@@ -81,23 +80,20 @@ impl PoolJoiner {
     ///
     /// One successful join is not enough: the seed may have been this agent itself, and servers may
     /// return at new addresses under the same host names.
-    pub(super) async fn run(self, stop: CancellationToken) {
-        let work = async {
-            let mut discovery = SeedDiscovery::new(&self.settings);
-            let has_entries = !self.settings.retry_join_entries().is_empty();
-            if has_entries && self.retry_join(&mut discovery).await {
-                let mut pool = self.pool.clone();
-                loop {
-                    self.join_until_server_found(&mut discovery).await;
-                    tokio::select! {
-                        biased;
-                        () = pool.wait_until_no_other_servers() => {}
-                        () = self.join_missing_seeds_periodically(&mut discovery) => {}
-                    }
+    pub(super) async fn run(self) {
+        let mut discovery = SeedDiscovery::new(&self.settings);
+        let has_entries = !self.settings.retry_join_entries().is_empty();
+        if has_entries && self.retry_join(&mut discovery).await {
+            let mut pool = self.pool.clone();
+            loop {
+                self.join_until_server_found(&mut discovery).await;
+                tokio::select! {
+                    biased;
+                    () = pool.wait_until_no_other_servers() => {}
+                    () = self.join_missing_seeds_periodically(&mut discovery) => {}
                 }
             }
-        };
-        stop.run_until_cancelled(work).await;
+        }
     }
 
     /// Retries until a seed responds, and returns `false` if the retries are exhausted. The first
@@ -197,12 +193,7 @@ fn backoff_delays(retry_interval: Duration) -> Backoff {
 }
 
 /// Finds this datacenter's other servers in the LAN pool and joins them in the WAN pool too.
-/// Repeats until `stop` is cancelled.
-pub(super) async fn join_local_servers_to_wan(
-    mut lan: PoolHandle,
-    wan: PoolHandle,
-    stop: CancellationToken,
-) {
+pub(super) async fn join_local_servers_to_wan(mut lan: PoolHandle, wan: PoolHandle) {
     loop {
         let missing = servers_missing_from_wan(&lan.members(), &wan.members());
         let joining = async {
@@ -215,16 +206,11 @@ pub(super) async fn join_local_servers_to_wan(
                 );
             }
         };
-        let next = async {
-            joining.await;
-            tokio::select! {
-                biased;
-                () = lan.changed() => {}
-                () = sleep(WAN_JOIN_INTERVAL) => {}
-            }
-        };
-        if stop.run_until_cancelled(next).await.is_none() {
-            return;
+        joining.await;
+        tokio::select! {
+            biased;
+            () = lan.changed() => {}
+            () = sleep(WAN_JOIN_INTERVAL) => {}
         }
     }
 }

@@ -256,11 +256,11 @@ impl ClusterService {
         let group = &mut TaskGroup(&mut tasks, &stop);
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup().await.map_err(ServerError::Join)?;
-        group.spawn("joining", move |stop| joiner.run(stop));
+        group.spawn("joining", || joiner.run());
         let role = spawn_server_or_client_tasks(context, &lan_pool, group);
         if let Some(primary) = catalog.primary_cache.clone() {
             let run = move |stop| primary.clone().run(stop);
-            group.spawn("tokens of the primary datacenter", run);
+            group.spawn_with_cleanup("tokens of the primary datacenter", run);
         }
         let servers = match (server, &catalog.datacenters) {
             (Some(server), Some(datacenters)) => {
@@ -274,8 +274,8 @@ impl ClusterService {
         };
         let disconnects = Arc::new(endpoint.disconnects);
         let (pool_handle, watched) = (lan_pool.clone(), backend.clone());
-        group.spawn("broken connections", move |stop| {
-            disconnects::probe_on_disconnect(disconnects, pool_handle, watched, stop)
+        group.spawn("broken connections", || {
+            disconnects::probe_on_disconnect(disconnects, pool_handle, watched)
         });
         let (relay_handler, backend) = (endpoint.relay_handler, backend.clone());
         Ok(Self {
@@ -350,10 +350,10 @@ fn spawn_server_or_client_tasks(
     let responder = Arc::clone(&dns.handler.responder);
     let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft, responder));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
-    tasks.spawn("bootstrap", move |stop| bootstrap.run(stop));
+    tasks.spawn("bootstrap", || bootstrap.run());
     let (raft, reader, pool_handle) = (raft.clone(), catalog.reader.clone(), lan_pool.clone());
-    tasks.spawn("addresses of servers", move |stop| {
-        peer_addresses::sync_peer_addresses(raft, reader, pool_handle, stop)
+    tasks.spawn("addresses of servers", || {
+        peer_addresses::sync_peer_addresses(raft, reader, pool_handle)
     });
     role
 }
@@ -367,13 +367,13 @@ fn spawn_wan_tasks(
     tasks: &mut TaskGroup<'_>,
 ) {
     let joiner = PoolJoiner::new_wan(&config.join_wan, servers);
-    tasks.spawn("joining datacenters", move |stop| joiner.run(stop));
+    tasks.spawn("joining datacenters", || joiner.run());
     let (agents, pool_handle) = (lan_pool.clone(), servers.clone());
-    tasks.spawn("servers of this datacenter", move |stop| {
-        join::join_local_servers_to_wan(agents, pool_handle, stop)
+    tasks.spawn("servers of this datacenter", || {
+        join::join_local_servers_to_wan(agents, pool_handle)
     });
     let (datacenters, pool_handle) = (datacenters.clone(), servers.clone());
-    tasks.spawn("datacenters", move |stop| datacenters.watch_wan_pool(pool_handle, stop));
+    tasks.spawn("datacenters", || datacenters.watch_wan_pool(pool_handle));
 }
 
 async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {

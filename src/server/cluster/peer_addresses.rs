@@ -4,7 +4,6 @@ use lictor_base::model::cluster::member::ClusterTag;
 use lictor_cluster::leader::{admitted_members, alive_servers};
 use lictor_cluster::raft::RaftNode;
 use lictor_state::publish::ViewReader;
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::pool::PoolHandle;
 
@@ -15,7 +14,6 @@ pub(super) async fn sync_peer_addresses(
     raft: RaftNode,
     reader: ViewReader,
     mut members: PoolHandle,
-    stop: CancellationToken,
 ) {
     loop {
         let mut announced: Vec<_> =
@@ -27,10 +25,6 @@ pub(super) async fn sync_peer_addresses(
         });
         let servers = alive_servers(&admitted_members(&reader.load(), &announced));
         raft.update_peer_addresses(&servers);
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = members.changed() => {}
-        }
+        members.changed().await;
     }
 }

@@ -386,7 +386,7 @@ impl PoolHandle {
     pub(crate) fn spawn_event_delivery(&self, agent: &Agent, tasks: &mut TaskGroup<'_>) {
         let Some(pool) = self.pool.clone() else { return };
         let agent = agent.clone();
-        tasks.spawn("user events", move |stop| deliver_user_events(pool, agent, stop));
+        tasks.spawn("user events", || deliver_user_events(pool, agent));
     }
 
     pub(crate) async fn leave(&self) {
@@ -429,8 +429,8 @@ fn keyring_from_config(kind: PoolKind, config: &Config) -> Keyring {
     Keyring::with_file(key, !verifies_incoming, !encrypts_outgoing, file)
 }
 
-async fn deliver_user_events(pool: GossipPool, agent: Agent, stop: CancellationToken) {
-    while let Some(Some(event)) = stop.run_until_cancelled(pool.next_event()).await {
+async fn deliver_user_events(pool: GossipPool, agent: Agent) {
+    while let Some(event) = pool.next_event().await {
         agent.handle_user_event(event);
     }
 }

@@ -15,14 +15,13 @@ use lictor_base::model::time::Now;
 use lictor_base::supervise::block_in_place;
 use lictor_state::catalog::View;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 impl ClusterDiagnostics {
-    /// Records the queued DNS lookups until `stop` is cancelled. A client agent also reports them.
-    pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName, stop: CancellationToken) {
+    /// Records the queued DNS lookups. A client agent also reports them.
+    pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName) {
         let Some(log) = &self.consumers else { return };
         let (mut report_at, mut is_reported) = (Instant::now(), true);
         let wait = async |is_idle| {
@@ -31,7 +30,8 @@ impl ClusterDiagnostics {
             }
             sleep(QUEUE_POLL_INTERVAL).await;
         };
-        while stop.run_until_cancelled(wait(is_reported)).await.is_some() {
+        loop {
+            wait(is_reported).await;
             self.store_queued_lookups(&node);
             if self.is_server || Instant::now() < report_at {
                 is_reported = self.is_server;
@@ -40,9 +40,7 @@ impl ClusterDiagnostics {
             is_reported = true;
             for records in log.list(|_| true, clock::now()).chunks(SERVICE_CONSUMERS_MAX) {
                 let report = DiagnosticsRequest::Lookups(records.to_vec());
-                is_reported = is_reported
-                    && stop.run_until_cancelled(self.report_to_any_server(&report)).await
-                        == Some(true);
+                is_reported = is_reported && self.report_to_any_server(&report).await;
                 report_at = Instant::now() + REPORT_INTERVAL;
             }
             if is_reported {

@@ -7,7 +7,6 @@ use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::history::{ChangeHistory, HistoryEntry, HistoryKind, HistoryLog};
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::cluster::pool::PoolHandle;
@@ -26,7 +25,6 @@ impl ClusterDiagnostics {
         self: Arc<Self>,
         local_node: NodeName,
         mut members: PoolHandle,
-        stop: CancellationToken,
     ) {
         self.member_history.extend([HistoryEntry {
             time: self.started,
@@ -65,7 +63,6 @@ impl ClusterDiagnostics {
             }
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
                 () = members.changed() => {}
                 Ok(()) = leadership.changed() => {}
             }

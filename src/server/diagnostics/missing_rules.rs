@@ -9,7 +9,6 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{ClusterResource, MissingRule, MissingRules, RuleSubject, TokenResolver};
 use lictor_state::cluster::RpcError;
-use tokio_util::sync::CancellationToken;
 
 use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
@@ -20,12 +19,10 @@ impl ClusterDiagnostics {
     /// A client agent also sends these rules to a server, which does not see the DNS queries and
     /// agent endpoints that the client agent authorizes itself. It sends the full list every time,
     /// in case the server has restarted.
-    pub(crate) async fn report_missing_rules_periodically(
-        self: Arc<Self>,
-        stop: CancellationToken,
-    ) {
+    pub(crate) async fn report_missing_rules_periodically(self: Arc<Self>) {
         let mut seen = BTreeMap::new();
-        while stop.run_until_cancelled(tokio::time::sleep(REPORT_INTERVAL)).await.is_some() {
+        loop {
+            tokio::time::sleep(REPORT_INTERVAL).await;
             let mut rules = self.local_missing.list();
             for MissingRule { accessor, rule, count } in &mut rules {
                 let before =
@@ -37,10 +34,7 @@ impl ClusterDiagnostics {
                 metrics::counter!("lictor.acl.missing_rules").increment(*count);
             }
             if !rules.is_empty() && !self.reader.load().has_entire_catalog() {
-                stop.run_until_cancelled(
-                    self.report_to_any_server(&DiagnosticsRequest::Report(rules)),
-                )
-                .await;
+                self.report_to_any_server(&DiagnosticsRequest::Report(rules)).await;
             }
         }
     }

@@ -19,7 +19,6 @@ use lictor_base::util::lock::lock;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterRole;
@@ -52,11 +51,8 @@ impl ProblemExchange {
         Arc::new(Self { own, reader, proposer, node, members, role, fetched: Mutex::default() })
     }
 
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let tasks = async {
-            tokio::join!(biased; self.poll_cluster_state(), self.publish(), self.fetch_reports())
-        };
-        stop.run_until_cancelled(tasks).await;
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(biased; self.poll_cluster_state(), self.publish(), self.fetch_reports());
     }
 
     /// Returns the report of each live agent that has problems or is too old to report them.

@@ -21,7 +21,6 @@ use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::Proposer;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::tokens::AgentTokenStore;
@@ -81,22 +80,15 @@ impl DnsOverlay {
         Some(self.own.get()?.agent.local())
     }
 
-    /// Follows each local change until it is in the catalog. Runs until `stop` is cancelled.
-    pub(crate) async fn track_sync(
-        self: Arc<Self>,
-        proposer: Arc<dyn Proposer>,
-        stop: CancellationToken,
-    ) {
+    /// Follows each local change until it is in the catalog.
+    pub(crate) async fn track_sync(self: Arc<Self>, proposer: Arc<dyn Proposer>) {
         let Some(OwnState { agent, .. }) = self.own.get() else { return };
         let mut watcher = agent.watch_local_view();
-        let work = async {
-            loop {
-                self.wait_until_synced(agent, &*proposer).await;
-                self.stop_using_local_view();
-                watcher.changed().await;
-            }
-        };
-        stop.run_until_cancelled(work).await;
+        loop {
+            self.wait_until_synced(agent, &*proposer).await;
+            self.stop_using_local_view();
+            watcher.changed().await;
+        }
     }
 
     async fn wait_until_synced(&self, agent: &Agent, proposer: &dyn Proposer) {

@@ -10,7 +10,6 @@ use lictor_cluster::remote::{CatalogCache, PrefetchScope};
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 use lictor_state::catalog::reply::Topic;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::pool::PoolHandle;
 use crate::dns::responder::DnsResponder;
@@ -24,11 +23,7 @@ pub(crate) struct PrefetchSelector {
 }
 
 impl PrefetchSelector {
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.keep_selection_updated()).await;
-    }
-
-    async fn keep_selection_updated(&self) {
+    pub(crate) async fn run(self) {
         let Self { responder, cache, members } = self;
         // Wake on ACL changes, and also when this agent's own node changes in the cache. That node
         // arrives with the first response from a server, so its arrival means that the DNS token

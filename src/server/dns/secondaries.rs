@@ -25,7 +25,6 @@ use lictor_state::catalog::apply::DnsSettingsChanged;
 use lictor_state::cluster::Proposer;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::dns::handler::DnsHandler;
 use crate::dns::notify_schedule::{NotifySchedule, NotifyTarget};
@@ -57,51 +56,48 @@ impl SecondaryNotifier {
         Self { responder, primary, sources }
     }
 
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self) {
         let Some(proposer) = &self.responder.proposer else { return };
         let (mut schedule, mut settings) = (NotifySchedule::default(), None);
         let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
         // Treat all zones as changed at first, because the task may be restarting after a panic.
         lock(&self.responder.zones.changes).is_rebuilt = true;
-        let work = async {
-            loop {
-                while self.responder.config.load().primary.is_empty() {
-                    self.responder.reconfigured.notified().await;
-                }
-                // Visit all zones only if the configuration or the set of zones may have changed.
-                // Otherwise visit only the updated zones.
-                let changes = std::mem::take(&mut *lock(&self.responder.zones.changes));
-                if changes.is_rebuilt {
-                    schedule.load_secondaries_from_config(&self.responder.config.load());
-                    digests = self.hash_dns_settings();
-                    imports = self.responder.zones.seed_files.load().keys().cloned().collect();
-                }
-                imports.extend(
-                    changes
-                        .updated
-                        .iter()
-                        .filter(|zone| needs_zone_file_reimport(&self.responder, zone))
-                        .cloned(),
-                );
-                schedule.pending.extend(changes.updated);
-                import_zone_files(&self.responder, &mut imports).await;
-                self.bump_serial_on_settings_change(&**proposer, digests, &mut settings).await;
-                let due = if proposer.watch_leadership().borrow().is_some_and(|it| it.is_own) {
-                    self.build_due_notifications(&mut schedule)
-                } else {
-                    Vec::new()
-                };
-                // Delay the NOTIFY until the change has been replicated to the other lictor
-                // servers, because a secondary DNS server may transfer the zone from any of them.
-                sleep(POLL_INTERVAL).await;
-                if !due.is_empty() {
-                    let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(POLL_INTERVAL);
-                    self.send_notifications(due, &mut schedule).await;
-                    sleep_until(next).await;
-                }
+        loop {
+            while self.responder.config.load().primary.is_empty() {
+                self.responder.reconfigured.notified().await;
             }
-        };
-        stop.run_until_cancelled(work).await;
+            // Visit all zones only if the configuration or the set of zones may have changed.
+            // Otherwise visit only the updated zones.
+            let changes = std::mem::take(&mut *lock(&self.responder.zones.changes));
+            if changes.is_rebuilt {
+                schedule.load_secondaries_from_config(&self.responder.config.load());
+                digests = self.hash_dns_settings();
+                imports = self.responder.zones.seed_files.load().keys().cloned().collect();
+            }
+            imports.extend(
+                changes
+                    .updated
+                    .iter()
+                    .filter(|zone| needs_zone_file_reimport(&self.responder, zone))
+                    .cloned(),
+            );
+            schedule.pending.extend(changes.updated);
+            import_zone_files(&self.responder, &mut imports).await;
+            self.bump_serial_on_settings_change(&**proposer, digests, &mut settings).await;
+            let due = if proposer.watch_leadership().borrow().is_some_and(|it| it.is_own) {
+                self.build_due_notifications(&mut schedule)
+            } else {
+                Vec::new()
+            };
+            // Delay the NOTIFY until the change has been replicated to the other lictor
+            // servers, because a secondary DNS server may transfer the zone from any of them.
+            sleep(POLL_INTERVAL).await;
+            if !due.is_empty() {
+                let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(POLL_INTERVAL);
+                self.send_notifications(due, &mut schedule).await;
+                sleep_until(next).await;
+            }
+        }
     }
 
     /// Returns two hashes of the DNS settings that affect the records served from the catalog. The

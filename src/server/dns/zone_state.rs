@@ -12,7 +12,6 @@ use lictor_dns::responder::primary::{ServedZones, ServedZonesChange};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::publish::ViewReader;
-use tokio_util::sync::CancellationToken;
 
 pub(crate) struct ZoneState {
     reader: ViewReader,
@@ -95,11 +94,12 @@ impl ZoneState {
     }
 
     /// Rebuilds the served zones whenever the catalog changes, for example after another server
-    /// accepted a dynamic update. Runs until `stop` is cancelled.
-    pub(crate) async fn keep_updated(self: Arc<Self>, stop: CancellationToken) {
+    /// accepted a dynamic update.
+    pub(crate) async fn keep_updated(self: Arc<Self>) {
         let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
         self.rebuild_on_blocking_thread().await;
-        while stop.run_until_cancelled(waiter.changed()).await.is_some() {
+        loop {
+            waiter.changed().await;
             self.rebuild_on_blocking_thread().await;
         }
     }

@@ -24,7 +24,6 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::publish::ViewReader;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::discovery::SeedDiscovery;
 use crate::cluster::pool::{PoolHandle, PoolKind};
@@ -119,7 +118,7 @@ impl DuplicateGuard {
         Ok(true)
     }
 
-    pub(crate) async fn run(self: Arc<Self>, pool: PoolHandle, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, pool: PoolHandle) {
         let Some(mut foreign) = pool.watch_foreign_agent() else { return };
         let mut machines = self.reader.register_waiter(vec![Topic::Pki]);
         loop {
@@ -129,7 +128,6 @@ impl DuplicateGuard {
             }
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
                 () = machines.changed() => {}
                 Ok(()) = foreign.changed() => {}
             }

@@ -39,6 +39,7 @@ pub(crate) trait LeaderTask: Send + Sync + 'static {
 }
 
 /// One term of this server as the leader.
+#[derive(Clone)]
 pub(crate) struct LeaderTerm {
     pub(crate) number: u64,
     pub(crate) raft: RaftNode,
@@ -73,38 +74,27 @@ pub(crate) fn spawn_tasks(
         data_dir: config.data_dir.clone(),
         external: Arc::clone(&cluster.external),
     };
-    tasks.spawn("upkeep", move |stop| stop.run_until_cancelled_owned(upkeep.run()));
-    let mut runner = LeaderRunner { raft, reader: &catalog.reader, tasks };
-    runner.spawn(Arc::new(autopilot::AutopilotRunner::new(context, &cluster.lan_pool)));
-    runner.spawn(Arc::clone(&cluster.liveness));
-    runner.spawn(Arc::new(duties::LeaderDuties::new(config, cluster)));
-    runner.spawn(Arc::new(deadlines::Deadlines));
-    runner.spawn(Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
-    runner.spawn(Arc::new(KubernetesSync::new(cluster, catalog)));
+    tasks.spawn("upkeep", || upkeep.run());
+    // Each term gets a copy with its own number.
+    let term = &LeaderTerm { number: 0, raft: raft.clone(), reader: catalog.reader.clone() };
+    spawn(tasks, term, Arc::new(autopilot::AutopilotRunner::new(context, &cluster.lan_pool)));
+    spawn(tasks, term, Arc::clone(&cluster.liveness));
+    spawn(tasks, term, Arc::new(duties::LeaderDuties::new(config, cluster)));
+    spawn(tasks, term, Arc::new(deadlines::Deadlines));
+    spawn(tasks, term, Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
+    spawn(tasks, term, Arc::new(KubernetesSync::new(cluster, catalog)));
     if let Some(replicator) = acl_replication::AclReplicator::new(config, catalog) {
-        runner.spawn(Arc::new(replicator));
+        spawn(tasks, term, Arc::new(replicator));
     }
 }
 
-struct LeaderRunner<'a, 'b> {
-    raft: &'a RaftNode,
-    reader: &'a ViewReader,
-    tasks: &'a mut TaskGroup<'b>,
-}
-
-impl LeaderRunner<'_, '_> {
-    fn spawn<T: LeaderTask>(&mut self, task: Arc<T>) {
-        let (raft, reader) = (self.raft.clone(), self.reader.clone());
-        self.tasks.spawn(T::NAME, move |stop| async move {
-            let run = |number| {
-                let (task, term) =
-                    (&task, LeaderTerm { number, raft: raft.clone(), reader: reader.clone() });
-                async move { task.run(&term).await }
-            };
-            let terms = run_in_own_terms(raft.watch_leadership(), run, || task.clean_up());
-            stop.run_until_cancelled(terms).await;
-        });
-    }
+fn spawn<T: LeaderTask>(tasks: &mut TaskGroup<'_>, server: &LeaderTerm, task: Arc<T>) {
+    let server = server.clone();
+    tasks.spawn(T::NAME, || async move {
+        let (task, server) = (&task, &server);
+        let run = |number| async move { task.run(&LeaderTerm { number, ..server.clone() }).await };
+        run_in_own_terms(server.raft.watch_leadership(), run, || task.clean_up()).await;
+    });
 }
 
 async fn run_in_own_terms<F: Future>(

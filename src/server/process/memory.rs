@@ -7,20 +7,14 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
-
-/// Periodically frees a large block, which makes the allocator release unused memory, until `stop`
-/// is cancelled.
-pub(crate) async fn release_memory_periodically(stop: CancellationToken) {
+/// Periodically frees a large block, which makes the allocator release unused memory.
+pub(crate) async fn release_memory_periodically() {
     let mut clock = tokio::time::interval(INTERVAL);
-    let polling = async {
-        loop {
-            clock.tick().await;
-            // The block is never written to, so it uses no physical memory.
-            drop(black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));
-        }
-    };
-    stop.run_until_cancelled(polling).await;
+    loop {
+        clock.tick().await;
+        // The block is never written to, so it uses no physical memory.
+        drop(black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));
+    }
 }
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -234,22 +234,18 @@ fn spawn_monitoring_tasks(
     let (metrics, tls) = (handle.metrics.clone(), tls.clone());
     gauges::spawn_log_age_sampler(backend, group);
     handle.members.spawn_event_delivery(&handle.agent, group);
-    group.spawn("metrics", move |stop| metrics.rotate_intervals_periodically(stop));
+    group.spawn("metrics", || metrics.rotate_intervals_periodically());
     let (diagnostics, node, members) =
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
-    group.spawn("history of members", move |stop| {
-        diagnostics.record_member_changes(node, members, stop)
-    });
+    group.spawn("history of members", || diagnostics.record_member_changes(node, members));
     let (guard, members) = (Arc::clone(&handle.duplicate_guard), handle.members.clone());
-    group.spawn("duplicate cluster", move |stop| guard.run(members, stop));
+    group.spawn("duplicate cluster", || guard.run(members));
     let (exchange, problems) = (Arc::clone(&handle.problems), handle.problems.own.clone());
-    group.spawn("problems", move |stop| exchange.run(stop));
+    group.spawn("problems", || exchange.run());
     let (overlay, proposer) =
         (Arc::clone(&handle.dns.responder.overlay), Arc::clone(&handle.proposer));
-    group.spawn("DNS overlay", move |stop| overlay.track_sync(proposer, stop));
-    group.spawn("certificates", move |stop| {
-        certificates::monitor_certificate_expiry(tls, problems, stop)
-    });
+    group.spawn("DNS overlay", || overlay.track_sync(proposer));
+    group.spawn("certificates", || certificates::monitor_certificate_expiry(tls, problems));
 }
 
 /// Spawns the background tasks that read or write the catalog, such as the leader loop. The local
@@ -270,45 +266,41 @@ fn spawn_catalog_tasks(
             proposer: Arc::clone(&proposer),
             view_has_coordinates: backend.raft().is_some(),
         };
-        tasks.spawn("coordinates", move |stop| reporter.run(stop));
+        tasks.spawn("coordinates", || reporter.run());
     }
     let (diagnostics, own_node) = (Arc::clone(&catalog.diagnostics), node.clone());
-    tasks.spawn("consumers", move |stop| diagnostics.track_consumers(own_node, stop));
+    tasks.spawn("consumers", || diagnostics.track_consumers(own_node));
     if config.acl.enabled {
         let catalog = catalog.clone();
-        tasks.spawn("own tokens", move |stop| {
-            stop.run_until_cancelled_owned(report_invalid_tokens(catalog))
-        });
+        tasks.spawn("own tokens", || report_invalid_tokens(catalog));
     }
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
-        tasks.spawn("missing rules", move |stop| {
-            diagnostics.report_missing_rules_periodically(stop)
-        });
+        tasks.spawn("missing rules", || diagnostics.report_missing_rules_periodically());
     }
     let raft = match &backend {
         CatalogBackend::Raft(raft) => raft,
         CatalogBackend::Remote(remote) => {
             let (responder, cache) = (Arc::clone(responder), remote.cache.clone());
             let selector = PrefetchSelector { responder, cache, members: members.clone() };
-            tasks.spawn("prefetch", move |stop| selector.run(stop));
+            tasks.spawn("prefetch", || selector.run());
             return;
         }
     };
     let (zones, age) = (Arc::clone(&responder.zones), Arc::clone(&responder.age));
-    tasks.spawn("dynamic zones", move |stop| zones.keep_updated(stop));
+    tasks.spawn("dynamic zones", || zones.keep_updated());
     let sources: Vec<_> = config
         .dns_addrs()
         .iter()
         .map(|ip| if ip.is_unspecified() { config.bind_addr } else { *ip })
         .collect();
     let notifier = SecondaryNotifier::new(&dns.handler, sources);
-    tasks.spawn("secondaries", move |stop| notifier.run(stop));
-    tasks.spawn("age of the catalog", move |stop| age.track_time_since_leader_contact(stop));
+    tasks.spawn("secondaries", || notifier.run());
+    tasks.spawn("age of the catalog", || age.track_time_since_leader_contact());
     crate::leader::spawn_tasks(context, cluster, raft, tasks);
     let node = node.clone();
-    tasks.spawn("log of the catalog", move |stop| {
-        CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
+    tasks.spawn("log of the catalog", move || {
+        CatalogChangeLogger::new(&node, &reader, &proposer).run()
     });
 }
 

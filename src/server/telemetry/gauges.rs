@@ -11,7 +11,6 @@ use lictor_base::supervise::TaskGroup;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::ClusterStatus;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
 use crate::api_backend::RunningAgentHandle;
@@ -56,18 +55,16 @@ pub(crate) fn collect_metrics(
 pub(crate) fn spawn_log_age_sampler(backend: &CatalogBackend, tasks: &mut TaskGroup<'_>) {
     let CatalogBackend::Raft(raft) = backend else { return };
     let raft = raft.clone();
-    tasks.spawn("Raft log age", move |stop| sample_log_age(raft, stop));
+    tasks.spawn("Raft log age", || sample_log_age(raft));
 }
 
-async fn sample_log_age(raft: RaftNode, stop: CancellationToken) {
-    while let Some(age) = stop.run_until_cancelled(raft.oldest_log_age()).await {
+async fn sample_log_age(raft: RaftNode) {
+    loop {
         // After a read error, the gauge keeps its value. Raft reports disk failures itself.
-        if let Ok(age) = age {
+        if let Ok(age) = raft.oldest_log_age().await {
             metrics::gauge!("consul.raft.leader.oldestLogAge").set(age.as_secs_f64() * 1_000.0);
         }
-        if stop.run_until_cancelled(sleep(LOG_AGE_INTERVAL)).await.is_none() {
-            return;
-        }
+        sleep(LOG_AGE_INTERVAL).await;
     }
 }
 

@@ -12,7 +12,6 @@ use lictor_base::util::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::api_backend::RunningAgentHandle;
 use crate::telemetry::gauges::collect_metrics;
@@ -31,7 +30,7 @@ pub(crate) fn spawn_statsd_senders(
     ];
     for sink in sinks.into_iter().filter(|sink| !sink.address.is_empty()) {
         let handle = Arc::clone(handle);
-        tasks.spawn("statsd", move |stop| sink.run(handle, stop));
+        tasks.spawn("statsd", || sink.run(handle));
     }
 }
 
@@ -44,7 +43,7 @@ struct StatsdSink {
 }
 
 impl StatsdSink {
-    async fn run(self, handle: Arc<RunningAgentHandle>, stop: CancellationToken) {
+    async fn run(self, handle: Arc<RunningAgentHandle>) {
         let (mut interval_ended, mut is_failing) =
             (handle.metrics.interval_ended.subscribe(), false);
         // DogStatsD tags each metric with the host itself, so the names omit it.
@@ -52,7 +51,7 @@ impl StatsdSink {
             Some(_) => handle.metrics.without_hostname(),
             None => handle.metrics.clone(),
         };
-        while stop.run_until_cancelled(interval_ended.changed()).await.is_some() {
+        while interval_ended.changed().await.is_ok() {
             let snapshot =
                 block_in_place(|| collect_metrics(&handle, &recorder, MetricsWindow::Interval));
             let datagrams = pack_lines_into_datagrams(&self.format_lines(&snapshot));

@@ -133,16 +133,14 @@ impl DatacenterRouter {
         route.forward_dns_query(&*self.0.transport, request, timeout).await
     }
 
-    /// Keeps each datacenter's server list in sync with the WAN gossip pool until `stop` is
-    /// cancelled.
-    pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle, stop: CancellationToken) {
+    /// Keeps each datacenter's server list in sync with the WAN gossip pool.
+    pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle) {
         let mut ticker = tokio::time::interval(SORT_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.rebuild_routes(&servers.members(), servers.coordinate(), &servers.coordinates());
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
                 () = servers.changed() => {}
                 _ = ticker.tick() => {}
             }

@@ -12,7 +12,6 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::sync::CancellationToken;
 
 /// The time since this server's last contact with the Raft leader, as last measured. It indicates
 /// how stale the catalog may be.
@@ -43,8 +42,8 @@ impl CatalogAge {
         Duration::from_millis(self.age_ms.load(Ordering::Relaxed))
     }
 
-    /// Periodically measures the age, until `stop` is cancelled.
-    pub(crate) async fn track_time_since_leader_contact(self: Arc<Self>, stop: CancellationToken) {
+    /// Periodically measures the age.
+    pub(crate) async fn track_time_since_leader_contact(self: Arc<Self>) {
         let Some(proposer) = &self.proposer else { return };
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         loop {
@@ -57,9 +56,7 @@ impl CatalogAge {
             }
             let interval =
                 if age < STALE_AGE_MIN { SAMPLE_INTERVAL } else { STALE_SAMPLE_INTERVAL };
-            if stop.run_until_cancelled(timeout(interval, published.changed())).await.is_none() {
-                return;
-            }
+            _ = timeout(interval, published.changed()).await;
         }
     }
 

@@ -21,7 +21,6 @@ use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause, Topic}
 use lictor_state::cluster::{ClusterStatus, Proposer};
 use lictor_state::publish::ViewReader;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use crate::clock;
@@ -62,8 +61,8 @@ impl CatalogChangeLogger {
         }
     }
 
-    /// Logs changes until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    /// Logs changes.
+    pub(crate) async fn run(mut self) {
         let started = clock::monotonic();
         let mut leadership = self.proposer.watch_leadership();
         // Keys are not logged, but `last_view` would keep their old values in memory.
@@ -75,23 +74,18 @@ impl CatalogChangeLogger {
             Topic::Sessions,
             keys,
         ]);
-        let work = async {
-            loop {
-                self.log_changes_since_last_poll(
-                    Now::default().after(clock::monotonic() - started),
-                );
-                if self.repeats.next_deadline().is_none() {
-                    tokio::select! {
-                        biased;
-                        () = changed.changed() => {}
-                        Ok(()) = leadership.changed() => {}
-                        () = sleep(VIEW_AGE_MAX) => {}
-                    }
+        loop {
+            self.log_changes_since_last_poll(Now::default().after(clock::monotonic() - started));
+            if self.repeats.next_deadline().is_none() {
+                tokio::select! {
+                    biased;
+                    () = changed.changed() => {}
+                    Ok(()) = leadership.changed() => {}
+                    () = sleep(VIEW_AGE_MAX) => {}
                 }
-                sleep(POLL_INTERVAL).await;
             }
-        };
-        stop.run_until_cancelled(work).await;
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     fn log_changes_since_last_poll(&mut self, now: Now) {

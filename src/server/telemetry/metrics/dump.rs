@@ -6,15 +6,14 @@ use std::io::Write as _;
 use lictor_api::MetricsSnapshot;
 use lictor_base::util::terminal::escape_for_terminal;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio_util::sync::CancellationToken;
 
 use crate::telemetry::metrics::MetricsRecorder;
 
 impl MetricsRecorder {
-    /// Dumps the last interval's metrics on every SIGUSR1 until `stop` is cancelled.
-    pub(crate) async fn dump_on_signal(self, stop: CancellationToken) {
+    /// Dumps the last interval's metrics on every SIGUSR1.
+    pub(crate) async fn dump_on_signal(self) {
         let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
-        while stop.run_until_cancelled(signals.recv()).await.is_some() {
+        while signals.recv().await.is_some() {
             // Ignore write errors, which mean that stderr has no reader.
             let _ = std::io::stderr().write_all(format_dump(&self.interval_snapshot()).as_bytes());
         }

@@ -20,7 +20,6 @@ use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::telemetry::metrics::naming::MetricNaming;
@@ -146,12 +145,13 @@ impl MetricsRecorder {
         sort_snapshot(self.naming.apply(MetricsSnapshot { gauges, ..Default::default() })).gauges
     }
 
-    /// Starts a new metrics interval every `INTERVAL` until `stop` is cancelled.
-    pub(crate) async fn rotate_intervals_periodically(self, stop: CancellationToken) {
+    /// Starts a new metrics interval every `INTERVAL`.
+    pub(crate) async fn rotate_intervals_periodically(self) {
         self.lock_intervals().started_at = clock::now();
         let mut clock = tokio::time::interval(INTERVAL);
         clock.tick().await;
-        while stop.run_until_cancelled(clock.tick()).await.is_some() {
+        loop {
+            clock.tick().await;
             self.rotate_interval(clock::now());
             self.interval_ended.send_replace(());
         }
