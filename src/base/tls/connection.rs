@@ -435,3 +435,16 @@ impl AsyncWrite for AgentConnection {
         self.as_stream().poll_shutdown(context)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::marker::TLS_REFUSALS;
+
+    #[test]
+    fn other_agents_recognize_the_refusals() {
+        for refusal in [ANONYMOUS_REFUSAL, AUTO_ENCRYPT_REFUSAL, PLAINTEXT_REFUSAL] {
+            assert!(TLS_REFUSALS.iter().any(|word| refusal.contains(word)), "{refusal}");
+        }
+    }
+}

@@ -481,7 +481,13 @@ fn check_file(path: &Path) {
 fn files_of_previous_release_pass() {
     crate::release_files::check_release_files("http", |path, text| {
         let agent = TestAgent::dev().args(settings_args(path)).start();
-        run_steps(text, agent.http, None, NewFields::Allowed).1
+        let mut errors = run_steps(text, agent.http, None, NewFields::Allowed).1;
+        if !text.starts_with(SERVER_ONLY_PREFIX) {
+            let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
+            let client = server.client_agent("n1").args(settings_args(path)).start();
+            errors.extend(run_steps(text, client.http, None, NewFields::Allowed).1);
+        }
+        errors
     });
 }
 
