@@ -167,7 +167,11 @@ pub(crate) fn read_dns_access_list(
     }
 }
 
-fn read_networks(diagnostics: &mut Diagnostics, configured: &ConfigValue, key: &str) -> Vec<IpNet> {
+pub(super) fn read_networks(
+    diagnostics: &mut Diagnostics,
+    configured: &ConfigValue,
+    key: &str,
+) -> Vec<IpNet> {
     let mut networks = Vec::new();
     for item in read::get_list(configured, key) {
         let text = read::to_owned_string(item).unwrap_or_default();

@@ -2,8 +2,8 @@
 
 use lictor_base::model::external::{ExternalCheckSettings, ProbeNetworks};
 
+use crate::build::dns::read_networks;
 use crate::config::Config;
-use crate::network::http::read_networks;
 use crate::read::{self, Diagnostics};
 use crate::syntax::value::ConfigValue;
 

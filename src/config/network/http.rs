@@ -112,7 +112,7 @@ pub(crate) fn read_http_config(
     if let Some(http) = root.get("http_config") {
         config.http.blocked_endpoints = read_blocked_endpoints(diagnostics, http);
         config.http.response_headers.extend(read_headers(diagnostics, http, "response_headers"));
-        config.http.allow_write_from = read_networks(diagnostics, http, "allow_write_http_from");
+        config.http.allow_write_from = read_allow_write_http_from(diagnostics, http);
         set_if_some(&mut config.http.use_cache, read::get_bool(http, "use_cache"));
         let bounds = HTTP_HEAD_SETTING_MIN..=HTTP_HEAD_SETTING_MAX;
         let bytes = read::get_integer_in_range(diagnostics, http, "max_header_bytes", bounds);
@@ -174,23 +174,21 @@ fn read_headers(
     headers
 }
 
-pub(crate) fn read_networks(
-    diagnostics: &mut Diagnostics,
-    block: &ConfigValue,
-    key: &str,
-) -> Vec<IpNet> {
-    let texts = read::get_strings(block, key);
+fn read_allow_write_http_from(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec<IpNet> {
+    let texts = read::get_strings(http, "allow_write_http_from");
     if HTTP_WRITE_NETWORKS_MAX < texts.len() {
-        let text = format!("`{key}` has more than {HTTP_WRITE_NETWORKS_MAX} networks");
-        report_error_at_key(diagnostics, block, key, &text);
+        let text =
+            format!("`allow_write_http_from` has more than {HTTP_WRITE_NETWORKS_MAX} networks");
+        report_error_at_key(diagnostics, http, "allow_write_http_from", &text);
     }
     let mut networks = Vec::new();
     for text in texts {
         match text.parse() {
             Ok(network) => networks.push(network),
             Err(_) => {
-                let text = format!("`{key}`: `{text}` is not a network");
-                let error = ConfigError::at(read::key_location(block, key), text);
+                let text = format!("`allow_write_http_from`: `{text}` is not a network");
+                let error =
+                    ConfigError::at(read::key_location(http, "allow_write_http_from"), text);
                 diagnostics
                     .report(error.with_hint("write 10.0.0.0/8, 192.0.2.1/32 or fd00::/8"), "");
             }
