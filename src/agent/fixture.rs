@@ -12,6 +12,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
+use lictor_base::model::marker::UNREACHED_SERVER;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
@@ -222,7 +223,7 @@ impl Proposer for FakeCluster {
             let level = *self.level.lock().unwrap();
             let command = command.downgrade_to_command_set_version(level);
             if command.is_none() && self.is_level_assumed.load(Ordering::SeqCst) {
-                return Err(ProposeError::unreached_server(&node("new")));
+                return Err(ProposeError::Peers(format!("server `new` {UNREACHED_SERVER}")));
             }
             Ok(self.apply(command.ok_or_else(|| ProposeError::outdated_server(&node("old")))?))
         })

@@ -2,12 +2,12 @@
 //! content.
 
 use std::ffi::OsStr;
-use std::io::{self, Read};
+use std::io::{self};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
-use lictor_base::durable;
+use lictor_base::durable::{self, read_if_exists};
 use lictor_base::model::limits::PERSISTED_FILE_BYTES_MAX;
 
 use crate::AgentError;
@@ -49,13 +49,7 @@ pub(super) fn clean_and_list_definition_files(
 
 /// Reads a file, subject to a size limit. Returns `None` if it does not exist.
 pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut bytes = Vec::new();
-    file.take(PERSISTED_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    let Some(bytes) = read_if_exists(path, PERSISTED_FILE_BYTES_MAX + 1)? else { return Ok(None) };
     if PERSISTED_FILE_BYTES_MAX < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
         let message = format!(
             "`{}` exceeds the size limit of {PERSISTED_FILE_BYTES_MAX} bytes",

@@ -2,7 +2,7 @@
 //! measured.
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Method, StatusCode};
+use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
@@ -20,7 +20,7 @@ use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::inputs::ReadInputs;
-use crate::response::{empty_ok_response, json, json_response_with_headers, not_found_response};
+use crate::response::{empty_ok_response, json, json_with_headers, not_found_response};
 use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
@@ -82,12 +82,7 @@ async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
     if items.is_empty() {
         return Ok(not_found_response(index.index_and_leader_headers(&call)));
     }
-    json_response_with_headers(
-        call.pretty,
-        StatusCode::OK,
-        index.index_and_leader_headers(&call),
-        &items,
-    )
+    json_with_headers(call.pretty, index.index_and_leader_headers(&call), &items)
 }
 
 async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {

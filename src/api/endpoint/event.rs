@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::HeaderValue;
 use axum::response::Response;
 use lictor_base::model::cluster::event::{EventError, EventFilter, UserEvent};
 use uuid::Uuid;
@@ -15,7 +15,7 @@ use crate::read::blocking::wait_for_change;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{INDEX, acl_filter_headers, json, json_response_with_headers};
+use crate::response::{INDEX, acl_filter_headers, json, json_with_headers};
 use crate::router::{Routes, get, put};
 use crate::telemetry::count_user_event;
 
@@ -74,7 +74,7 @@ async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let mut headers = acl_filter_headers(&call);
     headers.insert(INDEX, HeaderValue::from(index(&events)));
     let items: Vec<_> = events.iter().map(|event| EventJson::new(event)).collect();
-    json_response_with_headers(call.pretty, StatusCode::OK, headers, &items)
+    json_with_headers(call.pretty, headers, &items)
 }
 
 fn event_error_to_api_error(error: &EventError) -> ApiError {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, KvPrefix};
@@ -26,7 +26,7 @@ use crate::request::guard::PermissionExt as _;
 use crate::request::inputs::ReadInputs;
 use crate::request::params::parse_number;
 use crate::response::chunked::{self, ChunkedList};
-use crate::response::{JsonBody, json, json_response_with_headers, not_found_response};
+use crate::response::{JsonBody, json, json_with_headers, not_found_response};
 use crate::router::{self, Routes};
 
 pub(crate) fn routes() -> Routes {
@@ -54,7 +54,7 @@ async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             (headers, nosniff_plain_text_headers(), Bytes::clone(&entry.value)).into_response()
         );
     }
-    json_response_with_headers(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
+    json_with_headers(call.pretty, headers, &[KvPairJson::new(entry)])
 }
 
 async fn get_kv_tree(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Response, ApiError> {

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use lictor_base::model::number::Revision;
 use lictor_base::tls::authority::roots_trusted_at;
@@ -26,7 +26,7 @@ use crate::json::ca_roots::CaRootsJson;
 use crate::read::blocking::read_view;
 use crate::request::call::ApiCall;
 use crate::request::guard::deny_unless;
-use crate::response::{json, json_response_with_headers};
+use crate::response::{json, json_with_headers};
 use crate::router::{Routes, get, post, put};
 
 /// Returns the mesh routes, with the same HTTP methods as in Consul.
@@ -144,10 +144,5 @@ async fn respond_json_with_constant_index<T: Serialize>(
 ) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let (_, index) = read_view(api, options, Vec::new(), |_| Revision(1)).await?;
-    json_response_with_headers(
-        call.pretty,
-        StatusCode::OK,
-        index.index_and_leader_headers(call),
-        value,
-    )
+    json_with_headers(call.pretty, index.index_and_leader_headers(call), value)
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::name::ServiceName;
@@ -35,7 +34,7 @@ use crate::request::inputs::ReadInputs;
 use crate::request::params::parse_number;
 use crate::request::rate::RateClass::Exempt;
 use crate::response::{
-    acl_filter_headers, json_response_with_headers, json_response_without_index, not_found_response,
+    acl_filter_headers, json_response_without_index, json_with_headers, not_found_response,
 };
 use crate::router::{Routes, get};
 use crate::summary::{ClusterSummary, find_lost_instances};
@@ -165,12 +164,7 @@ async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError>
             // Build the body before the headers, because a header reports whether ACLs filtered
             // anything out of the body.
             let dump = build_node_dump(&call, entry, |_| true);
-            json_response_with_headers(
-                call.pretty,
-                StatusCode::OK,
-                index.index_and_leader_headers(&call),
-                &dump,
-            )
+            json_with_headers(call.pretty, index.index_and_leader_headers(&call), &dump)
         }
         None => Ok(not_found_response(acl_filter_headers(&call))),
     };

@@ -204,6 +204,10 @@ impl<'a> JsonObject<'a> {
         list.iter().map(|value| self.element_as_str(key, value)).collect()
     }
 
+    pub(crate) fn get_string_list(&self, key: &str) -> Result<Vec<String>, ApiError> {
+        Ok(self.get_str_list(key)?.into_iter().map(str::to_owned).collect())
+    }
+
     /// Returns a map of strings. Its keys keep their original case.
     pub(crate) fn get_string_map(&self, key: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let entries = self.get_map(key, "map[string]string")?.into_iter().flatten();

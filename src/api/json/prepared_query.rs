@@ -106,9 +106,9 @@ fn parse_service_query(object: &JsonObject<'_>) -> Result<ServiceQuery, ApiError
         service: object.get_str("Service")?.to_owned(),
         failover,
         only_passing: object.get_bool("OnlyPassing")?,
-        ignore_check_ids: get_owned_string_list(object, "IgnoreCheckIDs")?,
+        ignore_check_ids: object.get_string_list("IgnoreCheckIDs")?,
         near: object.get_str("Near")?.to_owned(),
-        tags: get_owned_string_list(object, "Tags")?,
+        tags: object.get_string_list("Tags")?,
         node_meta: object.get_string_map("NodeMeta")?,
         service_meta: object.get_string_map("ServiceMeta")?,
         connect: object.get_bool("Connect")?,
@@ -132,13 +132,9 @@ fn parse_failover(object: &JsonObject<'_>) -> Result<QueryFailover, ApiError> {
     let targets = object.get_objects("Targets", "QueryFailoverTarget")?;
     Ok(QueryFailover {
         nearest_n: object.get_i64("NearestN")?.unwrap_or_default(),
-        datacenters: get_owned_string_list(object, "Datacenters")?,
+        datacenters: object.get_string_list("Datacenters")?,
         targets: targets.into_iter().map(target).collect::<Result<_, ApiError>>()?,
     })
-}
-
-fn get_owned_string_list(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
-    Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
 #[derive(Serialize)]

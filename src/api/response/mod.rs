@@ -91,12 +91,7 @@ impl QueryMeta {
         call: &ApiCall,
         value: &T,
     ) -> Result<Response, ApiError> {
-        json_response_with_headers(
-            call.pretty,
-            StatusCode::OK,
-            self.headers_with_consistency(call),
-            value,
-        )
+        json_with_headers(call.pretty, self.headers_with_consistency(call), value)
     }
 }
 
@@ -131,6 +126,14 @@ impl JsonBody {
 /// newline.
 pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, ApiError> {
     json_response_with_headers(pretty, StatusCode::OK, HeaderMap::new(), value)
+}
+
+pub(crate) fn json_with_headers(
+    pretty: bool,
+    headers: HeaderMap,
+    value: &impl Serialize,
+) -> Result<Response, ApiError> {
+    json_response_with_headers(pretty, StatusCode::OK, headers, value)
 }
 
 /// Builds a JSON response for a list that does not come from the catalog, such as the agent's local

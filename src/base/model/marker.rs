@@ -45,6 +45,7 @@ pub const TERMINATING_POD_OUTPUT: &str = "Kubernetes: terminating";
 
 pub const OUTDATED_SERVER: &str =
     "does not support this write: upgrade it, or remove it from the cluster";
+/// Only versions up to 0.10.0 send this.
 pub const UNREACHED_SERVER: &str = "has not been reached, so it may not support this write: start it, \
                                 or remove it from the cluster";
 pub const TOO_MANY_CONNECTIONS: &str =

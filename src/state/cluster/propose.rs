@@ -154,13 +154,6 @@ impl ProposeError {
         Self::Peers(format!("server `{server}` {OUTDATED_SERVER}"))
     }
 
-    /// Builds the error with which versions up to 0.10.0 refuse a command while the version of
-    /// `server` is unknown.
-    #[must_use]
-    pub fn unreached_server(server: &NodeName) -> Self {
-        Self::Peers(format!("server `{server}` {UNREACHED_SERVER}"))
-    }
-
     /// Returns whether the command was refused because a server's version is too old or unknown.
     /// `Peers` also reports transient refusals, such as a stalled disk.
     #[must_use]
@@ -184,7 +177,9 @@ mod tests {
     fn only_version_errors_count_as_unsupported_commands() {
         let server = NodeName::new("n3").unwrap();
         assert!(ProposeError::outdated_server(&server).is_unsupported_command());
-        assert!(ProposeError::unreached_server(&server).is_unsupported_command());
+        assert!(
+            ProposeError::Peers(format!("server `n3` {UNREACHED_SERVER}")).is_unsupported_command()
+        );
         let from_0_3_0 =
             "server `n3` does not support this write: upgrade it, or remove it from the cluster";
         assert!(ProposeError::Peers(from_0_3_0.to_owned()).is_unsupported_command());

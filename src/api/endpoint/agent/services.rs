@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use lictor_base::model::name::ServiceId;
 
@@ -16,9 +16,7 @@ use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
-use crate::response::{
-    self, CONTENT_HASH, empty_ok_response, json_response_with_headers, to_json_bytes,
-};
+use crate::response::{self, CONTENT_HASH, empty_ok_response, json_with_headers, to_json_bytes};
 use crate::{Api, ApiOptions};
 use lictor_agent::{AgentError, LocalService, LocalView};
 
@@ -68,7 +66,7 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
         headers.insert(CONTENT_HASH, value);
     }
     let visible = service_json(service, options).with_content_hash(hash);
-    json_response_with_headers(call.pretty, StatusCode::OK, headers, &visible)
+    json_with_headers(call.pretty, headers, &visible)
 }
 
 fn service_json<'a>(service: &'a LocalService, options: &'a ApiOptions) -> AgentServiceJson<'a> {

@@ -100,7 +100,7 @@ pub(crate) async fn read_policy_input(body: Body) -> Result<PolicyInput, ApiErro
             name: object.get_str("Name")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
             rules: object.get_str("Rules")?.to_owned(),
-            datacenters: get_owned_string_list(&object, "Datacenters")?,
+            datacenters: object.get_string_list("Datacenters")?,
         })
     })
 }
@@ -179,7 +179,7 @@ fn parse_policy_or_role_links(
 fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> {
     let service = |object: JsonObject<'_>| {
         let service = object.get_str("ServiceName")?.to_owned();
-        Ok(ServiceIdentity { service, datacenters: get_owned_string_list(&object, "Datacenters")? })
+        Ok(ServiceIdentity { service, datacenters: object.get_string_list("Datacenters")? })
     };
     let node = |object: JsonObject<'_>| {
         let node = object.get_str("NodeName")?.to_owned();
@@ -198,7 +198,7 @@ fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> 
                 .name()
                 .to_owned(),
             name: variables.map_or(Ok(""), |variables| variables.get_str("Name"))?.to_owned(),
-            datacenters: get_owned_string_list(&object, "Datacenters")?,
+            datacenters: object.get_string_list("Datacenters")?,
         })
     };
     let services = object.get_objects("ServiceIdentities", "structs.ACLServiceIdentity")?;
@@ -209,10 +209,6 @@ fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> 
         nodes: nodes.into_iter().map(node).collect::<Result<_, ApiError>>()?,
         templated: policies.into_iter().map(templated).collect::<Result<_, ApiError>>()?,
     })
-}
-
-fn get_owned_string_list(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
-    Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
 /// The JSON fields accepted in a token body. Read-only fields are included because clients often

@@ -1,10 +1,9 @@
 //! Persists the pool's members in a file, so that an agent can rejoin after a restart.
 
-use std::io::{self, Read as _};
+use std::io::{self};
 use std::path::{Path, PathBuf};
 
-use fs_err::File;
-use lictor_base::durable;
+use lictor_base::durable::{self, read_if_exists};
 use lictor_base::model::limits::{MEMBER_FILE_BYTES_MAX, MEMBERS_PERSISTED_MAX};
 use lictor_base::model::name::Datacenter;
 use lictor_base::supervise::spawn_blocking;
@@ -97,13 +96,7 @@ impl MemberFileWriter {
 }
 
 fn read_member_file(path: &Path) -> io::Result<Option<MemberFileJson>> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut bytes = Vec::new();
-    file.take(MEMBER_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    let Some(bytes) = read_if_exists(path, MEMBER_FILE_BYTES_MAX)? else { return Ok(None) };
     let mut content: MemberFileJson = serde_json::from_slice(&bytes)
         .map_err(|error| io::Error::other(format!("`{}` is damaged: {error}", path.display())))?;
     content.members.truncate(MEMBERS_PERSISTED_MAX);

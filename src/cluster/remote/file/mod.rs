@@ -12,13 +12,13 @@
 //! A crash can leave a torn entry at the end of the log, or the log of the previous snapshot. Both
 //! are ignored.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{File, OpenOptions};
-use lictor_base::durable;
+use lictor_base::durable::{self, read_if_exists};
 use lictor_base::model::limits::{EXCERPT_FILE_BYTES_MAX, EXCERPT_LOG_COMPACT_BYTES_MIN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
@@ -135,7 +135,9 @@ impl CacheFile {
 
     /// Reads the snapshot. Returns an empty one if the file does not exist.
     fn read_snapshot(&mut self) -> io::Result<CacheSnapshot> {
-        let Some(bytes) = read_if_exists(&self.path)? else { return Ok(CacheSnapshot::default()) };
+        let Some(bytes) = read_if_exists(&self.path, EXCERPT_FILE_BYTES_MAX)? else {
+            return Ok(CacheSnapshot::default());
+        };
         let damaged =
             |reason: &str| io::Error::other(format!("`{}` {reason}", self.path.display()));
         let rest =
@@ -156,7 +158,9 @@ impl CacheFile {
     fn read_log(&mut self) -> io::Result<Vec<CacheLogEntry>> {
         let Some((checksum, _)) = self.snapshot else { return Ok(Vec::new()) };
         let path = self.log_path();
-        let Some(bytes) = read_if_exists(&path)? else { return Ok(Vec::new()) };
+        let Some(bytes) = read_if_exists(&path, EXCERPT_FILE_BYTES_MAX)? else {
+            return Ok(Vec::new());
+        };
         let Some(mut rest) = bytes.strip_prefix(&*log_header(checksum)) else {
             return Ok(Vec::new());
         };
@@ -215,17 +219,6 @@ impl CacheFile {
     fn log_path(&self) -> PathBuf {
         self.path.with_extension("log")
     }
-}
-
-fn read_if_exists(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut bytes = Vec::new();
-    file.take(EXCERPT_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(Some(bytes))
 }
 
 /// Returns the next log entry and the remaining bytes, or `None` if the entry is truncated or

@@ -23,20 +23,12 @@ impl MetricsRecorder {
 fn format_dump(snapshot: &MetricsSnapshot) -> String {
     let (at, mut text) = (&snapshot.timestamp, String::new());
     for gauge in &snapshot.gauges {
-        let _ = writeln!(
-            text,
-            "[{at}][G] '{}': {:.3}",
-            format_name(&gauge.name, &gauge.labels),
-            gauge.value
-        );
+        let name = format_name(&gauge.name, &gauge.labels);
+        let _ = writeln!(text, "[{at}][G] '{name}': {:.3}", gauge.value);
     }
     for counter in &snapshot.counters {
-        let _ = writeln!(
-            text,
-            "[{at}][C] '{}': Count: {}",
-            format_name(&counter.name, &counter.labels),
-            counter.value
-        );
+        let name = format_name(&counter.name, &counter.labels);
+        let _ = writeln!(text, "[{at}][C] '{name}': Count: {}", counter.value);
     }
     for sample in &snapshot.samples {
         let name = format_name(&sample.name, &sample.labels);

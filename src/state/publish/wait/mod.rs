@@ -173,24 +173,7 @@ impl WaiterRegistry {
             self.topics.range((start, Bound::Unbounded)).take_while(|(topic, _)| match topic {
                 Topic::Key(key) => key.starts_with(prefix),
                 Topic::KeyPrefix(longer) => longer.as_bytes().starts_with(prefix),
-                Topic::Nodes
-                | Topic::Node(_)
-                | Topic::Coordinates
-                | Topic::NodeCoordinates(_)
-                | Topic::Services
-                | Topic::Service(_)
-                | Topic::Checks
-                | Topic::KeyTree(_)
-                | Topic::Sessions
-                | Topic::NodeSessions(_)
-                | Topic::Session(_)
-                | Topic::Restore
-                | Topic::PreparedQueries
-                | Topic::PreparedQuery(_)
-                | Topic::Acl
-                | Topic::Zones
-                | Topic::Maintenance
-                | Topic::Pki => false,
+                _ => false,
             });
         let mut count = 0;
         for (topic, waiting) in below {
