@@ -7,8 +7,8 @@ use axum::http::Method;
 use axum::response::Response;
 use lictor_base::model::name::Tag;
 use lictor_base::model::node::Node;
-use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Catalog, View};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -145,13 +145,9 @@ async fn list_service_instances(api: Api, call: SharedCall) -> Result<Response, 
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();
     count_service_lookup("catalog", &target.folded, found.as_ref(), &call);
-    let read_topics = BlockingQuery {
-        topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        // A check update also advances the service's index, but this response has no checks, so a
-        // blocking query must keep waiting.
-        scope: TopicScope::Partial,
-    };
+    // A check update also advances the service's index, but this response has no checks, so a
+    // blocking query must keep waiting.
+    let read_topics = target.to_query(Catalog::service_blocking_query_index, TopicScope::Partial);
     respond_json(&api, &call, options, read_topics, |view| {
         let selected = selection.select_instances(&call, target.find_service(view, &call));
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
@@ -184,11 +180,7 @@ pub(crate) async fn respond_with_empty_mesh_list(
     let options = call.parse_catalog_read_options(&api.options)?;
     let target = service_from_path(call)?;
     call.parse_filter(schema)?;
-    let read_topics = BlockingQuery {
-        topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        scope: TopicScope::Partial,
-    };
+    let read_topics = target.to_query(Catalog::service_blocking_query_index, TopicScope::Partial);
     respond_json(api, call, options, read_topics, |_| call.serialize_body::<[u8; 0]>(&[])).await
 }
 
@@ -220,13 +212,9 @@ async fn respond_with_node(
     let options = call.parse_catalog_read_options(&api.options)?;
     let target = node_from_path(call, |text| resolve_node_name(api, text))?;
     let filter = call.parse_filter(FilterSchema::SERVICE)?;
-    let read_topics = BlockingQuery {
-        topics: target.topics.clone(),
-        revision_of: |view: &View| view.node_revision(&target.folded),
-        // A check update also advances the node's index, but this response has no checks, so a
-        // blocking query must keep waiting.
-        scope: TopicScope::Partial,
-    };
+    // A check update also advances the node's index, but this response has no checks, so a
+    // blocking query must keep waiting.
+    let read_topics = target.to_query(Catalog::node_revision, TopicScope::Partial);
     respond_json(api, call, options, read_topics, |view| {
         let Some(entry) = target.find_node(view, call) else { return build_body(None) };
         let services = entry.services.values();

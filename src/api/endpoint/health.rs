@@ -1,8 +1,8 @@
 //! Handles `/v1/health/*`, which lists checks, and service instances together with their checks.
 
 use axum::response::Response;
-use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Catalog, View};
 
 use crate::Api;
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
@@ -34,13 +34,10 @@ async fn list_node_checks(api: Api, call: SharedCall) -> Result<Response, ApiErr
     let options = call.parse_catalog_read_options(&api.options)?;
     let target = node_from_path(&call, |name| name)?;
     let filter = call.parse_filter(FilterSchema::CHECK)?;
-    let read_topics = BlockingQuery {
-        topics: target.topics.clone(),
-        revision_of: |view: &View| view.node_checks_blocking_query_index(&target.folded),
-        // A service update also advances the node's index, but this response has only checks, so a
-        // blocking query must keep waiting.
-        scope: TopicScope::Partial,
-    };
+    // A service update also advances the node's index, but this response has only checks, so a
+    // blocking query must keep waiting.
+    let read_topics =
+        target.to_query(Catalog::node_checks_blocking_query_index, TopicScope::Partial);
     respond_json(&api, &call, options, read_topics, |view| {
         let entry = target.find_node(view, &call);
         let checks = entry.into_iter().flat_map(|entry| entry.checks.values());
@@ -57,13 +54,9 @@ async fn list_service_checks(api: Api, call: SharedCall) -> Result<Response, Api
     let target = service_from_path(&call)?;
     let _read = call.begin_service_read(&api, &target.folded, &options);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
-    let read_topics = BlockingQuery {
-        topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        // Changes to nodes and node checks also advance the service's index, but this response has
-        // neither, so a blocking query must keep waiting.
-        scope: TopicScope::Partial,
-    };
+    // Changes to nodes and node checks also advance the service's index, but this response has
+    // neither, so a blocking query must keep waiting.
+    let read_topics = target.to_query(Catalog::service_blocking_query_index, TopicScope::Partial);
     respond_json(&api, &call, options, read_topics, |view| {
         let entry = target.find_service(view, &call);
         let instances = entry.into_iter().flat_map(|entry| entry.instances.values());
@@ -88,13 +81,10 @@ async fn list_service_health(api: Api, call: SharedCall) -> Result<Response, Api
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();
     count_service_lookup("health", &target.folded, found.as_ref(), &call);
-    let read_topics = BlockingQuery {
-        topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
-        scope: TopicScope::partial_if(
-            selection.can_exclude_instances() || filter.can_exclude_items(),
-        ),
-    };
+    let read_topics = target.to_query(
+        Catalog::service_blocking_query_index,
+        TopicScope::partial_if(selection.can_exclude_instances() || filter.can_exclude_items()),
+    );
     respond_json(&api, &call, options, read_topics, |view| {
         let selected = selection.select_instances(&call, target.find_service(view, &call));
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);

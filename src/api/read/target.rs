@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use lictor_state::catalog::View;
+use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
+use lictor_state::catalog::{Catalog, View};
 
 use crate::error::ApiError;
+use crate::read::list::{BlockingQuery, TopicScope};
 use crate::read::topics::{node_key_and_topics, service_key_and_topics};
 use crate::request::inputs::ReadInputs;
 
@@ -43,6 +45,15 @@ pub(crate) fn node_from_path(
 }
 
 impl PathTarget {
+    pub(crate) fn to_query(
+        &self,
+        revision_of: fn(&Catalog, &str) -> Revision,
+        scope: TopicScope,
+    ) -> BlockingQuery<impl Fn(&View) -> Revision + Sync> {
+        let revision_of = move |view: &View| revision_of(view, &self.folded);
+        BlockingQuery { topics: self.topics.clone(), revision_of, scope }
+    }
+
     /// Looks up the service. Returns `None` if it does not exist or the caller may not see it.
     pub(crate) fn find_service<'v>(
         &self,

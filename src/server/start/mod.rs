@@ -129,7 +129,7 @@ async fn start_components(
     let rules = share_http_rules(&config, &backend);
     let mut tasks = JoinSet::new();
     let group = &mut TaskGroup(&mut tasks, &shutdown.http);
-    spawn_monitoring_tasks(&handle, &backend, &tls, group);
+    spawn_monitoring_tasks(&handle, &tls, group);
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
         group.0.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
@@ -225,14 +225,8 @@ fn build_agent_handle(
 
 /// Spawns the background tasks for metrics, user events, member history, duplicate clusters,
 /// problems, the DNS overlay and certificate expiry.
-fn spawn_monitoring_tasks(
-    handle: &RunningAgentHandle,
-    backend: &CatalogBackend,
-    tls: &AgentTls,
-    group: &mut TaskGroup<'_>,
-) {
+fn spawn_monitoring_tasks(handle: &RunningAgentHandle, tls: &AgentTls, group: &mut TaskGroup<'_>) {
     let (metrics, tls) = (handle.metrics.clone(), tls.clone());
-    gauges::spawn_log_age_sampler(backend, group);
     handle.members.spawn_event_delivery(&handle.agent, group);
     group.spawn("metrics", || metrics.rotate_intervals_periodically());
     let (diagnostics, node, members) =
@@ -297,6 +291,8 @@ fn spawn_catalog_tasks(
     let notifier = SecondaryNotifier::new(&dns.handler, sources);
     tasks.spawn("secondaries", || notifier.run());
     tasks.spawn("age of the catalog", || age.track_time_since_leader_contact());
+    let log = raft.clone();
+    tasks.spawn("Raft log age", || gauges::sample_log_age(log));
     crate::leader::spawn_tasks(context, cluster, raft, tasks);
     let node = node.clone();
     tasks.spawn("log of the catalog", move || {

@@ -7,14 +7,12 @@ use lictor_agent::DefinitionSource;
 use lictor_api::{MetricsSnapshot, MetricsWindow};
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::version::CONSUL_VERSION;
-use lictor_base::supervise::TaskGroup;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::ClusterStatus;
 use tokio::time::sleep;
 use tracing_appender::non_blocking::ErrorCounter;
 
 use crate::api_backend::RunningAgentHandle;
-use crate::catalog_access::CatalogBackend;
 use crate::clock;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::process;
@@ -50,15 +48,9 @@ pub(crate) fn collect_metrics(
     snapshot
 }
 
-/// On a server, spawns the task that measures the age of the oldest Raft log entry. That may read
-/// from disk, so a snapshot cannot do it. Followers measure too, to have a value once they lead.
-pub(crate) fn spawn_log_age_sampler(backend: &CatalogBackend, tasks: &mut TaskGroup<'_>) {
-    let CatalogBackend::Raft(raft) = backend else { return };
-    let raft = raft.clone();
-    tasks.spawn("Raft log age", || sample_log_age(raft));
-}
-
-async fn sample_log_age(raft: RaftNode) {
+/// Measures the age of the oldest Raft log entry. That may read from disk, so a snapshot cannot do
+/// it. Followers measure too, to have a value once they lead.
+pub(crate) async fn sample_log_age(raft: RaftNode) {
     loop {
         // After a read error, the gauge keeps its value. Raft reports disk failures itself.
         if let Ok(age) = raft.oldest_log_age().await {

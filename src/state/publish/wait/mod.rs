@@ -67,24 +67,8 @@ impl TopicWaiters {
                     registry.wake_prefix_watchers_for_key(key.as_bytes());
                 }
                 Topic::KeyTree(prefix) => self.wake_for_deleted_prefix(prefix),
-                Topic::Nodes
-                | Topic::Node(_)
-                | Topic::Coordinates
-                | Topic::NodeCoordinates(_)
-                | Topic::Services
-                | Topic::Service(_)
-                | Topic::Checks
-                | Topic::KeyPrefix(_)
-                | Topic::Sessions
-                | Topic::NodeSessions(_)
-                | Topic::Session(_)
-                | Topic::Restore
-                | Topic::PreparedQueries
-                | Topic::PreparedQuery(_)
-                | Topic::Acl
-                | Topic::Zones
-                | Topic::Maintenance
-                | Topic::Pki => self.lock().wake(topic),
+                // Only keys affect other topics than their own.
+                _ => self.lock().wake(topic),
             }
         }
     }
