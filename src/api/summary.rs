@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
@@ -69,6 +70,22 @@ impl ClusterSummary {
         summary.facts.others.extend(find_flapping_checks(backend, acl));
         let networks = backend.dns_settings().external_check_networks;
         summary.facts.others.extend(describe_checks_not_run(view, &networks, acl));
+        for Member { name, status, .. } in &backend.members() {
+            if *status == MemberStatus::Alive
+                && view.node(name.folded()).is_some_and(|it| it.is_reserved())
+                && acl.can_read_node(name)
+            {
+                let cause = format!(
+                    "the agent {name} is ignored, because a Kubernetes cluster or an external node has its name"
+                );
+                let problem = AgentProblem::warning(
+                    "agent",
+                    &cause,
+                    "change its `node_name`, or deregister that node",
+                );
+                summary.facts.others.push(Problem::from_agent(name.as_str(), &problem));
+            }
+        }
         let holds = view.maintenance_and_holds().filter(|it| it.is_failover);
         summary.facts.others.extend(holds.filter_map(|it| describe_failover(&it, acl)));
         for (name, record) in &view.failover_records() {

@@ -70,6 +70,17 @@ fn no_name_or_redirect_leads_outside_the_allowed_networks() {
     assert!(forbidden.accept().is_err());
 }
 
+#[test]
+fn agent_does_not_take_over_an_external_node() {
+    let server = TestAgent::dev().start();
+    server.http_ok("PUT", "/v1/catalog/external/x", r#"{"Name": "db", "Address": "192.0.2.1"}"#);
+    let _rival = server.client_agent("x").start();
+    wait_until("the conflict is reported", || {
+        run_status(&server, "").1.contains("the agent x is ignored")
+    });
+    assert!(server.http_ok("GET", "/v1/catalog/service/db", "").contains("192.0.2.1"));
+}
+
 fn register(agent: &TestAgent, definition: &Value) {
     let body = json!({
         "Node": "x", "Address": "192.0.2.1", "NodeMeta": {"external-node": "true"},

@@ -8,7 +8,7 @@ use axum::response::Response;
 use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::external::{EXTERNAL_NODE_META_KEY, NotChecked};
+use lictor_base::model::external::{EXTERNAL_NODE_META_KEY, NotChecked, RESERVED_NODE_META_KEY};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_state::catalog::Command;
@@ -110,7 +110,8 @@ async fn load_node(api: &Api, call: &ApiCall) -> Result<(NodeName, Option<NodeEn
     let entry = api.services.reader.load().node(node.folded()).map(|it| NodeEntry::clone(it));
     let members = api.services.backend.members();
     if entry.as_ref().is_some_and(|it| it.serf_health().is_some())
-        || members.iter().any(|it| it.name == node && it.status != MemberStatus::Left)
+        || (entry.as_ref().is_none_or(|it| !it.is_reserved())
+            && members.iter().any(|it| it.name == node && it.status != MemberStatus::Left))
     {
         return Err(ApiError::Invalid(format!(
             "node {node} has an agent; run the command there, without `-node`"
@@ -134,7 +135,8 @@ fn build_node(
     let kept =
         stored.filter(|_| is_shared || service.address.is_none()).map(|it| it.address.clone());
     let address = kept.or_else(|| service.address.clone());
-    let mut meta = stored.map(|it| it.meta.clone()).unwrap_or_default();
+    let reservation = || [(RESERVED_NODE_META_KEY.to_owned(), "true".to_owned())].into();
+    let mut meta = stored.map_or_else(reservation, |it| it.meta.clone());
     meta.insert(EXTERNAL_NODE_META_KEY.to_owned(), "true".to_owned());
     Ok(NodeAttributes {
         id: stored.map(|it| it.id.clone()).unwrap_or_default(),

@@ -138,6 +138,8 @@ impl ExternalCheckDefinition {
 
 /// With the value `true`, this node metadata selects a node's checks, as for consul-esm.
 pub const EXTERNAL_NODE_META_KEY: &str = "external-node";
+/// The metadata of a node that `services register -node` has created.
+pub const RESERVED_NODE_META_KEY: &str = "lictor-external";
 /// The node metadata that distinguishes a Kubernetes cluster's node from any other, including that
 /// of consul-k8s.
 pub const KUBERNETES_NODE_META_KEY: &str = "lictor-kubernetes";

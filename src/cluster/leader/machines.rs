@@ -12,10 +12,9 @@ use lictor_state::catalog::View;
 /// only if it enrolled as a server. In a cluster without machines, returns all members unchanged.
 #[must_use]
 pub fn admitted_members<'a>(view: &View, members: &'a [Member]) -> Cow<'a, [Member]> {
-    // A node has one owner, so an agent cannot take over the node of a Kubernetes cluster.
-    let is_name_free = |member: &&Member| {
-        view.node(member.name.folded()).is_none_or(|it| !it.is_kubernetes_cluster())
-    };
+    // A node has one owner, so an agent cannot take over a reserved one.
+    let is_name_free =
+        |member: &&Member| view.node(member.name.folded()).is_none_or(|it| !it.is_reserved());
     let candidates = members.iter().filter(is_name_free);
     if !view.pki().has_machines() {
         let has_conflict = candidates.clone().count() < members.len();

@@ -249,8 +249,8 @@ pub async fn handle_client_request(
         ClientRequestKind::Write(command) if !is_proposed_by_client_agents(&command) => {
             Err(ProposeError::Denied)
         }
-        ClientRequestKind::Write(command) if changes_kubernetes_node(&command, &reader.load()) => {
-            Err(ProposeError::Peers("a Kubernetes cluster has this agent's node name".to_owned()))
+        ClientRequestKind::Write(command) if changes_reserved_node(&command, &reader.load()) => {
+            Err(ProposeError::Peers("a node without an agent has this agent's name".to_owned()))
         }
         ClientRequestKind::Write(command) => proposer.propose(&principal, *command).await.map(Some),
         ClientRequestKind::Renew(session) => {
@@ -273,13 +273,13 @@ pub async fn handle_client_request(
     Ok(encode_message(&result.map(|reply| ClientResponse { reply, revision })))
 }
 
-fn changes_kubernetes_node(command: &Command, view: &lictor_state::catalog::View) -> bool {
+fn changes_reserved_node(command: &Command, view: &lictor_state::catalog::View) -> bool {
     let deregistered = match command {
         Command::Deregister(deregistration) => Some(&deregistration.node),
         _ => None,
     };
     let mut nodes = command.registrations().map(|it| &it.node).chain(deregistered);
-    nodes.any(|node| view.node(node.folded()).is_some_and(|it| it.is_kubernetes_cluster()))
+    nodes.any(|node| view.node(node.folded()).is_some_and(|it| it.is_reserved()))
 }
 
 /// Returns whether a server accepts this command from a client agent. The others come from HTTP

@@ -8,7 +8,6 @@ use lictor_base::model::external::KUBERNETES_NODE_META_KEY;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::block_in_place;
 use lictor_base::util::lock::lock;
@@ -199,17 +198,7 @@ impl<'a> ClusterSync<'a> {
     }
 
     fn report(&self, write_error: Option<&str>) {
-        let (name, mut problems) =
-            (&self.config.node, self.machine.problems(write_error, self.now()));
-        if self.has_rival_agent() && self.load_node().is_some_and(|it| it.is_kubernetes_cluster()) {
-            let cause =
-                format!("the agent {name} is ignored, because a Kubernetes cluster has its name");
-            problems.push(AgentProblem::warning(
-                &format!("kubernetes {name} agent"),
-                &cause,
-                "change its `node_name`",
-            ));
-        }
+        let (name, problems) = (&self.config.node, self.machine.problems(write_error, self.now()));
         self.set_gauge(self.machine.is_synced() && write_error.is_none());
         self.shared.report(Some(name), problems);
     }

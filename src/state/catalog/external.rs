@@ -3,6 +3,7 @@
 use lictor_base::model::check::Check;
 use lictor_base::model::external::{
     EXTERNAL_NODE_META_KEY, KUBERNETES_NODE_META_KEY, NotChecked, ProbeNetworks,
+    RESERVED_NODE_META_KEY,
 };
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::marker::NOT_CHECKED_PREFIX;
@@ -16,6 +17,14 @@ impl NodeEntry {
     pub fn is_external(&self) -> bool {
         let value = self.node.meta.get(EXTERNAL_NODE_META_KEY);
         value.is_some_and(|it| it.eq_ignore_ascii_case("true")) && self.serf_health().is_none()
+    }
+
+    /// Returns whether an agent of this name is refused. As in Consul, an agent takes over a node
+    /// that was registered through the catalog API.
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        self.is_kubernetes_cluster()
+            || (self.is_external() && self.node.meta.contains_key(RESERVED_NODE_META_KEY))
     }
 
     #[must_use]
