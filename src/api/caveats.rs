@@ -6,6 +6,7 @@ use std::sync::Arc;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::external::ProbeNetworks;
+use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
@@ -19,7 +20,8 @@ use crate::summary::AgentReport;
 pub(crate) struct CaveatFinder<'a> {
     view: &'a View,
     settings: &'a DnsSettings,
-    unconfirmed: BTreeSet<&'a NodeName>,
+    /// Each node, with the only affected service, if there is one.
+    unconfirmed: BTreeSet<(&'a NodeName, Option<&'a str>)>,
 }
 
 impl<'a> CaveatFinder<'a> {
@@ -32,7 +34,9 @@ impl<'a> CaveatFinder<'a> {
         Self {
             view,
             settings,
-            unconfirmed: problems.filter_map(|it| it.unconfirmed_node.as_ref()).collect(),
+            unconfirmed: problems
+                .filter_map(|it| Some((it.unconfirmed_node.as_ref()?, it.service.as_deref())))
+                .collect(),
         }
     }
 
@@ -42,11 +46,16 @@ impl<'a> CaveatFinder<'a> {
         instances: &[(&'i Arc<Instance>, Verdict)],
     ) -> Vec<(&'i Instance, Caveat)> {
         let with = |verdict| instances.iter().filter(move |it| it.1 == verdict).map(|it| &**it.0);
-        let is_confirmed = |it: &Instance| !self.unconfirmed.contains(&it.node.name);
+        let is_confirmed = |it: &Instance| {
+            [None, Some(it.service.name.as_str())]
+                .iter()
+                .all(|name| !self.unconfirmed.contains(&(&it.node.name, *name)))
+        };
         let blocks_standby =
             !with(Verdict::Preferred).any(is_confirmed) && with(Verdict::Standby).any(is_confirmed);
-        let omits_hosts = !self.settings.resolve_host_names
-            && with(Verdict::Preferred).any(|it| it.address().ip().is_some());
+        let mut host_slots =
+            0..if self.settings.resolve_host_names { DNS_GLUE_HOSTS_MAX } else { 0 };
+        let has_addresses = with(Verdict::Preferred).any(|it| it.address().ip().is_some());
         let networks = &self.settings.external_check_networks;
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
@@ -59,14 +68,15 @@ impl<'a> CaveatFinder<'a> {
                 } else {
                     ""
                 };
-                (CaveatKind::Unconfirmed, format!("its cluster is not synced{standby}"))
-            } else if omits_hosts
+                (CaveatKind::Unconfirmed, format!("its cluster does not confirm it{standby}"))
+            } else if has_addresses
                 && verdict == Verdict::Preferred
                 && matches!(instance.address(), Address::Host(_))
+                && host_slots.next().is_none()
             {
                 (
                     CaveatKind::SrvOnly,
-                    "A answers leave out its host name; set `dns_config.resolve_host_names`"
+                    "A answers leave out its host name; see `dns_config.resolve_host_names`"
                         .to_owned(),
                 )
             } else {

@@ -22,7 +22,11 @@ fn check_runs_only_after_a_reload_allows_it_and_consul_esm_is_gone() {
     let body = br#"{"Name": "a", "Check": {"TCP": "127.0.0.2:1", "Interval": "1s"}}"#;
     assert_eq!(agent.http("PUT", "/v1/catalog/external/x", body).0, 400);
 
-    agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name": "consul-esm"}"#);
+    agent.http_ok(
+        "PUT",
+        "/v1/agent/service/register",
+        r#"{"Name": "consul-esm", "Check": {"TTL": "1h", "Status": "passing"}}"#,
+    );
     wait_until("consul-esm counts", || run_status(&agent, "").1.contains("OK: no problems"));
     fs_err::write(dir.path().join("a.hcl"), SETTINGS).unwrap();
     agent.http_ok("PUT", "/v1/agent/reload", "");

@@ -24,6 +24,7 @@ use crate::kubernetes::mapping::{
 };
 use crate::kubernetes::objects::{KubeObject, Resource};
 use crate::kubernetes::plan::{SyncPlan, find_recorded_version, stored_instances};
+use crate::kubernetes::targets::Readiness;
 
 pub(super) enum ClusterEvent {
     /// A list begins at this resource version. Later changes can arrive before its pages.
@@ -60,6 +61,10 @@ pub(super) struct SyncMachine<'a> {
     audited: Option<Revision>,
     audit_at: Now,
     restore: RestoreState,
+    /// The names of the instances in `RestoreState::Grace`.
+    retained_names: BTreeSet<ServiceName>,
+    /// When the inventory was last complete, or else the start.
+    complete_at: Now,
 }
 
 struct Failure {
@@ -70,7 +75,7 @@ struct Failure {
 
 struct FaultyService {
     name: Option<ServiceName>,
-    /// `None` if the Service only lacks addresses.
+    /// `None` if the Service only lacks addresses, or all of its pods are terminating.
     error: Option<String>,
     /// Outlasts a rollout that first deletes all pods.
     last_valid: Option<Arc<Service>>,
@@ -92,7 +97,19 @@ impl<'a> SyncMachine<'a> {
     pub(super) fn new(config: &'a KubernetesConfig) -> Self {
         let (inventory, listing, listed, failures, faulty, audit_at) = Default::default();
         let (audited, restore) = (None, RestoreState::Unknown);
-        Self { config, inventory, listing, listed, failures, faulty, audited, audit_at, restore }
+        Self {
+            config,
+            inventory,
+            listing,
+            listed,
+            failures,
+            faulty,
+            audited,
+            audit_at,
+            restore,
+            retained_names: BTreeSet::new(),
+            complete_at: audit_at,
+        }
     }
 
     /// Returns `false` if the caller must drop all further events, and list everything again.
@@ -206,6 +223,7 @@ impl<'a> SyncMachine<'a> {
         if !self.is_complete() {
             return plan;
         }
+        self.complete_at = now;
         for key in self.take_services_to_compare(node, now) {
             let earlier = self.faulty.remove(&key);
             let last_valid = stored_instances(node, &key)
@@ -225,7 +243,9 @@ impl<'a> SyncMachine<'a> {
             let mut healthy =
                 instances.iter().filter(|(_, it)| it.0.to_status() == HealthStatus::Passing);
             confirmed.extend(healthy.clone().next().map(|_| key.clone()));
-            if error.is_some() || (name.is_some() && instances.is_empty()) {
+            if error.is_some()
+                || (name.is_some() && instances.values().all(|it| it.0 == Readiness::Terminating))
+            {
                 let is_incomplete =
                     healthy.any(|(id, it)| it.1.is_none() && !node.services.contains_key(id));
                 let since = earlier.map_or(now, |it| it.since);
@@ -264,6 +284,7 @@ impl<'a> SyncMachine<'a> {
         confirmed: &BTreeSet<String>,
         now: Now,
     ) {
+        self.retained_names.clear();
         let is_newer = |id| Some(self.inventory.version) < find_recorded_version(node, id);
         let (mut retained, until) = match std::mem::replace(&mut self.restore, RestoreState::None) {
             RestoreState::Unknown if !obsolete.iter().any(is_newer) => return,
@@ -280,6 +301,8 @@ impl<'a> SyncMachine<'a> {
         });
         if now < until && !retained.is_empty() {
             obsolete.retain(|id| !retained.contains(id));
+            self.retained_names
+                .extend(retained.iter().filter_map(|id| Some(node.services.get(id)?.name.clone())));
             self.restore = RestoreState::Grace(retained, until);
         }
     }
@@ -290,20 +313,31 @@ impl<'a> SyncMachine<'a> {
         let subject = format!("kubernetes {name}");
         // Watches expire and API servers restart, so one failure is no problem.
         let error = self.failures.values().find(|it| it.is_repeated).map(|it| &it.error);
+        let is_listing = !self.is_complete() && LISTING_REPORT_DELAY <= now.since(self.complete_at);
+        let other = write_error.or(is_listing.then_some("it is still being listed"));
         let failure = error
             .map(|it| (it.to_string(), it.next_step()))
-            .or(write_error.map(|it| (it.to_owned(), "")));
+            .or(other.map(|it| (it.to_owned(), "")));
         let failure = failure.map(|(cause, next_step)| AgentProblem {
-            unconfirmed_node: error.map(|_| name.clone()),
+            unconfirmed_node: (error.is_some() || is_listing).then(|| name.clone()),
             ..AgentProblem::warning(
                 &subject,
                 &format!("Kubernetes cluster {name} is not synced: {cause}"),
                 next_step,
             )
         });
-        let restore = matches!(self.restore, RestoreState::Grace(..)).then(|| {
-            let cause = format!("the etcd of {name} was restored; instances that it lacks remain for `restore_grace`");
-            AgentProblem::warning(&format!("{subject} etcd"), &cause, "apply the newer manifests again")
+        let restore = self.retained_names.iter().map(|service| {
+            let cause =
+                format!("the etcd of {name} was restored; {service} keeps its old instances");
+            let (subject, next_step) = (
+                format!("{subject} etcd {service}"),
+                "apply the newer manifests within `restore_grace`",
+            );
+            let problem = AgentProblem::warning(&subject, &cause, next_step);
+            AgentProblem {
+                unconfirmed_node: Some(name.clone()),
+                ..problem.about_service(service.as_str())
+            }
         });
         let services = self.faulty.iter().filter_map(|(key, service)| {
             let (state, next_step) = service.describe(now)?;
@@ -312,7 +346,11 @@ impl<'a> SyncMachine<'a> {
                 AgentProblem::warning(&format!("{subject} service {key}"), &cause, next_step);
             Some(problem.about_service(service.name.as_ref().map_or(key, ServiceName::as_str)))
         });
-        failure.into_iter().chain(restore).chain(services.take(PROBLEMS_REPORTED_MAX)).collect()
+        failure
+            .into_iter()
+            .chain(restore.take(PROBLEMS_REPORTED_MAX))
+            .chain(services.take(PROBLEMS_REPORTED_MAX))
+            .collect()
     }
 }
 
@@ -333,6 +371,8 @@ impl FaultyService {
     }
 }
 
+/// The lists after an election usually take less time.
+const LISTING_REPORT_DELAY: Duration = Duration::from_secs(3);
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 /// A new Service, and one whose pods are all replaced, is empty for a moment.
 const EMPTY_REPORT_DELAY: Duration = Duration::from_secs(10);

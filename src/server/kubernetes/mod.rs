@@ -99,11 +99,14 @@ impl KubernetesSync {
         let problems = unknown.map(|name| {
             let cause =
                 format!("Kubernetes cluster {name} is not synced: the leader lacks its block");
-            AgentProblem::warning(
-                &format!("kubernetes {name}"),
-                &cause,
-                "add it on every server, or deregister the node",
-            )
+            AgentProblem {
+                unconfirmed_node: Some(name.clone()),
+                ..AgentProblem::warning(
+                    &format!("kubernetes {name}"),
+                    &cause,
+                    "add it on every server, or deregister the node",
+                )
+            }
         });
         problems.collect()
     }

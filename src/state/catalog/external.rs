@@ -39,7 +39,7 @@ impl View {
     pub fn has_external_monitor(&self) -> bool {
         let mut instances =
             self.service("consul-esm").into_iter().flat_map(|it| it.instances.values());
-        instances.any(|it| it.status() != HealthStatus::Critical)
+        instances.any(|it| !it.service_checks.is_empty() && it.status() != HealthStatus::Critical)
     }
 
     /// Returns `None` if something runs the check, or if it has no definition to run.

@@ -76,6 +76,7 @@ fn failures_are_reported_and_change_nothing() {
     agent.kill();
     let agent = TestAgent::server(dir.path()).start();
     wait_for_status(&agent, "the leader lacks its block");
+    assert!(agent.http_ok("GET", "/v1/internal/ui/nodes?dns", "").contains("unconfirmed"));
     assert_eq!(agent.http_ok("GET", "/v1/health/service/web", ""), before);
     agent.http_ok("PUT", "/v1/catalog/deregister", r#"{"Node": "a"}"#);
     wait_for_status(&agent, "OK: no problems");
@@ -105,6 +106,7 @@ fn restore_retains_no_reused_address_and_nothing_beside_a_confirmed_pod() {
     wait_for_hosts(&agent, "web", &[1, 2]);
     api.state().events.truncate(1);
     wait_for_status(&agent, "was restored");
+    assert!(agent.http_ok("GET", "/v1/internal/ui/nodes?dns", "").contains("unconfirmed"));
     let mut other = slice("c", &[1]);
     other["metadata"]["labels"]["kubernetes.io/service-name"] = "db".into();
     api.send("ADDED", other);
@@ -140,9 +142,7 @@ fn reloaded_cluster_keeps_its_node_and_reports_its_state() {
     wait_for_hosts(&agent, "web", &[1, 9]);
 
     api.state().fault = None;
-    for name in ["a", "b"] {
-        api.send("DELETED", slice(name, &[]));
-    }
+    api.send("DELETED", slice("a", &[]));
     wait_for_status(&agent, "the Service web.ns in a has no address");
 }
 

@@ -41,7 +41,10 @@ async fn servers_stand_back_for_consul_esm_and_apply_the_thresholds() {
     register_database(&servers).await;
     let count = || healthy_addresses(&servers, 1, "db").unwrap().len();
     servers.wait_for("the first success", || (count() == 1).then_some(())).await;
-    let (server, esm) = (servers.server(1).unwrap(), json!({"Name": "consul-esm"}));
+    let (server, esm) = (
+        servers.server(1).unwrap(),
+        json!({"Name": "consul-esm", "Check": {"TTL": "1h", "Status": "passing"}}),
+    );
     put_until_accepted(&server, APP_TOKEN, "/v1/agent/service/register", esm).await;
     drop(listener);
     sleep(Duration::from_secs(30)).await;
