@@ -85,6 +85,20 @@ fn agent_does_not_take_over_an_external_node() {
     assert!(server.http_ok("GET", "/v1/catalog/service/db", "").contains("192.0.2.1"));
 }
 
+#[test]
+fn explanation_tells_resolved_host_names_from_others() {
+    let agent = TestAgent::dev().args(["-hcl", "dns_config { resolve_host_names = true }"]).start();
+    for (id, address) in [("a", "192.0.2.1"), ("b", "n1.node.consul"), ("c", "no.node.consul")] {
+        let body = json!({"Name": "db", "ID": id, "Address": address});
+        agent.http_ok("PUT", "/v1/catalog/external/x", &body.to_string());
+    }
+    let explained: Value =
+        agent.http_ok("GET", "/v1/dns/explain?name=db.service.consul&type=A", "").parse().unwrap();
+    let instances = &explained["names"][0]["instances"];
+    assert_eq!(instances[1]["verdict"], instances[0]["verdict"]);
+    assert!(instances[2]["reason"].as_str().unwrap().contains("does not resolve"));
+}
+
 fn register(agent: &TestAgent, definition: &Value) {
     let body = json!({
         "Node": "x", "Address": "192.0.2.1", "NodeMeta": {"external-node": "true"},

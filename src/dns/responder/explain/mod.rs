@@ -132,7 +132,7 @@ impl LookupTrace {
         };
         let (message, sent) = written.build_report();
         let limit = written.describe_answer_record_limit(message.answers);
-        let names = names.into_reports_for_message(&sent, &limit);
+        let names = names.into_reports_for_message(&sent, &limit, &answer.hosts);
         DnsExplanation { question, names, asks: Vec::new(), answer: report, message: Some(message) }
     }
 }

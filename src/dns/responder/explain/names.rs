@@ -6,6 +6,7 @@ use lictor_base::model::report::explanation::{InstanceVerdict, NameReport};
 use lictor_state::acl::Authorizer;
 
 use crate::responder::answer::AnswerContext;
+use crate::responder::answer::hosts::HostInstance;
 use crate::responder::chain::LookupObserver;
 use crate::responder::explain::instances::{self, InstanceReportDraft};
 use crate::responder::explain::{describe, prepared};
@@ -106,6 +107,7 @@ impl NameTrace {
         self,
         sent: &BTreeSet<String>,
         limit: &str,
+        hosts: &[HostInstance],
     ) -> Vec<NameReport> {
         self.into_reports_mapping_instances(|draft| {
             if draft.report.verdict != InstanceVerdict::Eligible {
@@ -113,6 +115,13 @@ impl NameTrace {
             }
             if draft.records.iter().any(|record| sent.contains(record)) {
                 draft.report.verdict = InstanceVerdict::Included;
+            } else if hosts.iter().any(|it| {
+                it.addresses.is_empty()
+                    && draft.records.contains(&super::rdata_comparison_key(&it.cname))
+            }) {
+                draft.report.verdict = InstanceVerdict::OtherType;
+                "its host name does not resolve to an address of this type"
+                    .clone_into(&mut draft.report.reason);
             } else {
                 draft.report.verdict = InstanceVerdict::OverLimit;
                 draft.report.reason = format!("{limit}; records are selected for each message");
