@@ -20,6 +20,8 @@ use crate::summary::AgentReport;
 pub(crate) struct CaveatFinder<'a> {
     view: &'a View,
     settings: &'a DnsSettings,
+    /// Empty if this server or the leader runs no external checks.
+    networks: ProbeNetworks,
     /// Each node, with the only affected service, if there is one.
     unconfirmed: BTreeSet<(&'a NodeName, Option<&'a str>)>,
 }
@@ -31,9 +33,15 @@ impl<'a> CaveatFinder<'a> {
         reports: &'a [AgentReport],
     ) -> Self {
         let problems = reports.iter().flat_map(|it| &it.report.problems);
+        let is_stopped = problems.clone().any(|it| it.stops_external_checks);
         Self {
             view,
             settings,
+            networks: if is_stopped {
+                ProbeNetworks::default()
+            } else {
+                settings.external_check_networks.clone()
+            },
             unconfirmed: problems
                 .filter_map(|it| Some((it.unconfirmed_node.as_ref()?, it.service.as_deref())))
                 .collect(),
@@ -56,7 +64,7 @@ impl<'a> CaveatFinder<'a> {
         let mut host_slots =
             0..if self.settings.resolve_host_names { DNS_GLUE_HOSTS_MAX } else { 0 };
         let has_addresses = with(Verdict::Preferred).any(|it| it.address().ip().is_some());
-        let networks = &self.settings.external_check_networks;
+        let networks = &self.networks;
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
                 instance.checks().find_map(|it| self.view.why_not_checked(it, networks));

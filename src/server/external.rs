@@ -19,7 +19,8 @@ use lictor_base::network::Network;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::{Config, KubernetesConfig};
-use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
+use lictor_state::acl::TokenResolver;
+use lictor_state::cluster::{Proposer, RaftPeer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -34,6 +35,7 @@ pub(crate) struct ExternalAccess {
     pub(crate) network: Network,
     pub(crate) problems: ProblemList,
     pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) tokens: Arc<dyn TokenResolver>,
     prober: ExternalProber,
     transport: Arc<dyn RpcTransport>,
 }
@@ -42,8 +44,10 @@ pub(crate) struct ExternalAccess {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum OpinionRequest {
-    /// A server that runs no external checks refuses this.
-    RunsChecks,
+    /// A server refuses this unless it runs external checks, and may probe all of these networks.
+    HasNetworks(Vec<String>),
+    /// A server refuses this unless it has the cluster's block.
+    HasCluster(NodeName),
     Check(CheckId, Box<ExternalCheckDefinition>),
     Kubernetes(NodeName),
 }
@@ -61,6 +65,7 @@ impl ExternalAccess {
             network: endpoint.dialer.network.clone(),
             problems: catalog.problems.clone(),
             proposer: Arc::clone(&catalog.proposer),
+            tokens: Arc::clone(&catalog.resolver),
             prober: ExternalProber::new(endpoint.dialer.network.clone()),
             transport: Arc::clone(&endpoint.transport),
         })
@@ -142,10 +147,20 @@ impl ExternalAccess {
     pub(crate) async fn give_opinion(&self, body: Bytes) -> Result<Bytes, RpcError> {
         let networks = self.checks.borrow().networks.clone();
         let result = match decode_message(&body)? {
-            OpinionRequest::RunsChecks | OpinionRequest::Check(..) if networks.is_empty() => {
+            OpinionRequest::HasNetworks(_) | OpinionRequest::Check(..) if networks.is_empty() => {
                 return Err(RpcError::Refused("external checks are disabled".to_owned()));
             }
-            OpinionRequest::RunsChecks => None,
+            OpinionRequest::HasNetworks(list) if list.iter().all(|it| networks.contains(it)) => {
+                None
+            }
+            OpinionRequest::HasCluster(name)
+                if self.kubernetes.borrow().iter().any(|it| it.node == name) =>
+            {
+                None
+            }
+            OpinionRequest::HasNetworks(_) | OpinionRequest::HasCluster(_) => {
+                return Err(RpcError::Refused("this server has other settings".to_owned()));
+            }
             OpinionRequest::Kubernetes(name) => self.test_cluster(&name).await,
             OpinionRequest::Check(id, definition) => {
                 self.prober.run(&id, &definition, networks).await
@@ -161,32 +176,62 @@ impl ExternalAccess {
         Some(ExternalResult { status: Some(status), output: String::new() })
     }
 
-    /// Reports the servers that would run no external checks although this one would. Never returns.
+    /// Reports the servers that lack some of this one's settings. Never returns.
     pub(crate) async fn compare_settings_with_peers(&self) {
-        let mut settings = self.checks.subscribe();
+        let (mut checks, mut blocks) = (self.checks.subscribe(), self.kubernetes.subscribe());
         loop {
-            let is_enabled = !settings.borrow_and_update().networks.is_empty();
-            let mut problems = Vec::new();
-            let peers = self.proposer.cluster_status().peers;
-            for peer in peers.iter().filter(|_| is_enabled && 1 < peers.len()) {
-                let response = self.ask(peer.address, &OpinionRequest::RunsChecks, Duration::ZERO);
-                if let Err(RpcError::Refused(_)) = response.await {
-                    problems.push(AgentProblem::warning(
-                        &format!("external checks at {}", peer.node),
-                        &format!(
-                            "external services are not checked while {} is the leader",
-                            peer.node
-                        ),
-                        "upgrade that server, and set `external_checks.allowed_networks` on it",
-                    ));
+            let networks: Vec<_> =
+                checks.borrow_and_update().networks.0.iter().map(ToString::to_string).collect();
+            let clusters: Vec<_> =
+                blocks.borrow_and_update().iter().map(|it| it.node.clone()).collect();
+            let (mut problems, status) = (Vec::new(), self.proposer.cluster_status());
+            for peer in status.peers.iter().filter(|_| 1 < status.peers.len()) {
+                problems.extend(
+                    self.compare_networks(peer, &networks, status.leader == Some(peer.id)).await,
+                );
+                for name in &clusters {
+                    if self.is_refused(peer, OpinionRequest::HasCluster(name.clone())).await {
+                        problems.push(AgentProblem::warning(
+                            &format!("kubernetes {name} at {}", peer.node),
+                            &format!("the server {} cannot confirm or sync {name}", peer.node),
+                            "upgrade that server, and add the `kubernetes` block on it",
+                        ));
+                    }
                 }
             }
             self.problems.set(ProblemSource::ExternalChecks, problems);
-            if !is_enabled {
-                _ = settings.changed().await;
+            if networks.is_empty() && clusters.is_empty() {
+                tokio::select! {
+                    biased;
+                    _ = checks.changed() => {}
+                    _ = blocks.changed() => {}
+                }
             }
             sleep(COMPARISON_INTERVAL).await;
         }
+    }
+
+    async fn compare_networks(
+        &self,
+        peer: &RaftPeer,
+        networks: &[String],
+        is_leader: bool,
+    ) -> Option<AgentProblem> {
+        let lacks =
+            |list: &[String]| self.is_refused(peer, OpinionRequest::HasNetworks(list.to_vec()));
+        if networks.is_empty() || !lacks(networks).await {
+            return None;
+        }
+        let problem = AgentProblem::warning(
+            &format!("external checks at {}", peer.node),
+            &format!("the server {} cannot check all external services", peer.node),
+            "upgrade that server, and give it the same `external_checks.allowed_networks`",
+        );
+        Some(AgentProblem { stops_external_checks: is_leader && lacks(&[]).await, ..problem })
+    }
+
+    async fn is_refused(&self, peer: &RaftPeer, request: OpinionRequest) -> bool {
+        matches!(self.ask(peer.address, &request, Duration::ZERO).await, Err(RpcError::Refused(_)))
     }
 }
 

@@ -27,6 +27,12 @@ impl ProbeNetworks {
         self.0.is_empty()
     }
 
+    /// Returns whether a listed network contains `network`, which is in CIDR notation.
+    #[must_use]
+    pub fn contains(&self, network: &str) -> bool {
+        network.parse::<IpNet>().is_ok_and(|network| self.0.iter().any(|it| it.contains(&network)))
+    }
+
     /// An unspecified address is never allowed, because it connects to the server itself.
     #[must_use]
     pub fn allows(&self, ip: IpAddr) -> bool {

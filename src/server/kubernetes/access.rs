@@ -8,6 +8,7 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::network::Network;
 use lictor_base::problems::ProblemSource;
 use lictor_config::KubernetesConfig;
+use lictor_state::acl::TokenWatch;
 use tokio::time::sleep;
 
 use crate::external::ExternalAccess;
@@ -25,7 +26,7 @@ pub(crate) async fn report_unusable_clusters(access: &ExternalAccess) {
         if leadership.borrow_and_update().is_some_and(|it| it.is_own) {
             clusters.clear();
         }
-        let tests = join_all(clusters.iter().map(|it| find_access_problem(it, &access.network)));
+        let tests = join_all(clusters.iter().map(|it| test_cluster(access, it)));
         let problems: Vec<_> = tests.await.into_iter().flatten().collect();
         let earlier =
             std::mem::replace(&mut failed, problems.iter().map(|it| it.subject.clone()).collect());
@@ -43,15 +44,31 @@ pub(crate) async fn report_unusable_clusters(access: &ExternalAccess) {
     }
 }
 
+async fn test_cluster(access: &ExternalAccess, config: &KubernetesConfig) -> Option<AgentProblem> {
+    match TokenWatch::new(&access.tokens, config.principal.clone()).resolve().await {
+        Err(error) => Some(describe(
+            config,
+            &format!("`acl_token` is refused: {error}"),
+            "correct the `kubernetes` block",
+        )),
+        Ok(_) => find_access_problem(config, &access.network).await,
+    }
+}
+
 pub(crate) async fn find_access_problem(
     config: &KubernetesConfig,
     network: &Network,
 ) -> Option<AgentProblem> {
-    let (client, name) = (KubeClient::new(config, network), &config.node);
+    let client = KubeClient::new(config, network);
     let error = try_join_all(Resource::ALL.map(|it| client.probe(it))).await.err();
     let error = error.filter(|it| !matches!(it, KubeError::Throttled(_)))?;
+    Some(describe(config, &error.to_string(), error.next_step()))
+}
+
+fn describe(config: &KubernetesConfig, error: &str, next_step: &str) -> AgentProblem {
+    let name = &config.node;
     let cause = format!("this server could not sync {name} as the leader: {error}");
-    Some(AgentProblem::warning(&format!("kubernetes {name}"), &cause, error.next_step()))
+    AgentProblem::warning(&format!("kubernetes {name}"), &cause, next_step)
 }
 
 const TEST_INTERVAL: Duration = Duration::from_secs(60);

@@ -94,8 +94,9 @@ impl<'a> ClusterSync<'a> {
         if !self.machine.is_complete() {
             return Ok(());
         }
-        let acl =
-            TokenWatch::new(&self.shared.tokens, self.config.principal.clone()).resolve().await;
+        let acl = TokenWatch::new(&self.shared.access.tokens, self.config.principal.clone())
+            .resolve()
+            .await;
         let authorize = |name: &ServiceName| match &acl {
             Ok(acl) if acl.can_write_service(name) => Ok(()),
             Ok(_) => Err(format!("`acl_token` lacks service:write on `{name}`")),

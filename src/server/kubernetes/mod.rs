@@ -5,22 +5,15 @@
 //! derive transaction operations. [`cluster`] proposes those. Followers only test their [`access`].
 
 pub(crate) mod access;
-mod feed;
-mod machine;
-
-mod objects;
-
 mod client;
-
-mod inventory;
-
-mod targets;
-
-mod mapping;
-
-mod plan;
-
 mod cluster;
+mod feed;
+mod inventory;
+mod machine;
+mod mapping;
+mod objects;
+mod plan;
+mod targets;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -31,11 +24,9 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemSource;
 use lictor_base::util::lock::lock;
-use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::reply::Topic;
 
 use self::cluster::ClusterSync;
-use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterService;
 use crate::cluster::pool::PoolHandle;
 use crate::external::ExternalAccess;
@@ -44,8 +35,6 @@ use crate::leader::{LeaderTask, LeaderTerm};
 pub(crate) struct KubernetesSync {
     access: Arc<ExternalAccess>,
     members: PoolHandle,
-
-    tokens: Arc<dyn TokenResolver>,
     /// The problems of each cluster. `None` has those of the clusters without a block.
     reported: Mutex<BTreeMap<Option<NodeName>, Vec<AgentProblem>>>,
 }
@@ -72,11 +61,10 @@ impl LeaderTask for KubernetesSync {
 }
 
 impl KubernetesSync {
-    pub(crate) fn new(cluster: &ClusterService, catalog: &CatalogAccess) -> Self {
+    pub(crate) fn new(cluster: &ClusterService) -> Self {
         Self {
             access: Arc::clone(&cluster.external),
             members: cluster.lan_pool.clone(),
-            tokens: Arc::clone(&catalog.resolver),
             reported: Mutex::default(),
         }
     }

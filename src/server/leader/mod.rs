@@ -82,7 +82,7 @@ pub(crate) fn spawn_tasks(
     spawn(tasks, term, Arc::new(duties::LeaderDuties::new(config, cluster)));
     spawn(tasks, term, Arc::new(deadlines::Deadlines));
     spawn(tasks, term, Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
-    spawn(tasks, term, Arc::new(KubernetesSync::new(cluster, catalog)));
+    spawn(tasks, term, Arc::new(KubernetesSync::new(cluster)));
     if let Some(replicator) = acl_replication::AclReplicator::new(config, catalog) {
         spawn(tasks, term, Arc::new(replicator));
     }

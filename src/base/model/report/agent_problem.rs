@@ -39,6 +39,9 @@ pub struct AgentProblem {
     /// The node of a Kubernetes cluster whose instances may be outdated because of this problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_node: Option<NodeName>,
+    /// Whether the problem is that the current leader runs no external checks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stops_external_checks: bool,
 }
 
 /// The severities of a problem, most severe first.

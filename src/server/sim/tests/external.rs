@@ -57,6 +57,22 @@ async fn servers_stand_back_for_consul_esm_and_apply_the_thresholds() {
     servers.stop().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn server_with_other_settings_is_reported() {
+    let block = format!("kubernetes \"a\" {{ server = \"https://{TARGET}:6443\" }}\n");
+    let servers = start_servers(&format!("{SETTINGS}{block}")).await;
+    servers.set_site(Site { server_config: SETTINGS.replace("/24", "/25"), ..servers.site() });
+    servers.kill(3);
+    servers.start(3).await;
+    for subject in ["external checks at n3", "kubernetes a at n3"] {
+        let problems = || servers.server(1).unwrap().problems.list();
+        servers
+            .wait_for(subject, || problems().iter().any(|it| it.subject == subject).then_some(()))
+            .await;
+    }
+    servers.stop().await;
+}
+
 pub(super) async fn start_servers(settings: &str) -> SimServers {
     let servers = SimServers::default();
     servers.set_site(Site { server_config: settings.to_owned(), ..servers.site() });
