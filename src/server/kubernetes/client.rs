@@ -73,8 +73,8 @@ impl KubeError {
 impl From<reqwest::Error> for KubeError {
     fn from(error: reqwest::Error) -> Self {
         let message = root_cause_message(&error);
-        // rustls has rejected the certificate, so the API server runs.
-        if message.starts_with("invalid peer certificate") {
+        // No request was sent, or rustls has rejected the certificate of a running API server.
+        if error.is_builder() || message.starts_with("invalid peer certificate") {
             Self::Settings(message)
         } else {
             Self::Unreachable(message)
@@ -226,6 +226,12 @@ impl<'a> KubeClient<'a> {
                 return Err(KubeError::Settings(format!(
                     "the token file {} is empty",
                     path.display()
+                )));
+            }
+            if !token.trim().bytes().all(|it| it.is_ascii_graphic()) {
+                let path = path.display();
+                return Err(KubeError::Settings(format!(
+                    "the token in {path} has a space, a line break or another invalid character"
                 )));
             }
             request = request.bearer_auth(token.trim());

@@ -35,6 +35,10 @@ pub(super) struct ClusterSync<'a> {
     config: &'a KubernetesConfig,
     machine: SyncMachine<'a>,
     started: Instant,
+    /// The earliest time to ask the other servers again.
+    opinion_at: Instant,
+    /// Since when another server can use the API although this one cannot.
+    contradicted_since: Option<Instant>,
 }
 
 impl<'a> ClusterSync<'a> {
@@ -43,7 +47,16 @@ impl<'a> ClusterSync<'a> {
         term: &'a LeaderTerm,
         config: &'a KubernetesConfig,
     ) -> Self {
-        Self { shared, term, config, machine: SyncMachine::new(config), started: Instant::now() }
+        let (machine, started) = (SyncMachine::new(config), Instant::now());
+        Self {
+            shared,
+            term,
+            config,
+            machine,
+            started,
+            opinion_at: started,
+            contradicted_since: None,
+        }
     }
 
     /// Never returns.
@@ -151,22 +164,32 @@ impl<'a> ClusterSync<'a> {
             .ok_or_else(|| "another node has its name; rename the block".to_owned())
     }
 
-    /// Makes the node critical, unless another server can use the API.
-    async fn apply_unreachable_timeout(&self) {
-        let Some(activity) = self.machine.find_expired_failure(self.now()) else { return };
-        if self
-            .load_node()
-            .is_none_or(|it| !it.is_kubernetes_cluster() || it.checks.contains_key(CHECK_ID))
-        {
+    /// Keeps the node critical while no server can use the API.
+    async fn apply_unreachable_timeout(&mut self) {
+        let Some(activity) = self.machine.find_expired_failure(self.now()) else {
+            self.contradicted_since = None;
             return;
-        }
-        let node = &self.config.node;
+        };
+        let entry = self.load_node().filter(NodeEntry::is_kubernetes_cluster);
+        let Some(entry) = entry.filter(|_| self.opinion_at <= Instant::now()) else { return };
+        let (node, check) = (&self.config.node, entry.checks.get(CHECK_ID));
+        let request = OpinionRequest::Kubernetes(node.clone());
         // Another server would hit the same limit.
-        if activity != Activity::Storing {
-            let request = OpinionRequest::Kubernetes(node.clone());
-            if self.shared.access.find_contrary_opinion(&request, PROBE_TIMEOUT).await.is_some() {
-                return sleep(TIMER_INTERVAL).await;
-            }
+        let is_usable = activity != Activity::Storing
+            && self.shared.access.find_contrary_opinion(&request, PROBE_TIMEOUT).await.is_some();
+        self.opinion_at = Instant::now() + OPINION_INTERVAL;
+        self.contradicted_since =
+            is_usable.then(|| self.contradicted_since.unwrap_or_else(Instant::now));
+        if let Some(check) = check
+            && self.contradicted_since.is_some_and(|it| UNCONFIRMED_RETURN_DELAY <= it.elapsed())
+        {
+            let subject = TxnSubject::Check(node.clone(), check.id.clone());
+            _ = self
+                .write(&Principal::Agent, vec![TxnOperation::Deregister { subject, cas: None }])
+                .await;
+        }
+        if is_usable || check.is_some() {
+            return;
         }
         let output = "the Kubernetes API has been unusable for `unreachable_timeout`".to_owned();
         let checks = Vec::from_iter(build_check(CHECK_ID, HealthStatus::Critical, output));
@@ -236,6 +259,9 @@ impl Drop for ClusterSync<'_> {
 const TIMER_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a comparison, in which further events accumulate.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
+const OPINION_INTERVAL: Duration = Duration::from_secs(3);
+/// A leader that can reach a recovered cluster lists it in this time, so no outdated pod returns.
+const UNCONFIRMED_RETURN_DELAY: Duration = Duration::from_secs(12);
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(250);
 const EVENTS_QUEUED_MAX: usize = 1_024;
 /// Keeps a transaction of the largest possible instances below the limit of a replicated write.

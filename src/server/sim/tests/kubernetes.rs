@@ -18,15 +18,19 @@ async fn service_is_never_empty_and_no_deleted_pod_returns() {
         "kubernetes \"a\" {{ server = \"https://{TARGET}:6443\" sync_all = true unreachable_timeout = \"3s\" }}\n"
     );
     let (servers, mut rng) = (start_servers(&settings).await, fastrand::Rng::with_seed(2));
-    let listener = servers.net.attach_process(TARGET).listen(6443);
+    let target = servers.net.attach_process(TARGET);
     let (version, versions) = watch::channel(1_u32);
-    let mut api = JoinSet::new();
-    api.spawn(async move {
-        let mut requests = JoinSet::new();
-        loop {
-            requests.spawn(respond(listener.accept_tcp().await.0, versions.clone()));
+    let serve = || {
+        let (listener, versions) = (target.listen(6443), versions.clone());
+        async move {
+            let mut requests = JoinSet::new();
+            loop {
+                requests.spawn(respond(listener.accept_tcp().await.0, versions.clone()));
+            }
         }
-    });
+    };
+    let mut api = JoinSet::new();
+    api.spawn(serve());
     let pods = |number| {
         let addresses = healthy_addresses(&servers, number, "web-ns")?;
         Some(
@@ -56,6 +60,10 @@ async fn service_is_never_empty_and_no_deleted_pod_returns() {
     }
     api.abort_all();
     servers.wait_for("the timeout of the dead cluster", || all_have(&[])).await;
+    servers.net.cut_link(servers.ip(servers.wait_for_leader().await), TARGET);
+    api.spawn(serve());
+    sleep(Duration::from_secs(10)).await;
+    servers.wait_for("the return that only followers see", || all_have(&[*version.borrow()])).await;
     servers.stop().await;
 }
 
