@@ -15,6 +15,7 @@ use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{CheckRegistration, Registration, Transaction};
 use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
+use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
 use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId};
@@ -121,9 +122,10 @@ impl ExternalMonitor {
     ) -> Option<Command> {
         let is_current = self.schedule.finish_run(run);
         let monitored = self.checks.get_mut(&run.id).filter(|_| is_current)?;
-        let stored = view.node(check.node.folded())?.checks.get(&check.id);
-        let stored = stored.filter(|it| monitored.is_unchanged(it))?;
-        Some(Command::Transact(Transaction { operations: monitored.record(stored, result?, now)? }))
+        let entry = view.node(check.node.folded())?;
+        let stored = entry.checks.get(&check.id).filter(|it| monitored.is_unchanged(it))?;
+        let operations = monitored.record(entry, stored, result?, now)?;
+        Some(Command::Transact(Transaction { operations }))
     }
 }
 
@@ -137,6 +139,7 @@ impl MonitoredCheck {
 
     fn record(
         &mut self,
+        entry: &NodeEntry,
         check: &Check,
         result: ExternalResult,
         now: Now,
@@ -156,8 +159,10 @@ impl MonitoredCheck {
             && definition.deregister_after <= now.since(*self.critical_since.get_or_insert(now))
             && let Some(id) = service_id
         {
-            let service =
-                TxnOperation::Deregister { subject: TxnSubject::Service(node, id), cas: None };
+            let is_last = entry.is_reserved() && entry.has_last_external_instance();
+            let owner =
+                if is_last { TxnSubject::Node(node) } else { TxnSubject::Service(node, id) };
+            let service = TxnOperation::Deregister { subject: owner, cas: None };
             return Some(vec![TxnOperation::Deregister { subject, cas }, service]);
         }
         // The output of a passing check may contain a timestamp, and must cause no writes.

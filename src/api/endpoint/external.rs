@@ -93,7 +93,7 @@ async fn deregister(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         ServiceId::new(text).ok().zip(entry).filter(|(id, it)| it.services.contains_key(id));
     let (id, entry) = found
         .ok_or_else(|| ApiError::NotFound(format!("Unknown service ID {text:?} on node {node}")))?;
-    let is_last = entry.is_external() && entry.services.len() == 1 && entry.node_checks.is_empty();
+    let is_last = entry.has_last_external_instance();
     let target =
         if is_last { DeregistrationTarget::Node } else { DeregistrationTarget::Service(id) };
     api.propose(&call, Command::Deregister(Deregistration { node, target })).await?;

@@ -27,6 +27,14 @@ impl NodeEntry {
             || (self.is_external() && self.node.meta.contains_key(RESERVED_NODE_META_KEY))
     }
 
+    /// Returns whether this is an external node that would be empty without its one instance.
+    #[must_use]
+    pub fn has_last_external_instance(&self) -> bool {
+        self.is_external()
+            && self.services.len() == 1
+            && self.node_checks.iter().all(|it| it.is_maintenance())
+    }
+
     #[must_use]
     pub fn is_kubernetes_cluster(&self) -> bool {
         self.node.meta.contains_key(KUBERNETES_NODE_META_KEY) && self.serf_health().is_none()

@@ -65,10 +65,24 @@ async fn server_with_other_settings_is_reported() {
     servers.kill(3);
     servers.start(3).await;
     for subject in ["external checks at n3", "kubernetes a at n3"] {
-        let problems = || servers.server(1).unwrap().problems.list();
+        let problems = || servers.server(1).unwrap().agent.problems().own.all();
         servers
-            .wait_for(subject, || problems().iter().any(|it| it.subject == subject).then_some(()))
+            .wait_for(subject, || problems().iter().any(|it| it.1.subject == subject).then_some(()))
             .await;
+    }
+    servers.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reserved_node_is_removed_with_its_last_failed_instance() {
+    let servers = start_servers(SETTINGS).await;
+    let check = json!({"TCP": format!("{TARGET}:1"), "Interval": "1s", "Timeout": "1s", "DeregisterCriticalServiceAfter": "1m"});
+    let service = json!({"Name": "db", "Address": TARGET, "Check": check});
+    put_until_accepted(&servers.server(1).unwrap(), APP_TOKEN, "/v1/catalog/external/x", service)
+        .await;
+    for exists in [true, false] {
+        sleep(Duration::from_secs(40)).await;
+        assert_eq!(servers.reader(1).load().node("x").is_some(), exists);
     }
     servers.stop().await;
 }
