@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::config::dns::Proximity;
+use lictor_base::model::external::EXTERNAL_NODE_META_KEY;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::imported_node::IMPORTED_CHECK_ID;
 use lictor_base::model::name::Tag;
@@ -229,6 +230,15 @@ pub(super) fn explain_instances_with_filter(
         let not_checked = instance.checks().find_map(|it| view.why_not_checked(it, networks));
         let reason = match not_checked.filter(|_| view.has_entire_catalog()) {
             Some(cause) => format!("not checked: {cause}; by its stored status, {reason}"),
+            // A client agent caches no check definitions.
+            None if !view.has_entire_catalog()
+                && instance.node.meta.contains_key(EXTERNAL_NODE_META_KEY)
+                && instance.checks().next().is_some() =>
+            {
+                format!(
+                    "by its stored status, {reason}; `lictor status` shows whether it is checked"
+                )
+            }
             None => reason,
         };
         let reason = match instance.service.meta.get(KUBERNETES_NAMESPACE_META_KEY) {
