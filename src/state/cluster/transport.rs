@@ -222,6 +222,6 @@ mod tests {
                 .into_iter()
                 .all(|method| RpcMethod::from_u8(method as u8) == Some(method))
         );
-        assert_eq!((RpcMethod::from_u8(0), RpcMethod::from_u8(20)), (None, None));
+        assert_eq!((RpcMethod::from_u8(0), RpcMethod::from_u8(u8::MAX)), (None, None));
     }
 }
