@@ -12,7 +12,8 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::model::report::history::ChangeHistory;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
 use lictor_base::problems::ProblemList;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_base::util::lock::lock;
@@ -41,6 +42,7 @@ pub struct Agent {
     requests: mpsc::Sender<ActionRequest>,
     /// The permissions with which this handle changes services and checks.
     acl: Authorizer,
+    author: Author,
     local: Arc<ArcSwap<LocalView>>,
     /// The sequence number of the latest `LocalView` that must be synced to the catalog.
     generation: watch::Receiver<Generation>,
@@ -176,6 +178,7 @@ impl Agent {
         Ok(Self {
             requests,
             acl: Authorizer::allow_all(),
+            author: ChangeSource::Api.into(),
             local,
             generation,
             progress,
@@ -192,8 +195,8 @@ impl Agent {
     /// Returns a handle for an API caller. Its changes to services and checks fail with
     /// [`AgentError::Denied`] unless `acl` allows them.
     #[must_use]
-    pub fn on_behalf_of(&self, acl: &Authorizer) -> Self {
-        Self { acl: acl.clone(), ..self.clone() }
+    pub fn on_behalf_of(&self, caller: &Principal, acl: &Authorizer) -> Self {
+        Self { acl: acl.clone(), author: caller.into(), ..self.clone() }
     }
 
     /// Returns the checks that are overdue because they wait for a slot.
@@ -376,7 +379,12 @@ impl Agent {
         let before = (!matches!(action, AgentAction::UpdateTtl { .. })).then(|| self.local());
         let (done, reply) = oneshot::channel();
         self.requests
-            .send(ActionRequest { action, acl: self.acl.clone(), done })
+            .send(ActionRequest {
+                action,
+                acl: self.acl.clone(),
+                author: self.author.clone(),
+                done,
+            })
             .await
             .map_err(|_| shutting_down_error())?;
         let Some(mut generation) = reply.await.map_err(|_| shutting_down_error())?? else {

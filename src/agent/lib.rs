@@ -261,6 +261,7 @@ pub struct LocalView {
     /// The checks that could cause a failover, and whose target has not responded since the agent
     /// started.
     starting_checks: imbl::OrdSet<CheckId>,
+    authors: change_log::authors::RecentAuthors,
     node_meta: Arc<Meta>,
     discard_check_output: bool,
 }

@@ -4,6 +4,7 @@
 //! logs for it. If a service or check changes frequently, `RepeatSuppressor` replaces its log lines
 //! with one summary of the number of changes and the current state.
 
+pub(crate) mod authors;
 mod diff;
 
 mod status;
@@ -12,6 +13,7 @@ use lictor_base::model::check::{maintenance_reason, redacted_first_line};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::report::history::ChangeSource;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 
@@ -30,18 +32,6 @@ pub(crate) struct ChangeLog {
 pub(super) enum DefinitionId {
     Service(ServiceId),
     Check(CheckId),
-}
-
-/// The cause of a definition change, logged in the `by` field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChangeSource {
-    File,
-    Api,
-    Container,
-    /// Another client changed a service's tags in the catalog (`enable_tag_override`).
-    Catalog,
-    /// The agent deregistered a service whose check was critical for too long.
-    Reaper,
 }
 
 impl ChangeLog {
@@ -126,18 +116,6 @@ impl ChangeLog {
                 service, check, changes = count, %during, registered = is_registered,
                 "Registrations change repeatedly"
             );
-        }
-    }
-}
-
-impl ChangeSource {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::File => "file",
-            Self::Api => "api",
-            Self::Container => "container",
-            Self::Catalog => "catalog",
-            Self::Reaper => "deregister_critical_service_after",
         }
     }
 }

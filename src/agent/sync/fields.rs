@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::history::Author;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::fields::{FieldFallback, VersionedField, VersionedRow};
@@ -42,13 +43,14 @@ impl FieldMask {
     /// Proposes a command without the fields that the cluster's level lacks.
     pub(super) async fn propose(
         &self,
+        author: Author,
         principal: &Principal,
         command: Command,
     ) -> Result<Reply, ProposeError> {
         let (proposer, reader) = (&*self.proposer, &self.reader);
         let mut registration = match command {
             Command::Register(it) if it.versioned_fields().next().is_some() => it,
-            other => return proposer.propose(principal, other).await,
+            other => return proposer.propose_from(author, principal, other).await,
         };
         let level = proposer.command_level();
         // A stored priority must not be erased, so let the servers refuse such a write.
@@ -61,7 +63,9 @@ impl FieldMask {
         let omitted: Vec<_> =
             registration.versioned_fields().filter(|it| is_omitted(*it)).collect();
         registration.clear_fields(is_omitted);
-        let result = legacy::propose(proposer, principal, &registration, keeps_priority).await;
+        let register =
+            |it| proposer.propose_from(author.clone(), principal, Command::Register(Box::new(it)));
+        let result = legacy::propose(register, &registration, keeps_priority).await;
         if matches!(result, Ok(Reply::Done(_))) {
             let mut state = lock(&self.state);
             let dropped = state.dropped.read_back(&registration, &reader.load(), self.clock.now());

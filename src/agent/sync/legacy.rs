@@ -9,12 +9,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::Registration;
 use lictor_state::catalog::fields::{VersionedField, VersionedRow as _};
-use lictor_state::catalog::{Command, CommandLevel, Reply, View};
-use lictor_state::cluster::{ProposeError, Proposer};
+use lictor_state::catalog::{CommandLevel, Reply, View};
+use lictor_state::cluster::{ProposeError, ProposeFuture};
 
 /// Tracks the fields that the servers dropped from this agent's registrations.
 #[derive(Debug, Default)]
@@ -75,13 +74,11 @@ impl DroppedFields {
 /// Proposes a registration. If a server is too old for the service's priority or named ports,
 /// registers the service without them, so that it still resolves. With `keeps_priority`, or if that
 /// server's version is merely unknown, updates only the checks instead, and returns the error.
-pub(super) async fn propose(
-    proposer: &dyn Proposer,
-    principal: &Principal,
+pub(super) async fn propose<'a>(
+    register: impl Fn(Registration) -> ProposeFuture<'a, Reply>,
     registration: &Registration,
     keeps_priority: bool,
 ) -> Result<Reply, ProposeError> {
-    let register = |it| proposer.propose(principal, Command::Register(Box::new(it)));
     let result = register(registration.clone()).await;
     if !result.as_ref().is_err_and(ProposeError::is_unsupported_command) {
         return result;

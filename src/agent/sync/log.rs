@@ -34,7 +34,7 @@ pub(crate) struct SyncLog {
 impl SyncedItem {
     /// Returns the item that a command registers or deregisters, so that it can be logged after the
     /// command has been consumed.
-    pub(super) fn from_command(command: &Command) -> Option<Self> {
+    pub(crate) fn from_command(command: &Command) -> Option<Self> {
         if let Command::Register(registration) = command {
             let checks = || registration.checks.iter().map(|check| check.id.clone()).collect();
             return Some(match (&registration.node_info, &registration.service) {

@@ -25,7 +25,7 @@ pub(crate) mod fields;
 
 mod legacy;
 
-mod log;
+pub(crate) mod log;
 
 mod preview;
 

@@ -11,6 +11,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::history::Author;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
@@ -388,8 +389,9 @@ impl CatalogSyncer {
         };
         let (done, _) = oneshot::channel();
         let action = AgentAction::AdoptTags(adopted.to_vec());
+        let (acl, author) = (Authorizer::allow_all(), Author::default());
         // If the channel is full, the next sync finds the same tags and retries.
-        if requests.try_send(ActionRequest { action, acl: Authorizer::allow_all(), done }).is_ok() {
+        if requests.try_send(ActionRequest { action, acl, author, done }).is_ok() {
             // Also apply the tags to the baseline for the next sync. That sync would otherwise see
             // a changed definition and assume that the service was re-registered on this agent.
             local::apply_catalog_tag_overrides(&mut compared.local, adopted);
@@ -414,7 +416,10 @@ impl CatalogSyncer {
         let service = find_service_name(&command, &self.local.load());
         let principal = self.principal_selector().select(&command).await;
         let hint = acl_denial_hint(&principal, &command);
-        match self.field_mask.propose(&principal, command).await {
+        let local = self.local.load_full();
+        let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
+        let author = planned_from.find_author(&command, self.clock.now());
+        match self.field_mask.propose(author, &principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
@@ -461,7 +466,7 @@ impl CatalogSyncer {
         let node = self.options.node.clone();
         let target = DeregistrationTarget::Node;
         let command = Command::Deregister(Deregistration { node, target });
-        match self.proposer.propose(&Principal::Agent, command).await {
+        match self.proposer.propose_from(Author::default(), &Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("the catalog rejected the deregistration".to_owned()),

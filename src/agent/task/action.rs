@@ -6,9 +6,9 @@ use std::time::Duration;
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
+use lictor_base::model::report::history::{Author, ChangeSource};
 use lictor_state::acl::Authorizer;
 
-use crate::change_log::ChangeSource;
 use crate::containers::reject_if_container_owns;
 use crate::local::{self, CheckChange};
 use crate::probe::truncate_output;
@@ -25,6 +25,7 @@ impl AgentTask {
         &mut self,
         action: AgentAction,
         acl: &Authorizer,
+        caller: Author,
     ) -> Result<Option<Generation>, AgentError> {
         LocalAuthorizer { acl, node: &self.options.node, local: &self.local }.authorize(&action)?;
         // Fast path: TTL updates are by far the most frequent request, and change no definition.
@@ -41,12 +42,14 @@ impl AgentTask {
             return Ok(self.publish_local_view(PublishTo::Catalog));
         }
         reject_if_container_owns(&self.local, &action)?;
-        let (source, container_token) = match &action {
-            AgentAction::Reload(files) => (ChangeSource::File, Some(files.container_token.clone())),
-            _ => (ChangeSource::Api, None),
+        let (author, container_token) = match &action {
+            AgentAction::Reload(files) => {
+                (ChangeSource::File.into(), Some(files.container_token.clone()))
+            }
+            _ => (caller, None),
         };
         let after = self.view_with_action_applied(action)?;
-        self.persist_and_publish_view(after, source).await?;
+        self.persist_and_publish_view(after, author).await?;
         if let Some(token) = container_token {
             self.container_token = token;
         }
@@ -62,7 +65,7 @@ impl AgentTask {
         id: &ServiceId,
     ) -> Result<Option<Generation>, AgentError> {
         let after = self.view_with_action_applied(AgentAction::DeregisterService(id.clone()))?;
-        self.persist_and_publish_view(after, ChangeSource::Reaper).await
+        self.persist_and_publish_view(after, ChangeSource::Reaper.into()).await
     }
 
     /// Returns a copy of the current view with `action` applied.
@@ -114,7 +117,7 @@ impl AgentTask {
     pub(super) async fn persist_and_publish_view(
         &mut self,
         mut after: LocalView,
-        source: ChangeSource,
+        author: Author,
     ) -> Result<Option<Generation>, AgentError> {
         if after == self.local {
             // The action changed nothing. Still return the current view's sequence number, so that
@@ -128,7 +131,8 @@ impl AgentTask {
             return Err(error);
         }
         let now = self.clock.now();
-        self.log.log_definition_changes(&self.local, &after, source, now);
+        self.log.log_definition_changes(&self.local, &after, author.source, now);
+        after.record_author(&self.local, &author, now);
         pending::mark_added_checks(&self.local, &mut after);
         let before = std::mem::replace(&mut self.local, after);
         self.tracker.reconcile_with_local_view(&self.local, now);

@@ -2,9 +2,9 @@
 
 use lictor_base::model::definition::Probe;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::history::ChangeSource;
 use lictor_base::problems::ProblemSource;
 
-use crate::change_log::ChangeSource;
 use crate::containers::{ContainerList, apply_containers, build_loopback_problems};
 use crate::task::AgentTask;
 
@@ -17,7 +17,9 @@ impl AgentTask {
         let problems = apply_containers(&mut after, &list, &self.container_token, &self.options);
         self.report_container_problems(problems, &list);
         let before = self.local.clone();
-        if let Err(error) = self.persist_and_publish_view(after, ChangeSource::Container).await {
+        if let Err(error) =
+            self.persist_and_publish_view(after, ChangeSource::Container.into()).await
+        {
             tracing::error!(%error, "cannot update the services of containers");
         }
         for (id, check) in &self.local.checks {

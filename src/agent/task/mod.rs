@@ -26,7 +26,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
-use lictor_base::model::report::history::ChangeHistory;
+use lictor_base::model::report::history::{Author, ChangeHistory};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host::boot_id;
 use lictor_base::supervise::in_current_sim_process;
@@ -62,6 +62,7 @@ pub(crate) struct ActionRequest {
     pub(crate) action: AgentAction,
     /// The permissions of the caller.
     pub(crate) acl: Authorizer,
+    pub(crate) author: Author,
     /// Receives the result. If the change must be synced to the catalog, the result is the
     /// generation (sequence number) of the local view that contains it.
     pub(crate) done: oneshot::Sender<Result<Option<Generation>, AgentError>>,
@@ -248,8 +249,8 @@ impl AgentTask {
                 () = self.containers.changed() => self.refresh_containers().await,
                 () = self.own_node.changed() => self.handle_own_node_change(),
                 request = requests.recv(), if is_open => match request {
-                    Some(ActionRequest { action, acl, done }) => {
-                        let result = self.handle_action_catching_panic(action, &acl).await;
+                    Some(ActionRequest { action, acl, author, done }) => {
+                        let result = self.handle_action_catching_panic(action, &acl, author).await;
                         // The receiver has been dropped if the caller stopped waiting.
                         let _ = done.send(result);
                     }
@@ -310,6 +311,7 @@ impl AgentTask {
         if self.reap_due <= now {
             self.reap_due = now.after(REAP_INTERVAL);
             self.reap_critical_services(now).await;
+            self.local.forget_old_authors(now);
             // Whether a loopback address is a problem depends on the size of the cluster.
             if !build_loopback_problems(&self.containers.peek()).is_empty() {
                 self.refresh_containers().await;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use lictor_base::model::name::CheckId;
+use lictor_base::model::report::history::Author;
 use lictor_base::supervise::catch_panic_async;
 use lictor_state::acl::Authorizer;
 
@@ -23,8 +24,9 @@ impl AgentTask {
         &mut self,
         action: AgentAction,
         acl: &Authorizer,
+        author: Author,
     ) -> Result<Option<Generation>, AgentError> {
-        match catch_panic_async(self.handle_action(action, acl)).await {
+        match catch_panic_async(self.handle_action(action, acl, author)).await {
             Ok(result) => result,
             Err(panic) => {
                 tracing::error!(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lictor_base::model::limits::COMMAND_BYTES_MAX;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::history::Attribution;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::ProposeError;
@@ -67,13 +68,18 @@ pub(in crate::raft) struct EncodedCommand {
     timestamp: Now,
     /// Whether this version of lictor can apply the command.
     is_supported: bool,
+    changed_by: Option<Arc<Attribution>>,
 }
 
 /// A command tagged with the minimum version of the command set that a server needs to apply it.
 /// Without the tag, an older server would silently ignore unknown fields.
 #[derive(Serialize)]
 struct LeveledCommand<'a> {
-    min_level: CommandLevel,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_level: Option<CommandLevel>,
+    /// Only the history reads this, so a server may ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changed_by: Option<&'a Attribution>,
     #[serde(flatten)]
     command: &'a Command,
 }
@@ -84,6 +90,8 @@ struct CommandHeader<'a> {
     op: &'a str,
     #[serde(default)]
     min_level: Option<CommandLevel>,
+    #[serde(default)]
+    changed_by: Option<Arc<Attribution>>,
 }
 
 /// The wire format of an `EncodedCommand` that is forwarded to another server.
@@ -100,13 +108,19 @@ impl EncodedCommand {
     ///
     /// # Errors
     /// Returns [`ProposeError::TooLarge`] if the encoding exceeds [`COMMAND_BYTES_MAX`].
-    pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeError> {
+    pub(in crate::raft) fn new(
+        command: Command,
+        by: Option<Attribution>,
+        now: Now,
+    ) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(COMMAND_BYTES_TYPICAL);
-        let encoded = match command.log_entry_level() {
-            min_level if CommandLevel::ZONES < min_level => {
-                write_named(&mut bytes, &LeveledCommand { min_level, command: &command })
-            }
-            _ => write_named(&mut bytes, &command),
+        let min_level = Some(command.log_entry_level()).filter(|it| CommandLevel::ZONES < *it);
+        let encoded = match (min_level, by.as_ref()) {
+            (None, None) => write_named(&mut bytes, &command),
+            (_, changed_by) => write_named(
+                &mut bytes,
+                &LeveledCommand { min_level, changed_by, command: &command },
+            ),
         };
         if let Err(error) = encoded {
             // Encoding cannot fail: commands contain only strings, numbers and lists, and writing
@@ -122,6 +136,7 @@ impl EncodedCommand {
             bytes: Bytes::from(bytes),
             timestamp: now,
             is_supported: true,
+            changed_by: by.map(Arc::new),
         })
     }
 
@@ -130,11 +145,11 @@ impl EncodedCommand {
     /// # Errors
     /// Returns an error if the bytes are not a valid command.
     pub(in crate::raft) fn decode(bytes: Bytes, at: Now) -> Result<Self, rmp_serde::decode::Error> {
-        let CommandHeader { op, min_level } = rmp_serde::from_slice(&bytes)?;
+        let CommandHeader { op, min_level, changed_by } = rmp_serde::from_slice(&bytes)?;
         let is_newer = Some(CommandLevel::CURRENT) < min_level;
         let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
         let is_supported = command != Command::Unknown || op == super::legacy::SKIPPED_OP;
-        Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported })
+        Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported, changed_by })
     }
 
     pub(in crate::raft) fn is_supported(&self) -> bool {
@@ -147,6 +162,10 @@ impl EncodedCommand {
 
     pub(in crate::raft) fn command(&self) -> &Command {
         &self.command
+    }
+
+    pub(in crate::raft) fn changed_by(&self) -> Option<Attribution> {
+        self.changed_by.as_deref().cloned()
     }
 
     pub(in crate::raft) fn bytes(&self) -> &Bytes {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
+use lictor_base::model::report::history::Author;
 use lictor_base::model::session::SessionId;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::command::{FailoverAction, FailoverUpdate};
@@ -44,6 +45,8 @@ struct ClientRequest {
     principal: RemotePrincipal,
     #[serde(rename = "order")]
     kind: ClientRequestKind,
+    #[serde(default)]
+    author: Author,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -91,12 +94,14 @@ impl RemoteProposer {
     /// Sends a request to the servers with retries, and waits until the local cache reflects it.
     async fn send_and_refresh_cache(
         &self,
+        mut author: Author,
         principal: &Principal,
         kind: ClientRequestKind,
     ) -> Result<ClientResponse, ProposeError> {
         let principal = RemotePrincipal::from(&(self.map_principal)(principal));
+        author.caller = author.caller.map(|it| (&(self.map_principal)(&(&it).into())).into());
         let is_idempotent = matches!(kind, ClientRequestKind::Renew(_));
-        let body = encode_message(&ClientRequest { principal, kind });
+        let body = encode_message(&ClientRequest { principal, kind, author });
         let deadline = Instant::now() + self.hold_timeout;
         let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
         let backoff = |error| async move {
@@ -159,9 +164,22 @@ impl Proposer for RemoteProposer {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
+        self.propose_from(Author::default(), principal, command)
+    }
+
+    fn propose_from<'a>(
+        &'a self,
+        author: Author,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
         Box::pin(async move {
             let response = self
-                .send_and_refresh_cache(principal, ClientRequestKind::Write(Box::new(command)))
+                .send_and_refresh_cache(
+                    author,
+                    principal,
+                    ClientRequestKind::Write(Box::new(command)),
+                )
                 .await?;
             response.reply.ok_or(ProposeError::Unknown)
         })
@@ -173,9 +191,13 @@ impl Proposer for RemoteProposer {
         session: SessionId,
     ) -> ProposeFuture<'a, ()> {
         Box::pin(async move {
-            self.send_and_refresh_cache(principal, ClientRequestKind::Renew(session))
-                .await
-                .map(drop)
+            self.send_and_refresh_cache(
+                Author::default(),
+                principal,
+                ClientRequestKind::Renew(session),
+            )
+            .await
+            .map(drop)
         })
     }
 
@@ -185,9 +207,13 @@ impl Proposer for RemoteProposer {
         change: PeerChange,
     ) -> ProposeFuture<'a, ()> {
         Box::pin(async move {
-            self.send_and_refresh_cache(principal, ClientRequestKind::ChangePeers(change))
-                .await
-                .map(drop)
+            self.send_and_refresh_cache(
+                Author::default(),
+                principal,
+                ClientRequestKind::ChangePeers(change),
+            )
+            .await
+            .map(drop)
         })
     }
 
@@ -238,7 +264,7 @@ pub async fn handle_client_request(
     reader: &ViewReader,
     body: &[u8],
 ) -> Result<Bytes, RpcError> {
-    let ClientRequest { principal, kind } = decode_message(body)?;
+    let ClientRequest { principal, kind, author } = decode_message(body)?;
     let principal = Principal::from(&principal);
     let result = match kind {
         ClientRequestKind::Write(command) if *command == Command::Unknown => {
@@ -252,7 +278,9 @@ pub async fn handle_client_request(
         ClientRequestKind::Write(command) if changes_reserved_node(&command, &reader.load()) => {
             Err(ProposeError::Peers("a node without an agent has this agent's name".to_owned()))
         }
-        ClientRequestKind::Write(command) => proposer.propose(&principal, *command).await.map(Some),
+        ClientRequestKind::Write(command) => {
+            proposer.propose_from(author, &principal, *command).await.map(Some)
+        }
         ClientRequestKind::Renew(session) => {
             proposer.renew_session(&principal, session).await.map(|()| None)
         }

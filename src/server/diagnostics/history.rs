@@ -124,6 +124,15 @@ fn merge_histories(
         // start event, because other agents do not notice a quick restart.
         entries.extend(members.entries.into_iter().filter(|it| number == 0 || it.state == STARTED));
     }
+    // An older server records the same entry without its source.
+    let mut catalog_entries = Vec::from_iter(catalog_entries);
+    catalog_entries.dedup_by(|next, kept| {
+        let is_same = *kept == HistoryEntry { by: None, ..next.clone() };
+        if is_same {
+            kept.by = next.by.take();
+        }
+        is_same
+    });
     entries.extend(catalog_entries.into_iter().chain(checks.entries));
     entries.sort_by_key(|entry| entry.time);
     HistoryLog { since, entries: entries.into() }

@@ -8,6 +8,7 @@ use lictor_base::model::external::KUBERNETES_NODE_META_KEY;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::history::ChangeSource;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::block_in_place;
 use lictor_base::util::lock::lock;
@@ -212,8 +213,11 @@ impl<'a> ClusterSync<'a> {
                 return Err("this server has lost its leadership".to_owned());
             }
             let operations = rest.by_ref().take(BATCH_OPERATIONS_MAX).collect();
-            let reply =
-                self.term.raft.propose(principal, Command::Transact(Transaction { operations }));
+            let reply = self.term.raft.propose_from(
+                ChangeSource::Kubernetes.into(),
+                principal,
+                Command::Transact(Transaction { operations }),
+            );
             if let Reply::Aborted(failures) = reply.await.map_err(|error| error.to_string())? {
                 return Err(failures.first().map(|it| it.conflict.to_string()).unwrap_or_default());
             }

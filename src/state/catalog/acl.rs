@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use lictor_base::model::check::redacted_first_line;
 use lictor_base::model::number::Revision;
+use lictor_base::model::report::history::Attribution;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::TokenGrants;
@@ -68,6 +70,13 @@ impl Catalog {
     pub fn acl_token(&self, accessor: &UuidText) -> Option<Arc<AclToken>> {
         let stored = self.acl.tokens.get(accessor).cloned();
         stored.or_else(|| Some(AclToken::anonymous()).filter(|token| token.accessor == *accessor))
+    }
+
+    #[must_use]
+    pub fn add_token_description(&self, by: Attribution) -> Attribution {
+        let Some(token) = by.accessor.and_then(|it| self.acl_token(&it)) else { return by };
+        let description = token.description.replace(token.secret.as_str(), "<hidden>");
+        Attribution { description: redacted_first_line(&description), ..by }
     }
 
     #[must_use]

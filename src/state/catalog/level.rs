@@ -42,6 +42,23 @@ impl CommandLevel {
 }
 
 impl Command {
+    /// Returns whether the history of services needs the command's source.
+    #[must_use]
+    pub fn can_change_services(&self) -> bool {
+        matches!(
+            self,
+            Self::Register(_)
+                | Self::Welcome(_)
+                | Self::Deregister(_)
+                | Self::Transact(_)
+                | Self::Restore(_)
+                | Self::MachineRemove(_)
+                | Self::MaintenanceStart(_)
+                | Self::MaintenanceEnd(_)
+                | Self::Failover(_)
+        )
+    }
+
     /// Returns the lowest command set version that a server must support to apply this command
     /// correctly.
     #[must_use]

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use lictor_base::model::marker::{NO_LEADER, OUTDATED_SERVER, PERMISSION_DENIED, UNREACHED_SERVER};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::history::Author;
 use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -36,6 +37,16 @@ pub trait Proposer: Send + Sync + 'static {
     /// its `limits.request_limits`.
     fn propose_rate_limited<'a>(
         &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
+        self.propose(principal, command)
+    }
+
+    /// Like [`Proposer::propose`], but the history names `author` instead of `principal`.
+    fn propose_from<'a>(
+        &'a self,
+        _author: Author,
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {

@@ -50,7 +50,7 @@ pub(crate) async fn register_check(
     if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
     }
-    api.services.agent.on_behalf_of(&call.acl).register_check(definition).await?;
+    api.services.agent.on_behalf_of(&call.principal, &call.acl).register_check(definition).await?;
     Ok(empty_ok_response())
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response
         return Err(ApiError::refused("CheckID missing"));
     }
     let Ok(id) = CheckId::new(&text) else { return Ok(empty_ok_response()) };
-    match api.services.agent.on_behalf_of(&call.acl).deregister_check(&id).await {
+    match api.services.agent.on_behalf_of(&call.principal, &call.acl).deregister_check(&id).await {
         Ok(()) | Err(AgentError::UnknownCheck(_)) => Ok(empty_ok_response()),
         Err(error) => Err(ApiError::Agent(error)),
     }
@@ -120,7 +120,7 @@ async fn set_ttl_status(
     match api
         .services
         .agent
-        .on_behalf_of(&call.acl)
+        .on_behalf_of(&call.principal, &call.acl)
         .update_ttl(&parsed, status, output.to_owned())
         .await
     {

@@ -30,6 +30,9 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
             && call.can_see_node(&entry.node)
             && entry.service.as_ref().is_none_or(|name| call.can_see_service(name))
     });
+    if !call.acl.can_read_acl() {
+        entries.iter_mut().flat_map(|it| &mut it.by).for_each(|by| by.description.clear());
+    }
     let report = json!({
         "KnownSince": (now.since(history.since) < period).then(|| history.since.to_string()),
         "Unanswered": unreachable.iter().filter(|name| call.can_see_node(name)).collect::<Vec<_>>(),
@@ -48,5 +51,6 @@ fn history_entry_json(entry: &HistoryEntry) -> Value {
         "ID": entry.id,
         "State": entry.state,
         "Output": entry.output,
+        "By": entry.by.as_ref().map(ToString::to_string),
     })
 }

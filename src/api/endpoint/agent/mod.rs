@@ -131,7 +131,11 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// Enables or disables maintenance mode, which excludes the whole node from service discovery.
 async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let reason = maintenance_reason_if_enabling(&call)?;
-    api.services.agent.on_behalf_of(&call.acl).set_node_maintenance(reason).await?;
+    api.services
+        .agent
+        .on_behalf_of(&call.principal, &call.acl)
+        .set_node_maintenance(reason)
+        .await?;
     Ok(empty_ok_response())
 }
 

@@ -102,7 +102,11 @@ pub(crate) async fn register_service(
     for check in &mut definition.checks {
         check.set_default_alias_token(&definition.token);
     }
-    api.services.agent.on_behalf_of(&call.acl).register_service(definition, replace_checks).await?;
+    api.services
+        .agent
+        .on_behalf_of(&call.principal, &call.acl)
+        .register_service(definition, replace_checks)
+        .await?;
     Ok(empty_ok_response())
 }
 
@@ -113,7 +117,8 @@ pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Respon
         return Err(ApiError::refused("ServiceID missing"));
     }
     let Ok(id) = ServiceId::new(&text) else { return Ok(empty_ok_response()) };
-    match api.services.agent.on_behalf_of(&call.acl).deregister_service(&id).await {
+    match api.services.agent.on_behalf_of(&call.principal, &call.acl).deregister_service(&id).await
+    {
         Ok(()) | Err(AgentError::UnknownService(_)) => Ok(empty_ok_response()),
         Err(error) => Err(ApiError::Agent(error)),
     }
@@ -125,7 +130,11 @@ pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<R
     let reason = maintenance_reason_if_enabling(&call)?;
     let unknown = |_| ApiError::Agent(AgentError::UnknownService(text.clone()));
     let id = ServiceId::new(&text).map_err(unknown)?;
-    api.services.agent.on_behalf_of(&call.acl).set_service_maintenance(&id, reason).await?;
+    api.services
+        .agent
+        .on_behalf_of(&call.principal, &call.acl)
+        .set_service_maintenance(&id, reason)
+        .await?;
     Ok(empty_ok_response())
 }
 

@@ -236,7 +236,7 @@ async fn replication_batch_is_limited_by_size() {
     let large = |index| {
         let (key, value) = (KvKey::new("a").unwrap(), vec![7_u8; RAFT_APPEND_BYTES_MAX / 3].into());
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
-        let payload = EntryPayload::Normal(EncodedCommand::new(set, Now(7)).unwrap());
+        let payload = EntryPayload::Normal(EncodedCommand::new(set, None, Now(7)).unwrap());
         Entry { payload, ..command_entry(index) }
     };
     log.append((0..9).map(large), IOFlushed::signal(flushed)).await.unwrap();
@@ -299,7 +299,7 @@ async fn stalled_write_completes_when_disk_recovers() {
 
 fn command_entry(index: u64) -> Entry {
     let set = KvSet { key: KvKey::new("a").unwrap(), value: "x".into(), flags: 0, cas: None };
-    let encoded = EncodedCommand::new(Command::KvSet(set), Now(7)).unwrap();
+    let encoded = EncodedCommand::new(Command::KvSet(set), None, Now(7)).unwrap();
     let log_id = LogId { leader_id: LeaderId { term: 3, node_id: 9 }, index };
     Entry { log_id, payload: EntryPayload::Normal(encoded) }
 }

@@ -149,7 +149,7 @@ fn downgrade_for_oldest_server<'a>(
                 .command()
                 .downgrade_to_command_set_version(level)
                 .ok_or_else(|| ProposeError::outdated_server(name))?;
-            EncodedCommand::new(command, encoded.timestamp())
+            EncodedCommand::new(command, encoded.changed_by(), encoded.timestamp())
         }
         Some(_) | None => Ok(encoded),
     }
@@ -182,7 +182,7 @@ mod tests {
         let [n2, n3] = ["n2", "n3"].map(|name| NodeName::new(name).unwrap());
         let servers = [(&n2, Some(CommandLevel::CURRENT)), (&n3, level)];
         let downgraded = downgrade_for_oldest_server(
-            EncodedCommand::new(zone_update(b"\x01A\0"), Now(0)).unwrap(),
+            EncodedCommand::new(zone_update(b"\x01A\0"), None, Now(0)).unwrap(),
             servers.into_iter(),
         );
         downgraded.map(|it| it.command().clone()).map_err(|error| error.to_string())
@@ -265,7 +265,7 @@ mod tests {
         let checks = serde_json::json!([{ "id": "c", "status": "critical", "has_passed": true }]);
         let command = serde_json::json!({ "op": "register", "node": "n", "service": service, "checks": checks });
         let encoded =
-            EncodedCommand::new(serde_json::from_value(command).unwrap(), Now(0)).unwrap();
+            EncodedCommand::new(serde_json::from_value(command).unwrap(), None, Now(0)).unwrap();
         let decoded = EncodedCommand::decode(encoded.bytes().clone(), Now(0)).unwrap();
         assert_eq!(decoded.command(), encoded.command());
     }

@@ -57,6 +57,7 @@ use arc_swap::ArcSwap;
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::history::Author;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
@@ -375,7 +376,16 @@ impl Proposer for RaftNode {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        Box::pin(self.propose_command(principal, command, false))
+        self.propose_from(principal.into(), principal, command)
+    }
+
+    fn propose_from<'a>(
+        &'a self,
+        author: Author,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
+        Box::pin(self.propose_command(author, principal, command, false))
     }
 
     fn propose_rate_limited<'a>(
@@ -383,7 +393,7 @@ impl Proposer for RaftNode {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        Box::pin(self.propose_command(principal, command, true))
+        Box::pin(self.propose_command(principal.into(), principal, command, true))
     }
 
     fn renew_session<'a>(

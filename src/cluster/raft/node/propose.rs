@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::principal::{Principal, RemotePrincipal};
+use lictor_base::model::report::history::{Attribution, Author};
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, RpcMethod};
 use openraft::ServerState;
@@ -91,13 +92,14 @@ impl RaftNode {
 
     pub(super) async fn propose_command(
         &self,
+        author: Author,
         principal: &Principal,
         command: Command,
         is_rate_limited: bool,
     ) -> Result<Reply, ProposeError> {
         let (names, started) = (command.metrics(), Instant::now());
         metrics::counter!("consul.client.rpc").increment(1);
-        let result = self.encode_and_propose(principal, command, is_rate_limited).await;
+        let result = self.encode_and_propose(author, principal, command, is_rate_limited).await;
         if let Some(names) = names {
             record_propose_time(names, started.elapsed());
         }
@@ -106,6 +108,7 @@ impl RaftNode {
 
     async fn encode_and_propose(
         &self,
+        author: Author,
         principal: &Principal,
         mut command: Command,
         is_rate_limited: bool,
@@ -118,10 +121,15 @@ impl RaftNode {
         // write and the client's later reads would miss it.
         self.inner.health.ensure_writable()?;
         command.track_check_history();
-        let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
+        self.fetch_primary_token(principal).await;
+        let by = command.can_change_services().then(|| Attribution {
+            source: author.source,
+            accessor: author.caller.and_then(|it| self.inner.tokens.token_accessor(&(&it).into())),
+            description: String::new(),
+        });
+        let encoded = EncodedCommand::new(command, by, (self.inner.clock)())?;
         let encoded =
             self.inner.monitor.downgrade_command_for_peers(&self.inner.consensus, encoded).await?;
-        self.fetch_primary_token(principal).await;
         // Resolve the default token here, because the leader's may differ.
         let secret = self.inner.tokens.token_secret_for_principal(principal);
         let request = CommandRequest {

@@ -108,7 +108,8 @@ impl StateMachine {
                 let (catalog, now) = (&mut self.state.catalog, encoded.timestamp());
                 let started = Instant::now();
                 let command = encoded.command();
-                let (reply, changes) = if matches!(command, Command::Restore(_)) {
+                let by = encoded.changed_by().map(|by| catalog.add_token_description(by));
+                let (reply, mut changes) = if matches!(command, Command::Restore(_)) {
                     free_in_background(catalog);
                     block_in_place(|| apply(catalog, revision, now, command))
                 } else {
@@ -120,6 +121,7 @@ impl StateMachine {
                 self.state
                     .position
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
+                changes.history.iter_mut().for_each(|it| it.by.clone_from(&by));
                 batch.changes.merge(changes);
                 batch.bytes += encoded.bytes().len();
                 reply

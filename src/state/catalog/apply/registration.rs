@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lictor_base::model::check::redacted_first_line;
 use lictor_base::model::check::{CONTAINER_CHECK_PREFIX, Check, CheckedService, SERF_HEALTH};
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
@@ -150,6 +151,13 @@ fn upsert_node(
         after.create_revision = before.create_revision;
         if after.id.is_empty() {
             after.id.clone_from(&before.id);
+        }
+        if before.address != after.address {
+            let output =
+                redacted_first_line(&format!("address {} to {}", before.address, after.address));
+            changes
+                .history
+                .push(HistoryEntry { output, ..HistoryEntry::for_node(name, "changed") });
         }
     } else {
         changes.history.push(HistoryEntry::for_node(name, "registered"));

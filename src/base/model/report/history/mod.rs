@@ -1,5 +1,6 @@
 //! Keeps an in-memory history of recent changes to checks, services, nodes and members.
 
+mod source;
 mod summary;
 
 use std::collections::VecDeque;
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::source::{Attribution, Author, ChangeSource};
 pub use self::summary::{HistoryLine, summarize_history};
 use crate::model::check::{Check, maintenance_reason, redacted_first_line};
 use crate::model::health::HealthStatus;
@@ -48,6 +50,8 @@ pub struct HistoryEntry {
     pub state: String,
     /// The first line of a check's output, or the reason for a maintenance.
     pub output: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<Attribution>,
 }
 
 /// The kind of item that a history entry is about. The variants are ordered from most to least
@@ -98,6 +102,7 @@ impl HistoryEntry {
             id: String::new(),
             state: state.to_owned(),
             output: String::new(),
+            by: None,
         }
     }
 

@@ -1,0 +1,55 @@
+//! Remembers the authors of recent definition changes until the sync has sent them to the catalog.
+//!
+//! The sync's token cannot name the author: a removal, for example, is synced with the agent's.
+
+use std::time::Duration;
+
+use imbl::OrdMap;
+use lictor_base::model::report::history::{Author, ChangeSource};
+use lictor_base::model::time::Now;
+use lictor_state::catalog::Command;
+
+use crate::change_log::DefinitionId;
+use crate::change_log::diff::diff_definitions;
+use crate::sync::log::SyncedItem;
+use crate::{DefinitionSource, LocalView};
+
+pub(crate) type RecentAuthors = OrdMap<DefinitionId, (Author, Now)>;
+
+impl LocalView {
+    /// Records `author` for the definitions that differ from those in `before`.
+    pub(crate) fn record_author(&mut self, before: &Self, author: &Author, now: Now) {
+        let ids: Vec<_> = diff_definitions(before, self).into_iter().map(|(id, _)| id).collect();
+        self.authors.extend(ids.into_iter().map(|id| (id, (author.clone(), now))));
+    }
+
+    pub(crate) fn forget_old_authors(&mut self, now: Now) {
+        let authors = std::mem::take(&mut self.authors).into_iter();
+        self.authors = authors.filter(|(_, (_, time))| now.since(*time) < AUTHOR_AGE_MAX).collect();
+    }
+
+    pub(crate) fn find_author(&self, command: &Command, now: Now) -> Author {
+        let recent = |id| {
+            let (author, time) = self.authors.get(&id)?;
+            (now.since(*time) < AUTHOR_AGE_MAX).then(|| author.clone())
+        };
+        let author = SyncedItem::from_command(command).and_then(|item| match item {
+            SyncedItem::Node => None,
+            SyncedItem::Service(id) | SyncedItem::ServiceRemoved(id) => {
+                recent(DefinitionId::Service(id.clone())).or_else(|| {
+                    match self.services.get(&id)?.origin {
+                        DefinitionSource::File => Some(ChangeSource::File.into()),
+                        DefinitionSource::Container => Some(ChangeSource::Container.into()),
+                        DefinitionSource::Http => None,
+                    }
+                })
+            }
+            SyncedItem::Checks(ids) => ids.into_iter().map(DefinitionId::Check).find_map(recent),
+            SyncedItem::CheckRemoved(id) => recent(DefinitionId::Check(id)),
+        });
+        author.unwrap_or_default()
+    }
+}
+
+/// A later write is more likely to be a repair, which the agent makes by itself.
+const AUTHOR_AGE_MAX: Duration = Duration::from_secs(60);
