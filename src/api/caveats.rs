@@ -10,7 +10,8 @@ use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
-use lictor_base::model::report::severity::Problem;
+use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, Problem, STARTING_OUTPUT};
+use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::{Instance, View};
@@ -20,6 +21,7 @@ use crate::summary::AgentReport;
 pub(crate) struct CaveatFinder<'a> {
     view: &'a View,
     settings: &'a DnsSettings,
+    now: Now,
     /// Empty if this server or the leader runs no external checks.
     networks: ProbeNetworks,
     /// Each node, with the only affected service, if there is one.
@@ -31,12 +33,14 @@ impl<'a> CaveatFinder<'a> {
         view: &'a View,
         settings: &'a DnsSettings,
         reports: &'a [AgentReport],
+        now: Now,
     ) -> Self {
         let problems = reports.iter().flat_map(|it| &it.report.problems);
         let is_stopped = problems.clone().any(|it| it.stops_external_checks);
         Self {
             view,
             settings,
+            now,
             networks: if is_stopped {
                 ProbeNetworks::default()
             } else {
@@ -68,8 +72,12 @@ impl<'a> CaveatFinder<'a> {
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
                 instance.checks().find_map(|it| self.view.why_not_checked(it, networks));
-            let (kind, text) = if let Some(reason) = not_checked {
+            let (kind, text) = if !instance.has_usable_address() {
+                (CaveatKind::BadAddress, BAD_ADDRESS_OUTPUT.to_owned())
+            } else if let Some(reason) = not_checked {
                 (CaveatKind::NotChecked, reason.to_string())
+            } else if instance.is_starting(self.now) {
+                (CaveatKind::Starting, STARTING_OUTPUT.to_owned())
             } else if verdict.is_available() && !is_confirmed(instance) {
                 let standby = if blocks_standby {
                     "; the standby takes over only after `unreachable_timeout`"

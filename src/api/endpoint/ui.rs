@@ -59,7 +59,7 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
         let summary =
             ClusterSummary::collect(backend, &cluster, &api.options.node, view, &call.acl);
         let settings = backend.dns_settings();
-        let evaluator = build_evaluator(&call, &settings);
+        let evaluator = build_evaluator(&api, &call, &settings);
         let mut overview = OverviewJson::default();
         if let Some(leader) = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader) {
             overview.leader = leader.address.to_string();
@@ -88,7 +88,7 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
 async fn list_node_summaries(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let settings = api.services.backend.dns_settings();
-        let evaluator = build_evaluator(&call, &settings);
+        let evaluator = build_evaluator(&api, &call, &settings);
         let states = dns_states_by_node(&call, view.services(), &evaluator);
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
         let summaries = nodes.map(|entry| {
@@ -113,14 +113,14 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         |name: &ServiceName| only.as_ref().is_none_or(|only| only.folded() == name.folded());
     respond_from_catalog(&api, &call, scope, |view| {
         let settings = api.services.backend.dns_settings();
-        let evaluator = build_evaluator(&call, &settings);
+        let evaluator = build_evaluator(&api, &call, &settings);
         let has_dns = call.params.has("dns");
         let services =
             view.services().filter(|it| (has_dns || only.is_some()) && is_selected(&it.name));
         let services: Vec<_> = services.collect();
         let mut states = dns_states_by_node(&call, services.iter().copied(), &evaluator);
         let reports = api.services.backend.agent_reports();
-        let finder = CaveatFinder::new(view, &settings, &reports);
+        let finder = CaveatFinder::new(view, &settings, &reports, api.services.backend.now());
         for service in services {
             let visible = evaluator.verdicts(service).filter(|it| call.can_see_instance(it.0));
             for (instance, caveat) in finder.find(&visible.collect::<Vec<_>>()) {
@@ -180,7 +180,7 @@ async fn list_service_summaries(api: Api, call: SharedCall) -> Result<Response, 
     // query.
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let settings = api.services.backend.dns_settings();
-        let evaluator = build_evaluator(&call, &settings);
+        let evaluator = build_evaluator(&api, &call, &settings);
         let reports = call.params.has("lost").then(|| api.services.backend.agent_reports());
         let lost = find_lost_instances(&reports.unwrap_or_default(), &call.acl);
         let vanished = lost.vanished_services(view);
@@ -236,8 +236,16 @@ async fn respond_from_catalog(
 }
 
 /// Evaluates services under the selection policy of the agent that was asked.
-fn build_evaluator<'a>(call: &'a ReadInputs, settings: &'a DnsSettings) -> HealthEvaluator<'a> {
-    HealthEvaluator::new(call.selection_policy(settings), call.is_only_passing(settings))
+fn build_evaluator<'a>(
+    api: &Api,
+    call: &'a ReadInputs,
+    settings: &'a DnsSettings,
+) -> HealthEvaluator<'a> {
+    HealthEvaluator::new(
+        call.selection_policy(settings),
+        call.is_only_passing(settings),
+        api.services.backend.now(),
+    )
 }
 
 /// The instances of one node that are not simply in DNS.
@@ -262,7 +270,8 @@ fn dns_states_by_node<'a>(
                 states.entry(instance.node.name.folded()).or_default(),
                 instance.service.id.as_str(),
             );
-            state.excluded.extend((!verdict.is_available()).then_some(id));
+            let is_in_dns = verdict.is_available() && instance.has_usable_address();
+            state.excluded.extend((!is_in_dns).then_some(id));
             state.standby.extend((verdict == Verdict::Standby).then_some(id));
         }
     }

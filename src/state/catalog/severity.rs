@@ -1,6 +1,7 @@
 //! Converts catalog entries to the inputs of [`lictor_base::model::report::severity`].
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
@@ -20,6 +21,7 @@ pub struct HealthEvaluator<'p> {
     acl: Authorizer,
     only_passing: bool,
     policy: &'p SelectionPolicy,
+    now: Now,
 }
 
 /// An instance that was deregistered because it crashed, as reported by its agent.
@@ -77,8 +79,8 @@ impl LostInstances {
 
 impl<'p> HealthEvaluator<'p> {
     #[must_use]
-    pub fn new(policy: &'p SelectionPolicy, only_passing: bool) -> Self {
-        Self { acl: Authorizer::allow_all(), only_passing, policy }
+    pub fn new(policy: &'p SelectionPolicy, only_passing: bool, now: Now) -> Self {
+        Self { acl: Authorizer::allow_all(), only_passing, policy, now }
     }
 
     /// Returns the health of `service`, counting only the given instances.
@@ -92,8 +94,17 @@ impl<'p> HealthEvaluator<'p> {
         let is_failing_open = selection.failing_open.is_some();
         let mut health = ServiceHealth::new(service.name.as_str(), is_failing_open);
         for instance in instances {
-            let is_in_dns = selection.verdict(instance).is_available();
-            let checks = instance.checks().filter_map(to_failing_check);
+            let is_usable = instance.has_usable_address();
+            let is_in_dns = is_usable && selection.verdict(instance).is_available();
+            let is_starting = is_usable && instance.is_starting(self.now);
+            let checks = instance
+                .checks()
+                .filter_map(to_failing_check)
+                .map(|check| if is_starting { check.before_first_run() } else { check })
+                .chain(
+                    (!is_usable)
+                        .then(|| FailingCheck::for_bad_address(instance.node.name.as_str())),
+                );
             health.add_instance(instance.service.id.as_str(), is_in_dns, checks);
         }
         health
@@ -115,11 +126,34 @@ impl<'p> HealthEvaluator<'p> {
     }
 }
 
+impl Instance {
+    /// Returns whether DNS can lead a client in the local datacenter to the instance.
+    #[must_use]
+    pub fn has_usable_address(&self) -> bool {
+        let has_tagged_ip = |key: &str| {
+            let own = self.service.tagged_addresses.get(key).map(|it| &*it.address);
+            let node =
+                self.node.tagged_addresses.get(key).filter(|_| self.service.address.is_none());
+            own.or(node.map(String::as_str)).is_some_and(|it| it.parse::<IpAddr>().is_ok())
+        };
+        self.address().is_usable() || ["lan_ipv4", "lan_ipv6"].into_iter().any(has_tagged_ip)
+    }
+
+    /// Returns whether the instance is critical only because of checks that have not run yet.
+    #[must_use]
+    pub fn is_starting(&self, now: Now) -> bool {
+        let mut critical =
+            self.checks().filter(|it| it.status == HealthStatus::Critical).peekable();
+        critical.peek().is_some() && critical.all(|check| check.is_in_first_run(now))
+    }
+}
+
 impl NodeEntry {
-    /// Returns the most severe node check, or `None` if all are passing.
+    /// Returns the most severe node check, or `None` if all are passing. Maintenance explains any
+    /// failure.
     #[must_use]
     pub fn most_severe_node_check(&self) -> Option<FailingCheck<'_>> {
-        self.node_checks.iter().filter_map(to_failing_check).min_by_key(|check| check.severity)
+        self.node_checks.iter().filter_map(to_failing_check).min_by_key(FailingCheck::precedence)
     }
 }
 

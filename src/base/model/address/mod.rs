@@ -100,6 +100,20 @@ impl Address {
         }
     }
 
+    /// Returns whether DNS can serve the address. A host name whose last label is a number is a
+    /// mistyped IPv4 address (RFC 1123 §2.1).
+    #[must_use]
+    pub fn is_usable(&self) -> bool {
+        match self {
+            Self::Ip(_) | Self::NonCanonicalIp(_) => true,
+            Self::Host(host) => {
+                let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+                !last_label.bytes().all(|byte| byte.is_ascii_digit())
+            }
+            Self::Text(_) => false,
+        }
+    }
+
     /// Parses an address from an API client, accepting any string.
     ///
     /// # Errors

@@ -18,6 +18,12 @@ pub enum CaveatKind {
     /// It has a host name, so A and AAAA answers omit it in favor of other instances.
     #[serde(rename = "SRV only")]
     SrvOnly,
+    /// DNS cannot serve its address.
+    #[serde(rename = "bad address")]
+    BadAddress,
+    /// It is critical only because a check has not run yet.
+    #[serde(rename = "starting")]
+    Starting,
     /// Its source cannot confirm its health. This also stands for the kinds of later versions.
     #[serde(rename = "unconfirmed", other)]
     Unconfirmed,
@@ -30,7 +36,7 @@ impl CaveatKind {
         match self {
             Self::NotChecked => Some("not checked"),
             Self::Unconfirmed => Some("unconfirmed"),
-            Self::SrvOnly => None,
+            Self::SrvOnly | Self::BadAddress | Self::Starting => None,
         }
     }
 }

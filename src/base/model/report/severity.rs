@@ -358,7 +358,20 @@ impl ServiceState {
     }
 }
 
-impl FailingCheck<'_> {
+impl<'a> FailingCheck<'a> {
+    /// Returns the failure of an instance whose address DNS cannot serve.
+    #[must_use]
+    pub fn for_bad_address(node: &'a str) -> Self {
+        let (severity, output) = (HealthSeverity::Critical, BAD_ADDRESS_OUTPUT);
+        Self { node, id: "", is_node_check: false, severity, output, since: Now(0) }
+    }
+
+    /// Ranks a check that has not run yet like maintenance, which raises no alarm.
+    #[must_use]
+    pub fn before_first_run(self) -> Self {
+        Self { severity: HealthSeverity::Maintenance, output: STARTING_OUTPUT, ..self }
+    }
+
     /// Returns the kind of problem that this node check causes.
     #[must_use]
     pub fn node_problem_kind(&self) -> ProblemKind {
@@ -371,7 +384,8 @@ impl FailingCheck<'_> {
 
     /// Orders the checks of an instance. Maintenance explains any failure, and a failed node
     /// explains the failures of its services.
-    fn precedence(&self) -> (bool, HealthSeverity, bool) {
+    #[must_use]
+    pub fn precedence(&self) -> (bool, HealthSeverity, bool) {
         let is_critical = self.severity == HealthSeverity::Critical;
         let is_maintenance = self.severity == HealthSeverity::Maintenance;
         (!is_maintenance, self.severity, self.is_node_check != is_critical)
@@ -446,6 +460,10 @@ pub const AWAITED_AGENT_WARNING: &str =
 pub fn describe_overdue_renewal(expiry: &str) -> String {
     format!("certificate renewal is overdue; expiry: {expiry}")
 }
+
+pub const BAD_ADDRESS_OUTPUT: &str = "its address is neither an IP address nor a host name";
+
+pub const STARTING_OUTPUT: &str = "its check has not run yet";
 
 const DUPLICATE_OUTPUT: &str =
     "an earlier cluster exists; `lictor operator start-over` keeps this one";

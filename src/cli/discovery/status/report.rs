@@ -7,7 +7,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
-use lictor_base::model::report::caveat::Caveat;
+use lictor_base::model::report::caveat::{Caveat, CaveatKind};
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState,
     rank_problems,
@@ -126,6 +126,10 @@ impl InstanceStatusReport {
         self.caveat.as_ref()?.kind.unknown_health()
     }
 
+    pub(super) fn has_caveat(&self, kind: CaveatKind) -> bool {
+        self.caveat.as_ref().is_some_and(|it| it.kind == kind)
+    }
+
     fn from_lost(node: &str, LostInstance { id, output, .. }: LostInstance) -> Self {
         let (status, node) = (HealthSeverity::Critical, node.to_owned());
         let [check_id, name, notes, address, external_source, container_name] = Default::default();
@@ -196,6 +200,8 @@ impl StatusData {
             let instance_checks = failing.remove(&id).unwrap_or_default();
             let (checks, status) =
                 sort_by_severity([instance_checks, node_checks.clone()].concat());
+            let is_unusable = caveats.get(&id).is_some_and(|it| it.kind == CaveatKind::BadAddress);
+            let status = if is_unusable { HealthSeverity::Critical } else { status };
             let is_failing_open = fails_open(&self.failing_open, &service);
             let has_only_warnings = status == HealthSeverity::Warning
                 && checks.iter().all(|check| check.status == HealthSeverity::Warning);
@@ -258,8 +264,12 @@ impl StatusReport {
             others: data.other_problems,
         };
         let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
-        let failing_nodes: Vec<_> =
-            nodes.iter().filter_map(|it| it.checks.first()).map(to_failing_check).collect();
+        let failing_nodes: Vec<_> = nodes
+            .iter()
+            .filter_map(|it| {
+                it.checks.iter().map(to_failing_check).min_by_key(FailingCheck::precedence)
+            })
+            .collect();
         let problems = rank_problems(&cluster, &failing_nodes, &health);
         let states: Vec<_> = health.into_iter().map(|it| it.state()).collect();
         for (service, state) in services.iter_mut().zip(states) {
@@ -300,7 +310,14 @@ impl ServiceStatusReport {
     fn evaluate(&self, failing_open: &[FailOpenReport]) -> ServiceHealth<'_> {
         let mut health = ServiceHealth::new(&self.service, fails_open(failing_open, &self.service));
         for instance in &self.instances {
-            let checks = instance.checks.iter().map(to_failing_check);
+            let [is_starting, is_unusable] =
+                [CaveatKind::Starting, CaveatKind::BadAddress].map(|it| instance.has_caveat(it));
+            let checks = instance
+                .checks
+                .iter()
+                .map(to_failing_check)
+                .map(|check| if is_starting { check.before_first_run() } else { check })
+                .chain(is_unusable.then(|| FailingCheck::for_bad_address(&instance.node)));
             health.add_instance(&instance.id, instance.in_dns, checks);
         }
         health

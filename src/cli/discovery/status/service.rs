@@ -1,6 +1,7 @@
 //! Implements `lictor status SERVICE`, which lists the instances of one service.
 
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::caveat::CaveatKind;
@@ -29,9 +30,10 @@ pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -
     let (state, total) = (palette.paint(service.state.as_str()), service.instances.len());
     let mut counts = BTreeMap::<_, usize>::new();
     for caveat in service.instances.iter().filter_map(|it| it.caveat.as_ref()) {
-        *counts
-            .entry(caveat.kind.unknown_health().unwrap_or("only in SRV answers"))
-            .or_default() += 1;
+        let srv_only = (caveat.kind == CaveatKind::SrvOnly).then_some("only in SRV answers");
+        if let Some(kind) = caveat.kind.unknown_health().or(srv_only) {
+            *counts.entry(kind).or_default() += 1;
+        }
     }
     let caveats: Vec<_> = counts.iter().map(|(kind, count)| format!(", {count} {kind}")).collect();
     format!("{} {state}: {in_dns} of {total} instances in DNS{}", service.service, caveats.concat())
@@ -59,7 +61,7 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
     let InstanceStatusReport { id, node, address, port, checks, .. } = instance;
     let address = match port {
         0 => address.clone(),
-        _ if address.contains(':') => format!("[{address}]:{port}"),
+        _ if address.parse::<Ipv6Addr>().is_ok() => format!("[{address}]:{port}"),
         _ => format!("{address}:{port}"),
     };
     let maintenance = checks.iter().find(|check| check.status == HealthSeverity::Maintenance);
@@ -76,6 +78,8 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         (true, _) => "yes",
         (false, _) if instance.crashed => "no: crashed",
         (false, HealthSeverity::Maintenance) => "no: maintenance",
+        (false, _) if instance.has_caveat(CaveatKind::BadAddress) => "no: bad address",
+        (false, _) if instance.has_caveat(CaveatKind::Starting) => "no: starting",
         (false, HealthSeverity::Warning) => "no: only_passing",
         (false, _) if is_node_check => "no: node failed",
         (false, _) => "no: check failed",
