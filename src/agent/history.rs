@@ -4,7 +4,9 @@
 //! reachable.
 
 use imbl::ordmap::DiffItem;
-use lictor_base::model::check::{CONTAINER_CHECK_PREFIX, redacted_first_line};
+use lictor_base::model::check::{
+    CONTAINER_CHECK_PREFIX, maintenance_check_ids, redacted_first_line,
+};
 use lictor_base::model::definition::Probe;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind};
@@ -27,6 +29,12 @@ pub(crate) fn build_status_change_entries(
             service: service.map(|service| service.definition.name.clone()),
             id: id.to_string(),
             output: redacted_first_line(&new.output),
+            is_in_maintenance: maintenance_check_ids(new.definition.service_id.as_ref()).any(
+                |id| {
+                    after.checks.contains_key(id.as_str())
+                        || after.cluster_maintenance.contains_key(id.as_str())
+                },
+            ),
             ..HistoryEntry::for_node(node, new.status.as_str())
         })?;
         let container = service.and_then(|it| {

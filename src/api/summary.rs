@@ -8,7 +8,7 @@ use std::time::Duration;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::maintenance::Maintenance;
-use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind, summarize_history};
 use lictor_base::model::report::severity::{
@@ -67,7 +67,7 @@ impl ClusterSummary {
             summary.unchecked.push("the servers' health without operator:read".to_owned());
         }
         summary.add_reports(&reports, acl);
-        summary.facts.others.extend(find_flapping_checks(backend, acl));
+        summary.facts.others.extend(find_flapping_checks(backend, view, acl));
         let networks = backend.dns_settings().external_check_networks;
         summary.facts.others.extend(describe_checks_not_run(view, &networks, acl));
         for Member { name, status, .. } in &backend.members() {
@@ -211,8 +211,8 @@ pub fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {
     name.is_none_or(|name| acl.can_read_service(&name))
 }
 
-/// Returns a problem for each check that has flapped within the last hour.
-fn find_flapping_checks(backend: &dyn AgentBackend, acl: &Authorizer) -> Vec<Problem> {
+/// Returns a problem for each registered check that has flapped within the last hour.
+fn find_flapping_checks(backend: &dyn AgentBackend, view: &View, acl: &Authorizer) -> Vec<Problem> {
     let now = backend.now();
     let mut by_check: BTreeMap<_, Vec<HistoryEntry>> = BTreeMap::new();
     for entry in backend.own_change_history().entries {
@@ -226,6 +226,7 @@ fn find_flapping_checks(backend: &dyn AgentBackend, acl: &Authorizer) -> Vec<Pro
     let to_problem = |entries: &Vec<HistoryEntry>| {
         let line = summarize_history(entries).into_iter().find(|line| line.flaps)?;
         let HistoryEntry { node, service, id, .. } = entries.last()?;
+        view.node(node.folded())?.checks.get(&CheckId::new(id).ok()?)?;
         let is_visible =
             acl.can_read_node(node) && service.as_ref().is_none_or(|it| acl.can_read_service(it));
         is_visible.then(|| Problem {

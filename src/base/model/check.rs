@@ -275,6 +275,12 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// ID prefix of the check that marks a service as in maintenance.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
+/// Returns the case-folded IDs of the maintenance checks that apply to a node or to its `service`.
+pub fn maintenance_check_ids(service: Option<&ServiceId>) -> impl Iterator<Item = String> {
+    let own = service.map(|id| format!("{SERVICE_MAINTENANCE_PREFIX}{}", id.folded()));
+    own.into_iter().chain([NODE_MAINTENANCE.to_owned()])
+}
+
 /// Returns whether a check of `service` uses an ID that belongs to the node: `serfHealth`, or the
 /// maintenance check of the node or of another service.
 #[must_use]

@@ -124,12 +124,12 @@ fn merge_histories(
         // start event, because other agents do not notice a quick restart.
         entries.extend(members.entries.into_iter().filter(|it| number == 0 || it.state == STARTED));
     }
-    // An older server records the same entry without its source.
+    // An older server records the same entry with fewer fields.
     let mut catalog_entries = Vec::from_iter(catalog_entries);
     catalog_entries.dedup_by(|next, kept| {
-        let is_same = *kept == HistoryEntry { by: None, ..next.clone() };
+        let is_same = *kept == HistoryEntry { is_in_maintenance: false, by: None, ..next.clone() };
         if is_same {
-            kept.by = next.by.take();
+            std::mem::swap(kept, next);
         }
         is_same
     });

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::redacted_first_line;
-use lictor_base::model::check::{CONTAINER_CHECK_PREFIX, Check, CheckedService, SERF_HEALTH};
+use lictor_base::model::check::{
+    CONTAINER_CHECK_PREFIX, Check, CheckedService, SERF_HEALTH, maintenance_check_ids,
+    redacted_first_line,
+};
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -319,7 +321,9 @@ fn build_history_entry(node: &NodeEntry, check: &Check, state: &CheckRegistratio
         let id = format!("{CONTAINER_CHECK_PREFIX}{}", state.service_id.as_ref()?.folded());
         node.checks.get(id.as_str()).map(Arc::as_ref).filter(is_container)
     });
-    let entry = HistoryEntry::for_check(check);
+    let is_in_maintenance = maintenance_check_ids(state.service_id.as_ref())
+        .any(|id| node.checks.contains_key(id.as_str()));
+    let entry = HistoryEntry { is_in_maintenance, ..HistoryEntry::for_check(check) };
     match container {
         Some(container) => entry.in_container(&container.output, state.has_passed == Some(true)),
         None => entry,

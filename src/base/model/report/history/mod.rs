@@ -50,6 +50,9 @@ pub struct HistoryEntry {
     pub state: String,
     /// The first line of a check's output, or the reason for a maintenance.
     pub output: String,
+    /// Whether a check changed while its instance or node was in maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_maintenance: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<Attribution>,
 }
@@ -102,6 +105,7 @@ impl HistoryEntry {
             id: String::new(),
             state: state.to_owned(),
             output: String::new(),
+            is_in_maintenance: false,
             by: None,
         }
     }

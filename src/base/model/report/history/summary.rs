@@ -58,8 +58,11 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
 
 fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     let (first, last) = (group.first()?, group.last()?);
-    let failures: Vec<Now> =
-        group.iter().filter(|it| it.is_check_turning_critical()).map(|it| it.time).collect();
+    let failures: Vec<Now> = group
+        .iter()
+        .filter(|it| it.is_check_turning_critical() && !it.is_in_maintenance)
+        .map(|it| it.time)
+        .collect();
     let (node, kind, flaps) = (&first.node, first.kind, is_flapping(&failures));
     let states = format_value_sequence(group.iter().map(|entry| entry.state.as_str()));
     let text = match kind {
