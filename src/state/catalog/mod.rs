@@ -61,6 +61,8 @@ pub mod selection;
 mod external;
 pub mod severity;
 
+pub mod timeline;
+
 pub mod fields;
 
 mod level;

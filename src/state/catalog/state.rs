@@ -194,7 +194,7 @@ impl NodeEntry {
 }
 
 /// A service and its instances.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceEntry {
     /// The service name, in the letter case of the most recently registered instance.
     pub name: ServiceName,
@@ -209,7 +209,7 @@ pub struct ServiceEntry {
 }
 
 /// A service instance, joined with its node and checks so that readers need no further lookups.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
     pub node: Arc<Node>,
     pub service: Arc<Service>,

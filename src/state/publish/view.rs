@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use crate::catalog::View;
 use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
+use crate::catalog::timeline::CatalogVersion;
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
 use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::util::lock::lock;
+use tokio::sync::Notify;
 
 /// Creates the writing and reading ends through which catalog views are shared. Until the first
 /// view is published, readers get an empty one whose `is_ready` is `false`.
@@ -21,6 +23,8 @@ pub fn view_channel() -> (ViewPublisher, ViewReader) {
         blocking_queries: Arc::default(),
         ended_sessions: Mutex::default(),
         history: ChangeHistory::default(),
+        versions: Mutex::default(),
+        version_queued: Notify::new(),
     });
     (ViewPublisher { shared: Arc::clone(&shared) }, ViewReader { shared })
 }
@@ -33,6 +37,9 @@ struct ViewChannelInner {
     /// Sessions that ended while holding locks and have not been logged yet.
     ended_sessions: Mutex<Vec<InvalidatedSession>>,
     history: ChangeHistory,
+    /// The versions of the catalog that the history of services has not compared yet.
+    versions: Mutex<Vec<CatalogVersion>>,
+    version_queued: Notify,
 }
 
 /// The single publisher of views, owned by the component that applies commands.
@@ -81,6 +88,18 @@ impl ViewPublisher {
         self.shared.waiters.wake_all();
     }
 
+    /// Queues a version for the history of services. If the queue is full, the version replaces the
+    /// previous one.
+    pub fn queue_version(&self, mut version: CatalogVersion) {
+        let mut versions = lock(&self.shared.versions);
+        if versions.len() == VERSIONS_QUEUED_MAX {
+            versions.pop();
+            version.is_successor = false;
+        }
+        versions.push(version);
+        self.shared.version_queued.notify_one();
+    }
+
     /// Returns whether readers have a catalog yet.
     #[must_use]
     pub fn has_published(&self) -> bool {
@@ -127,6 +146,16 @@ impl ViewReader {
         &self.shared.history
     }
 
+    #[must_use = "no later call returns them again"]
+    pub fn take_queued_versions(&self) -> Vec<CatalogVersion> {
+        std::mem::take(&mut *lock(&self.shared.versions))
+    }
+
+    /// Waits until a version has been queued. Only one task may wait.
+    pub async fn wait_for_queued_version(&self) {
+        self.shared.version_queued.notified().await;
+    }
+
     /// Counts a client's query as waiting until the result is dropped.
     #[must_use]
     pub fn track_blocking_query(&self) -> impl Send + use<> {
@@ -145,3 +174,5 @@ impl ViewReader {
         self.shared.waiters.count()
     }
 }
+
+const VERSIONS_QUEUED_MAX: usize = 8_192;

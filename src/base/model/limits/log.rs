@@ -34,6 +34,12 @@ pub const LOCKS_LISTED_MAX: usize = 8;
 /// members and, on a server, one for the catalog.
 pub const HISTORY_ENTRIES_MAX: usize = 1_000;
 
+/// Maximum number of events in a response about the history of services.
+pub const TIMELINE_EVENTS_MAX: usize = 1_000;
+
+/// Maximum number of changes of instance counts that one server adds to such a response.
+pub const TIMELINE_STEPS_MAX: usize = 20_000;
+
 /// Maximum length of a problem's subject, cause and next step.
 pub const PROBLEM_TEXT_CHARS_MAX: usize = 500;
 

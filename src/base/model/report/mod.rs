@@ -7,3 +7,4 @@ pub mod drain;
 pub mod explanation;
 pub mod history;
 pub mod severity;
+pub mod timeline;

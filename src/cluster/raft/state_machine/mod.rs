@@ -21,6 +21,7 @@ use futures_util::{Stream, StreamExt};
 use lictor_base::supervise::block_in_place;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::reply::{Changes, Topic};
+use lictor_state::catalog::timeline::CatalogVersion;
 use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::publish::ViewPublisher;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
@@ -66,6 +67,7 @@ impl StateMachine {
         publisher: Arc<ViewPublisher>,
         mirror_writer: Arc<MirrorWriter>,
     ) -> Self {
+        publisher.queue_version(CatalogVersion::from_snapshot(&state.catalog));
         Self {
             state,
             publisher,
@@ -122,6 +124,12 @@ impl StateMachine {
                     .position
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
                 changes.history.iter_mut().for_each(|it| it.by.clone_from(&by));
+                if changes.is_full_reset
+                    || changes.topics.iter().any(|it| matches!(it, Topic::Service(_)))
+                {
+                    self.publisher
+                        .queue_version(CatalogVersion::after_command(&self.state.catalog, by));
+                }
                 batch.changes.merge(changes);
                 batch.bytes += encoded.bytes().len();
                 reply
@@ -207,6 +215,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.mirror_writer.install_snapshot(state.clone()).await?;
         free_in_background(&self.state.catalog);
         self.state = state;
+        self.publisher.queue_version(CatalogVersion::from_snapshot(&self.state.catalog));
         if self.is_publishing {
             self.publisher.publish_and_wake_all(self.state.view());
             self.update_published_index();

@@ -1,0 +1,180 @@
+//! Holds one server's events within a limit on their size and age.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::limits::{TIMELINE_EVENTS_MAX, TIMELINE_STEPS_MAX};
+use crate::model::name::ServiceName;
+use crate::model::report::timeline::{EventKind, ServiceEvent, TimelineExtract, TimelineQuery};
+use crate::model::time::Now;
+
+#[derive(Default)]
+pub struct TimelineStore {
+    timelines: BTreeMap<Option<ServiceName>, Timeline>,
+    /// The end of each period of recording, by its start.
+    pub coverage: BTreeMap<Now, Now>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+/// The events of one service in the order of recording, each with its encoded size.
+#[derive(Default)]
+struct Timeline(VecDeque<(Arc<ServiceEvent>, usize)>);
+
+impl TimelineStore {
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    pub fn insert(&mut self, event: Arc<ServiceEvent>, bytes: usize) {
+        self.timelines.entry(event.service.clone()).or_default().0.push_back((event, bytes));
+        self.bytes += bytes;
+        if self.bytes_max < self.bytes {
+            // Eviction visits every event, so make room for many.
+            self.evict(self.bytes_max / 4 * 3);
+        }
+    }
+
+    pub fn events(&self) -> impl Iterator<Item = &Arc<ServiceEvent>> {
+        self.timelines.values().flat_map(Timeline::events)
+    }
+
+    pub fn services(&self) -> impl Iterator<Item = &ServiceName> {
+        self.timelines.keys().flatten()
+    }
+
+    /// Returns the service's latest event that has counts.
+    #[must_use]
+    pub fn latest_step(&self, service: &ServiceName) -> Option<&ServiceEvent> {
+        self.timelines.get(&Some(service.clone()))?.latest_step()
+    }
+
+    /// Returns the removal of the service's last instance, unless it has returned or was dismissed.
+    #[must_use]
+    pub fn find_vanishing(&self, service: &ServiceName) -> Option<&ServiceEvent> {
+        let mut events = self.timelines.get(&Some(service.clone()))?.events();
+        let last = events.rfind(|it| it.counts.is_some() || it.kind == EventKind::Dismissed)?;
+        (last.counts?.instances == 0).then_some(last)
+    }
+
+    /// Removes what happened before `cutoff`, except for the event that gives an existing service's
+    /// counts at that time. Returns whether it removed any event.
+    pub fn expire(&mut self, cutoff: Now) -> bool {
+        self.coverage.retain(|_, end| cutoff < *end);
+        for Timeline(events) in self.timelines.values_mut() {
+            let old = events.iter().take_while(|(it, _)| it.at.time < cutoff).count();
+            let anchor = events.drain(..old).rfind(|(it, _)| it.counts.is_some());
+            if let Some(anchor) = anchor.filter(|(it, _)| !is_removal(it)) {
+                events.push_front(anchor);
+            }
+        }
+        let before = self.bytes;
+        self.release_unused_memory();
+        self.bytes < before
+    }
+
+    /// `is_listed` selects the services of a query that names none.
+    pub fn extract(
+        &self,
+        query: &TimelineQuery,
+        is_listed: impl Fn(&ServiceName) -> bool,
+    ) -> TimelineExtract {
+        let events = self.timelines.get(&query.service).into_iter().flat_map(Timeline::events);
+        let mut events = events.rev().filter(|it| query.from <= it.at.time);
+        let coverage = self.coverage.iter().map(|(start, end)| (*start, *end));
+        let mut extract = TimelineExtract {
+            coverage: coverage.filter(|(_, end)| query.from < *end).collect(),
+            steps: BTreeMap::new(),
+            events: events.by_ref().take(TIMELINE_EVENTS_MAX).map(|it| (**it).clone()).collect(),
+            is_truncated: events.next().is_some(),
+        };
+        let selected = self.timelines.iter().filter_map(|(name, timeline)| {
+            let name = name.as_ref()?;
+            let is_selected = match &query.service {
+                Some(only) => only == name,
+                None => {
+                    is_listed(name)
+                        || (!timeline.is_finished_job()
+                            && query.from <= timeline.latest_step()?.at.time)
+                }
+            };
+            is_selected.then_some((name, timeline))
+        });
+        let mut selected: Vec<_> = selected.collect();
+        selected.sort_by_key(|(_, timeline)| timeline.0.len());
+        let mut remaining = TIMELINE_STEPS_MAX;
+        for (waiting, (name, timeline)) in (1..=selected.len()).rev().zip(selected) {
+            let mut is_needed = true;
+            let mut steps = (timeline.events().rev().filter_map(|it| Some((it.at, it.counts?))))
+                .take_while(|(at, _)| std::mem::replace(&mut is_needed, query.from < at.time));
+            let newest: Vec<_> = steps.by_ref().take(remaining.div_ceil(waiting)).collect();
+            remaining -= newest.len();
+            extract.is_truncated |= steps.next().is_some();
+            extract.steps.extend((!newest.is_empty()).then(|| (name.clone(), newest)));
+        }
+        extract
+    }
+
+    /// Divides `remaining` bytes with max-min fairness, so that only the largest timelines lose
+    /// events. Finished jobs have one share together, because each may have a new name.
+    fn evict(&mut self, mut remaining: usize) {
+        let (mut jobs, others): (Vec<_>, Vec<_>) =
+            self.timelines.values_mut().partition(|it| it.is_finished_job());
+        jobs.sort_by_cached_key(|it| it.latest_step().map(|last| last.at));
+        let mut groups: Vec<_> = others.into_iter().map(|it| vec![it]).chain([jobs]).collect();
+        let size_of = |group: &[&mut Timeline]| group.iter().map(|it| it.bytes()).sum::<usize>();
+        groups.sort_by_cached_key(|group| size_of(group));
+        for (waiting, group) in (1..=groups.len()).rev().zip(groups) {
+            let mut size = size_of(&group);
+            for Timeline(events) in group {
+                while remaining / waiting < size
+                    && let Some((_, bytes)) = events.pop_front()
+                {
+                    size -= bytes;
+                }
+            }
+            remaining -= size;
+        }
+        self.release_unused_memory();
+    }
+
+    fn release_unused_memory(&mut self) {
+        self.timelines.retain(|_, Timeline(events)| {
+            events.shrink_to(events.len() * 2);
+            !events.is_empty()
+        });
+        self.bytes = self.timelines.values().map(Timeline::bytes).sum();
+    }
+}
+
+impl Timeline {
+    fn events(&self) -> impl DoubleEndedIterator<Item = &Arc<ServiceEvent>> {
+        self.0.iter().map(|(event, _)| event)
+    }
+
+    fn latest_step(&self) -> Option<&ServiceEvent> {
+        self.events().rfind(|it| it.counts.is_some()).map(AsRef::as_ref)
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    fn is_finished_job(&self) -> bool {
+        self.0.len() <= JOB_EVENTS_MAX
+            && self.events().next().zip(self.latest_step()).is_some_and(|(first, last)| {
+                is_removal(last) && last.at.time.since(first.at.time) < JOB_LIFETIME_MAX
+            })
+    }
+}
+
+fn is_removal(event: &ServiceEvent) -> bool {
+    event.counts.is_some_and(|it| it.instances == 0)
+}
+
+const JOB_LIFETIME_MAX: Duration = Duration::from_secs(3_600);
+
+/// A name with more events has its own share, so that it cannot evict those of jobs.
+const JOB_EVENTS_MAX: usize = 100;

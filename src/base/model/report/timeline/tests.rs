@@ -1,0 +1,91 @@
+//! Tests the eviction of events, and the merging of several servers' records.
+
+use std::sync::Arc;
+
+use super::*;
+
+fn name(text: &str) -> ServiceName {
+    ServiceName::new(text).unwrap()
+}
+
+fn step(service: &str, second: u64, in_dns: u32, instances: u32) -> ServiceEvent {
+    ServiceEvent {
+        at: EventPosition { time: Now(second * 1_000), revision: Revision(second), number: 0 },
+        service: Some(name(service)),
+        counts: Some(InstanceCounts { in_dns, instances, maintenance: 0 }),
+        ..ServiceEvent::default()
+    }
+}
+
+/// Returns a store with room for 1,000 events. `coverage` is in seconds.
+fn store(coverage: &[(u64, u64)], events: impl IntoIterator<Item = ServiceEvent>) -> TimelineStore {
+    let mut store = TimelineStore::new(100_000);
+    store.coverage.extend(coverage.iter().map(|it| (Now(it.0 * 1_000), Now(it.1 * 1_000))));
+    events.into_iter().for_each(|event| store.insert(Arc::new(event), 100));
+    store
+}
+
+/// Returns the periods and the number of events of `web` between the seconds 10 and 100.
+fn read(servers: &[&TimelineStore]) -> String {
+    let query = TimelineQuery { service: Some(name("WEB")), from: Now(10_000) };
+    let extracts = servers.iter().map(|it| it.extract(&query, |_| true)).collect();
+    let report = TimelineReport::merge(extracts, &(query.from..Now(100_000)));
+    let periods =
+        report.services[0].periods.iter().map(|it| format!("{:?} {}", it.state, it.seconds));
+    format!("{}; {} events", periods.collect::<Vec<_>>().join(", "), report.events.len())
+}
+
+fn count(store: &TimelineStore, service: &str) -> usize {
+    store.events().filter(|it| it.service == Some(name(service))).count()
+}
+
+#[test]
+fn period_without_records_is_unknown_unless_another_server_has_them() {
+    let observed = ServiceEvent { kind: EventKind::Observed, ..step("web", 60, 1, 2) };
+    let restarted = store(&[(0, 20), (60, 100)], [step("web", 1, 2, 2), observed]);
+    assert_eq!(read(&[&restarted]), "Up 10, Unknown 40, Degraded 40; 1 events");
+    let other =
+        store(&[(0, 70)], [step("web", 1, 2, 2), step("web", 30, 0, 2), step("web", 35, 1, 2)]);
+    assert_eq!(read(&[&restarted, &other, &other]), "Up 20, Down 5, Degraded 65; 2 events");
+}
+
+#[test]
+fn problem_that_several_servers_notice_is_listed_once() {
+    let server = |delay: u64| {
+        let problem =
+            |kind, second| ServiceEvent { kind, counts: None, ..step("web", second + delay, 0, 0) };
+        store(
+            &[(0, 100)],
+            [
+                step("web", 1, 1, 1),
+                problem(EventKind::Problem, 20),
+                problem(EventKind::Resolved, 40),
+            ],
+        )
+    };
+    assert_eq!(read(&[&server(0), &server(3)]), "Up 90; 2 events");
+}
+
+#[test]
+fn churn_evicts_only_its_own_events() {
+    let outage = || (0..50).map(|second| step("web", second, 1, 1));
+    let job = |number| [1, 0].map(|count| step(&format!("job-{number}"), number, count, count));
+    let flapping = (0..10_000).map(|second| step("flap", second, 0, 1));
+    let after_flapping = store(&[], outage().chain(job(0)).chain(flapping));
+    assert_eq!(["web", "job-0"].map(|it| count(&after_flapping, it)), [50, 2]);
+    let after_jobs = store(&[], outage().chain((0..10_000).flat_map(job)));
+    assert_eq!(["web", "job-0", "job-9999"].map(|it| count(&after_jobs, it)), [50, 0, 2]);
+    for store in [after_flapping, after_jobs] {
+        assert!((700..=1_000).contains(&store.events().count()));
+    }
+}
+
+#[test]
+fn quiet_service_keeps_its_counts_when_its_events_expire() {
+    let events = [step("web", 1, 0, 1), step("web", 2, 1, 1), step("gone", 3, 0, 0)];
+    let mut store = store(&[(0, 100)], events);
+    assert!(store.expire(Now(10_000)));
+    assert_eq!(store.events().count(), 1);
+    assert_eq!(read(&[&store]), "Up 90; 0 events");
+    assert!(!store.expire(Now(10_000)));
+}

@@ -1,0 +1,206 @@
+//! Derives the events of services by comparing successive versions of the catalog.
+//!
+//! The versions share most of their data, so a comparison visits only what has changed. The task
+//! that applies commands merely queues them.
+
+mod cause;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
+use lictor_base::model::number::{Priority, Revision};
+use lictor_base::model::report::history::Attribution;
+use lictor_base::model::report::timeline::{
+    EventKind, EventPosition, InstanceCounts, ServiceEvent,
+};
+
+use self::cause::{InstanceState, describe_change};
+use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
+
+/// The nodes and services after one command.
+#[derive(Clone, Default)]
+pub struct CatalogVersion {
+    pub at: EventPosition,
+    /// Whether no version is missing between the previous one and this one.
+    pub is_successor: bool,
+    by: Option<Attribution>,
+    restored: Revision,
+    nodes: OrdMap<NodeName, Arc<NodeEntry>>,
+    services: OrdMap<ServiceName, Arc<ServiceEntry>>,
+}
+
+#[derive(Default)]
+pub struct EventDeriver {
+    previous: CatalogVersion,
+    tallies: BTreeMap<ServiceName, Tally>,
+}
+
+/// What is needed to describe the next change of one service without visiting all its instances.
+#[derive(Default)]
+struct Tally {
+    counts: InstanceCounts,
+    /// The number of instances in DNS with each priority.
+    priorities: BTreeMap<Priority, u32>,
+    last_served: Option<Priority>,
+    /// The sources that ended the maintenance of instances whose checks are being rerun.
+    ended_by: BTreeMap<(NodeName, ServiceId), Option<Attribution>>,
+}
+
+impl CatalogVersion {
+    /// Captures a catalog that was loaded or received as a whole.
+    #[must_use]
+    pub fn from_snapshot(catalog: &Catalog) -> Self {
+        Self { is_successor: false, ..Self::after_command(catalog, None) }
+    }
+
+    #[must_use]
+    pub fn after_command(catalog: &Catalog, by: Option<Attribution>) -> Self {
+        let tables = &catalog.tables;
+        Self {
+            at: EventPosition { time: tables.clock, revision: tables.applied, number: 0 },
+            is_successor: true,
+            by,
+            restored: tables.restored,
+            nodes: catalog.nodes.clone(),
+            services: catalog.services.clone(),
+        }
+    }
+}
+
+impl EventDeriver {
+    /// Returns the events between the previous version and `version`.
+    pub fn advance(&mut self, version: &CatalogVersion) -> Vec<ServiceEvent> {
+        let before = std::mem::replace(&mut self.previous, version.clone());
+        let is_restore = before.restored != version.restored;
+        let mut events = Vec::new();
+        for (name, old, new) in before.services.diff(&version.services).map(split_difference) {
+            let tally = self.tallies.entry(name.clone()).or_default();
+            let listed = tally.record_changes(name, [old, new], version);
+            if new.is_none() {
+                self.tallies.remove(name);
+            }
+            if version.is_successor && !is_restore {
+                events.extend(listed);
+            } else if !listed.is_empty() {
+                let mut event = self.observe(name);
+                if version.is_successor {
+                    (event.action, event.by) =
+                        ("a snapshot was restored".to_owned(), version.by.clone());
+                }
+                events.push(event);
+            }
+        }
+        events
+    }
+
+    /// Returns an event that states only the service's current counts.
+    #[must_use]
+    pub fn observe(&self, service: &ServiceName) -> ServiceEvent {
+        ServiceEvent {
+            at: EventPosition { number: INSTANCES_LISTED_MAX + 2, ..self.previous.at },
+            kind: EventKind::Observed,
+            service: Some(service.clone()),
+            counts: Some(self.tallies.get(service).map(|it| it.counts).unwrap_or_default()),
+            action: "no server recorded the cause".to_owned(),
+            ..ServiceEvent::default()
+        }
+    }
+
+    pub fn services(&self) -> impl Iterator<Item = &ServiceName> {
+        self.tallies.keys()
+    }
+}
+
+impl Tally {
+    fn record_changes(
+        &mut self,
+        name: &ServiceName,
+        entries: [Option<&ServiceEntry>; 2],
+        version: &CatalogVersion,
+    ) -> Vec<ServiceEvent> {
+        let [before, after] =
+            entries.map(|it| it.map(|it| it.instances.clone()).unwrap_or_default());
+        let (mut events, mut omitted) = (Vec::new(), 0_usize);
+        for (key, old, new) in before.diff(&after).map(split_difference) {
+            self.count(old, -1);
+            self.count(new, 1);
+            let ended_by = self.ended_by.remove(key);
+            if new.is_some_and(|it| it.checks().any(|check| check.is_ending_maintenance())) {
+                self.ended_by
+                    .insert(key.clone(), ended_by.clone().unwrap_or_else(|| version.by.clone()));
+            }
+            let Some(event) = describe_change([old, new], version, ended_by.flatten()) else {
+                continue;
+            };
+            if events.len() < INSTANCES_LISTED_MAX {
+                let (node, id, counts) =
+                    (Some(key.0.clone()), key.1.to_string(), Some(self.counts));
+                events.push(ServiceEvent { node, id, counts, ..event });
+            } else {
+                omitted += 1;
+            }
+        }
+        let (counts, has_moved) =
+            (Some(self.counts), events.iter().any(|it| it.kind != EventKind::Changed));
+        if 0 < omitted {
+            let action = format!("{omitted} more instances changed at the same time");
+            events.push(ServiceEvent { counts, action, ..ServiceEvent::default() });
+        }
+        if let Some(&best) = self.priorities.keys().next()
+            && let Some(last) =
+                self.last_served.replace(best).filter(|last| *last != best && has_moved)
+        {
+            let action = format!("priority {best} took over from priority {last}");
+            events.push(ServiceEvent {
+                kind: EventKind::Failover,
+                counts,
+                action,
+                ..ServiceEvent::default()
+            });
+        }
+        for (number, event) in events.iter_mut().enumerate() {
+            (event.at, event.service) =
+                (EventPosition { number, ..version.at }, Some(name.clone()));
+        }
+        events
+    }
+
+    fn count(&mut self, instance: Option<&Instance>, change: i32) {
+        let Some(instance) = instance else { return };
+        let add = |count: &mut u32| *count = count.saturating_add_signed(change);
+        add(&mut self.counts.instances);
+        match InstanceState::of(instance) {
+            InstanceState::InDns => {
+                add(&mut self.counts.in_dns);
+                let count = self.priorities.entry(instance.service.priority).or_default();
+                add(count);
+                if *count == 0 {
+                    self.priorities.remove(&instance.service.priority);
+                }
+            }
+            InstanceState::Maintenance(_) => add(&mut self.counts.maintenance),
+            InstanceState::Failed(_) | InstanceState::BadAddress => {}
+        }
+    }
+}
+
+/// Returns the key, the old value and the new value.
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `Iterator::map`")]
+fn split_difference<'a, K, V>(
+    item: DiffItem<'a, 'a, K, Arc<V>>,
+) -> (&'a K, Option<&'a V>, Option<&'a V>) {
+    match item {
+        DiffItem::Add(key, new) => (key, None, Some(new)),
+        DiffItem::Update { old: (_, old), new: (key, new) } => (key, Some(old), Some(new)),
+        DiffItem::Remove(key, old) => (key, Some(old), None),
+    }
+}
+
+/// If one command changes more instances of a service, the rest are only counted.
+const INSTANCES_LISTED_MAX: usize = 20;
+
+#[cfg(test)]
+mod tests;
