@@ -27,6 +27,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
 use lictor_base::model::report::history::{HistoryEntry, HistoryLog};
+use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel};
@@ -248,9 +249,19 @@ impl AgentBackend for StubBackend {
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {
         let entries =
             [HistoryEntry::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
-        Box::pin(async { (HistoryLog { since: Now(0), entries }, Vec::new()) })
+        Box::pin(async { (HistoryLog { entries, ..HistoryLog::default() }, Vec::new()) })
     }
     fn collect_missing_acl_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
+        Box::pin(async { Default::default() })
+    }
+    fn collect_timelines(&self, _: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>> {
+        Box::pin(async { Default::default() })
+    }
+    fn dismiss_vanished_service<'a>(
+        &'a self,
+        _: ServiceName,
+        _: &'a Principal,
+    ) -> FanOutFuture<'a, bool> {
         Box::pin(async { Default::default() })
     }
     fn collect_consumers(&self, _: BTreeSet<ServiceName>) -> FanOutFuture<'_, ConsumerRecords> {

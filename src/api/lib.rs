@@ -87,6 +87,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
 use lictor_base::model::report::history::HistoryLog;
+use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel, UiSettings};
 use lictor_state::acl::stored::SecretHash;
@@ -208,6 +209,16 @@ pub trait AgentBackend: Send + Sync + 'static {
     /// tokens lacked. `client` identifies the API caller, so that each server can check its
     /// permissions.
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
+    /// Collects the history of services from all servers.
+    fn collect_timelines(&self, query: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>>;
+
+    /// Ends the alarm for a vanished service on all servers. Returns whether it had vanished.
+    fn dismiss_vanished_service<'a>(
+        &'a self,
+        service: ServiceName,
+        caller: &'a Principal,
+    ) -> FanOutFuture<'a, bool>;
+
     /// Collects from all servers the consumers of `services` or, if that is empty, of the names that
     /// do not exist.
     fn collect_consumers(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::{
     acl, agent, catalog, consumers, coordinate, dns, event, external, failover, health, kv,
-    maintenance, mesh, metrics, operator, query, session, snapshot, status, txn, ui,
+    maintenance, mesh, metrics, operator, query, session, snapshot, status, timeline, txn, ui,
 };
 use crate::read::pool::ReadPool;
 use crate::router::{Router, Routes};
@@ -28,6 +28,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(failover::routes())
         .merge(external::routes())
         .merge(consumers::routes())
+        .merge(timeline::routes())
         .merge(health::routes())
         .merge(coordinate::routes())
         .merge(event::routes())

@@ -158,22 +158,30 @@ impl ClusterSummary {
     }
 }
 
-/// Returns the crashed instances that `acl` may read.
+/// Returns the crashed and vanished instances that `acl` may read.
 pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> LostInstances {
     let mut lost = LostInstances::default();
     for AgentReport { node, report, .. } in reports {
         for problem in &report.problems {
             if let Some((service, id)) = problem.service.as_ref().zip(problem.lost_instance.clone())
                 && let Ok(service) = ServiceName::new(service)
-                && acl.can_read_instance(node, &service)
+                && acl.can_read_instance(problem.vanished_from.as_ref().unwrap_or(node), &service)
             {
-                let cause = if acl.can_read_agent(node) {
-                    problem.to_string()
-                } else {
-                    "the instance has stopped; use a token with agent:read to see why".to_owned()
+                let vanished_from = problem.vanished_from.clone();
+                let cause = match vanished_from {
+                    None if !acl.can_read_agent(node) => {
+                        "the instance has stopped; use a token with agent:read to see why"
+                            .to_owned()
+                    }
+                    // The cause names the clients.
+                    Some(_) if !acl.can_read_all(NamedResource::Node) => {
+                        "the last instance was deregistered, but the name is still requested"
+                            .to_owned()
+                    }
+                    _ => problem.to_string(),
                 };
                 let (node, since) = (node.clone(), problem.since);
-                lost.insert(LostInstance { node, service, id, cause, since });
+                lost.insert(LostInstance { node, vanished_from, service, id, cause, since });
             }
         }
     }

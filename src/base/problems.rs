@@ -35,6 +35,8 @@ pub enum ProblemSource {
     Containers,
     RefusedRegistrations,
     LateChecks,
+    /// Clients still request services that have lost their last instance.
+    VanishedNames,
     CertificateFiles,
     CertificateRenewal,
     Reload,
@@ -62,6 +64,7 @@ impl ProblemSource {
             Self::ContainerEngine | Self::Containers => "containers",
             Self::RefusedRegistrations => "refused",
             Self::LateChecks => "late_checks",
+            Self::VanishedNames => "vanished_names",
             Self::CertificateFiles | Self::CertificateRenewal => "certificates",
             Self::Reload => "reload",
             Self::Tokens => "tokens",

@@ -21,6 +21,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
 use lictor_base::model::report::history::HistoryLog;
+use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
 use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};
@@ -320,7 +321,26 @@ impl AgentBackend for RunningAgentHandle {
     }
 
     fn agent_reports(&self) -> Vec<AgentReport> {
-        self.problems.reports()
+        let mut reports = self.problems.reports();
+        self.diagnostics.timeline.remove_settled_names(&mut reports);
+        reports
+    }
+
+    fn collect_timelines(&self, query: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>> {
+        Box::pin(self.diagnostics.collect_timelines(&self.identity.node, query))
+    }
+
+    fn dismiss_vanished_service<'a>(
+        &'a self,
+        service: ServiceName,
+        caller: &'a Principal,
+    ) -> FanOutFuture<'a, bool> {
+        Box::pin(self.diagnostics.dismiss_on_all_servers(
+            &self.identity.node,
+            &*self.tokens,
+            service,
+            caller,
+        ))
     }
 
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {

@@ -46,3 +46,5 @@ pub(crate) mod failover;
 pub(crate) mod external;
 
 pub(crate) mod consumers;
+
+pub(crate) mod timeline;

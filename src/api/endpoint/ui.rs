@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use lictor_base::model::config::dns::DnsSettings;
-use lictor_base::model::name::ServiceName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::caveat::Caveat;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
@@ -130,8 +130,12 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         }
         let lost = find_lost_instances(&reports, &call.acl);
         for it in lost.iter().filter(|it| has_dns && is_selected(&it.service)) {
-            let json =
-                LostInstanceJson { id: &it.id, service: it.service.as_str(), output: &it.cause };
+            let json = LostInstanceJson {
+                id: &it.id,
+                service: it.service.as_str(),
+                output: &it.cause,
+                vanished_from: it.vanished_from.as_ref().map(NodeName::as_str),
+            };
             states.entry(it.node.folded()).or_default().lost.push(json);
         }
         let dumps = view.nodes().filter_map(|entry| {

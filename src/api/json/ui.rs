@@ -59,6 +59,8 @@ pub(crate) struct LostInstanceJson<'a> {
     pub(crate) id: &'a str,
     pub(crate) service: &'a str,
     pub(crate) output: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) vanished_from: Option<&'a str>,
 }
 
 impl<'a> NodeDumpJson<'a> {

@@ -52,7 +52,8 @@ pub(crate) struct NodeInfo {
     pub(crate) caveats: BTreeMap<String, Caveat>,
 }
 
-/// An instance that was deregistered because it crashed.
+/// An instance that was deregistered because it crashed, or the last of a name that is still
+/// requested.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct LostInstance {
@@ -60,6 +61,7 @@ pub(crate) struct LostInstance {
     pub(crate) id: String,
     pub(crate) service: String,
     pub(crate) output: String,
+    pub(crate) vanished_from: Option<String>,
 }
 
 #[derive(Deserialize)]

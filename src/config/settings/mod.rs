@@ -107,6 +107,16 @@ impl SettingValue for bool {
     }
 }
 
+impl SettingValue for u16 {
+    fn from_text(text: &str) -> Self {
+        text.parse::<u64>().map_or(0, |number| Self::try_from(number).unwrap_or(Self::MAX))
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        (*self).into()
+    }
+}
+
 impl SettingValue for Duration {
     fn from_text(text: &str) -> Self {
         parse_duration(text).unwrap_or_default()

@@ -99,6 +99,10 @@ settings! {
         "skip_leave_on_interrupt": Bool, "`true` on servers", Reload;
         /// do not record the [consumers](deploys.md#who-uses-a-service) of services
         "disable_consumer_tracking": Bool, "`false`", Restart => disable_consumer_tracking: bool, "DisableConsumerTracking";
+        /// how long a server keeps the [history of services](monitoring.md#what-happened-to-a-service)
+        "history_retention": Duration, "`720h`", Restart => history_retention: Duration, "HistoryRetention";
+        /// the disk space for that history, in MiB; a value below 4 counts as 4
+        "history_max_size_mb": Integer, "64", Restart => history_size_mib_max: u16, "HistoryMaxSizeMB";
         /// do not publish this agent's network coordinates
         "disable_coordinates": Bool, "`false`", Restart => disable_coordinates: bool, "DisableCoordinates";
         /// `false` allows [remote execution](commands.md#remote-execution) on this node

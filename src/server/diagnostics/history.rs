@@ -4,13 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lictor_base::model::cluster::member::MemberStatus;
-use lictor_base::model::name::NodeName;
-use lictor_base::model::report::history::{ChangeHistory, HistoryEntry, HistoryKind, HistoryLog};
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::principal::{Principal, RemotePrincipal};
+use lictor_base::model::report::history::{
+    Attribution, ChangeHistory, ChangeSource, HistoryEntry, HistoryKind, HistoryLog,
+};
+use lictor_base::model::report::timeline::{
+    EventKind, EventPosition, ServiceEvent, TimelineExtract, TimelineQuery,
+};
+use lictor_base::model::time::Now;
+use lictor_state::acl::TokenResolver;
+use lictor_state::cluster::RpcError;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use crate::cluster::pool::PoolHandle;
-use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
+use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest, authorize};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentHistory {
@@ -95,6 +104,61 @@ impl ClusterDiagnostics {
         all.push(self.local_history());
         (merge_histories(local_node, checks.snapshot(self.started), all), unreachable)
     }
+
+    /// Returns each server's history of services, and the servers that failed to respond.
+    pub(crate) async fn collect_timelines(
+        &self,
+        local_node: &NodeName,
+        query: TimelineQuery,
+    ) -> (Vec<TimelineExtract>, Vec<NodeName>) {
+        let request = DiagnosticsRequest::Timeline(query.clone());
+        let (mut all, unreachable) = self.query_all_servers(local_node, &request).await;
+        all.push(self.timeline.extract(&query).await);
+        (all, unreachable)
+    }
+
+    /// Returns whether the service had vanished, and the servers that failed to respond.
+    pub(crate) async fn dismiss_on_all_servers(
+        &self,
+        local_node: &NodeName,
+        tokens: &dyn TokenResolver,
+        service: ServiceName,
+        caller: &Principal,
+    ) -> (bool, Vec<NodeName>) {
+        // Resolve the default token here, because the other servers' may differ.
+        let remote = tokens
+            .token_secret_for_principal(caller)
+            .map_or(RemotePrincipal::Anonymous, RemotePrincipal::Token);
+        let now = clock::now();
+        let request = DiagnosticsRequest::Dismiss(service.clone(), remote, now);
+        let (mut all, unreachable) = self.query_all_servers(local_node, &request).await;
+        all.extend(self.dismiss(tokens, service, caller, now).await);
+        (all.contains(&true), unreachable)
+    }
+
+    pub(super) async fn dismiss(
+        &self,
+        tokens: &dyn TokenResolver,
+        service: ServiceName,
+        caller: &Principal,
+        time: Now,
+    ) -> Result<bool, RpcError> {
+        authorize(tokens, caller, |acl| acl.can_write_service(&service)).await?;
+        let by = Attribution {
+            source: ChangeSource::Api,
+            accessor: tokens.token_accessor(caller),
+            description: String::new(),
+        };
+        let event = ServiceEvent {
+            at: EventPosition { time, ..EventPosition::default() },
+            kind: EventKind::Dismissed,
+            service: Some(service),
+            action: "the alarm was dismissed".to_owned(),
+            by: Some(self.reader.load().add_token_description(by)),
+            ..ServiceEvent::default()
+        };
+        Ok(self.timeline.dismiss(event).await)
+    }
 }
 
 fn merge_histories(
@@ -108,6 +172,7 @@ fn merge_histories(
     all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
     let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
     let since = catalog_since.max(all.first().map(|it| it.members.since)).unwrap_or_default();
+    let longest_since = all.first().map(|it| it.members.since).unwrap_or_default();
     let local_ids: BTreeSet<&str> = checks.entries.iter().map(|entry| entry.id.as_str()).collect();
     let is_in_local_history = |entry: &HistoryEntry| {
         entry.kind == HistoryKind::Check
@@ -115,14 +180,28 @@ fn merge_histories(
             && checks.since < entry.time
             && local_ids.contains(entry.id.as_str())
     };
-    let (mut catalog_entries, mut entries) = (BTreeSet::new(), Vec::new());
+    let (mut catalog_entries, mut entries) = (BTreeSet::new(), Vec::<HistoryEntry>::new());
     for (number, AgentHistory { catalog, members }) in all.into_iter().enumerate() {
         catalog_entries.extend(
             catalog.unwrap_or_default().entries.into_iter().filter(|it| !is_in_local_history(it)),
         );
         // Take all member events from the first history. From the others take only the agent's own
         // start event, because other agents do not notice a quick restart.
-        entries.extend(members.entries.into_iter().filter(|it| number == 0 || it.state == STARTED));
+        // Before the first history's start, they also fill its gaps.
+        let is_known = |it: &HistoryEntry| {
+            entries.iter().any(|other| {
+                other.time.0.abs_diff(it.time.0) < DETECTION_SPREAD_MS
+                    && (&other.node, &other.state) == (&it.node, &it.state)
+            })
+        };
+        let added: Vec<_> = members
+            .entries
+            .into_iter()
+            .filter(|it| {
+                number == 0 || it.state == STARTED || (it.time < longest_since && !is_known(it))
+            })
+            .collect();
+        entries.extend(added);
     }
     // An older server records the same entry with fewer fields.
     let mut catalog_entries = Vec::from_iter(catalog_entries);
@@ -135,7 +214,10 @@ fn merge_histories(
     });
     entries.extend(catalog_entries.into_iter().chain(checks.entries));
     entries.sort_by_key(|entry| entry.time);
-    HistoryLog { since, entries: entries.into() }
+    HistoryLog { since, entries: entries.into(), unsaved: 0 }
 }
 
 const STARTED: &str = "started";
+
+/// All agents notice a change of a member within this time.
+const DETECTION_SPREAD_MS: u64 = 10_000;

@@ -10,7 +10,7 @@ use lictor_base::model::principal::Principal;
 use lictor_state::acl::{ClusterResource, MissingRule, MissingRules, RuleSubject, TokenResolver};
 use lictor_state::cluster::RpcError;
 
-use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
+use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest, authorize};
 
 impl ClusterDiagnostics {
     /// Periodically logs and counts the ACL rules that tokens used on this agent would need if the
@@ -58,15 +58,8 @@ impl ClusterDiagnostics {
         tokens: &dyn TokenResolver,
         client: Principal,
     ) -> Result<Vec<MissingRule>, RpcError> {
-        if let Some(lookup) = tokens.fetch_token(&client) {
-            // This only loads the token into the cache. A failure can be ignored, because the token
-            // is checked below.
-            let _ = lookup.await;
-        }
-        let can_read = tokens.authorizer(&client).is_ok_and(|acl| acl.can_read_acl());
-        can_read
-            .then(|| self.known_missing_rules())
-            .ok_or_else(|| RpcError::Refused("Permission denied".to_owned()))
+        authorize(tokens, &client, |acl| acl.can_read_acl()).await?;
+        Ok(self.known_missing_rules())
     }
 
     /// Returns the missing rules from all servers, and the names of the servers that failed to

@@ -2,14 +2,15 @@
 //! agents' problems, the consumers of services, and the ACL rules that tokens would need if the
 //! default policy were `deny`.
 //!
-//! The data is kept in memory only. Servers observe different events and start at different times,
-//! so all of them are queried.
+//! Only the history is saved to disk. Servers observe different events and start at different
+//! times, so all of them are queried.
 
 mod consumers;
 
 mod history;
 
 mod missing_rules;
+mod timeline;
 
 pub(crate) mod problems;
 
@@ -22,14 +23,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use lictor_base::model::marker::PERMISSION_DENIED;
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::principal::RemotePrincipal;
+use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecord};
 use lictor_base::model::report::history::ChangeHistory;
+use lictor_base::model::report::timeline::TimelineQuery;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::Config;
-use lictor_state::acl::{MissingRule, MissingRules, TokenResolver};
+use lictor_state::acl::{Authorizer, MissingRule, MissingRules, TokenResolver};
 use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::ViewReader;
 use serde::de::DeserializeOwned;
@@ -37,6 +40,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use crate::cluster::RpcEndpoint;
+use crate::diagnostics::timeline::TimelineRecorder;
 
 pub(crate) struct ClusterDiagnostics {
     started: Now,
@@ -44,6 +48,8 @@ pub(crate) struct ClusterDiagnostics {
     /// Member and leader changes. They are separate from the catalog's history, so that a flapping
     /// check cannot evict them.
     member_history: ChangeHistory,
+    /// Records only on a server.
+    pub(crate) timeline: TimelineRecorder,
     /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
     local_missing: MissingRules,
     /// Missing ACL rules that client agents have reported to this server.
@@ -71,6 +77,10 @@ enum DiagnosticsRequest {
     Consumers(BTreeSet<ServiceName>),
     /// Reports the DNS lookups at a client agent since its last report.
     Lookups(Vec<ConsumerRecord>),
+    /// Requests the history of services. The calling server checks the token.
+    Timeline(TimelineQuery),
+    /// Ends the alarm for a vanished service at this time. The principal needs write access to it.
+    Dismiss(ServiceName, RemotePrincipal, Now),
 }
 
 impl ClusterDiagnostics {
@@ -81,10 +91,17 @@ impl ClusterDiagnostics {
         local_missing: MissingRules,
         endpoint: &RpcEndpoint,
     ) -> Arc<Self> {
+        let member_history = ChangeHistory::default();
         Arc::new(Self {
             started: clock::now(),
             is_server: config.server,
-            member_history: ChangeHistory::default(),
+            timeline: TimelineRecorder::new(
+                config,
+                reader.clone(),
+                Arc::clone(&proposer),
+                member_history.clone(),
+            ),
+            member_history,
             local_missing,
             reported_missing: MissingRules::default(),
             consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),
@@ -108,6 +125,12 @@ impl ClusterDiagnostics {
             DiagnosticsRequest::Consumers(services) => {
                 let disabled = || RpcError::Refused("consumers are not tracked".to_owned());
                 Ok(encode_message(&self.local_consumers(&services).ok_or_else(disabled)?))
+            }
+            DiagnosticsRequest::Timeline(query) => {
+                Ok(encode_message(&self.timeline.extract(&query).await))
+            }
+            DiagnosticsRequest::Dismiss(service, caller, time) => {
+                Ok(encode_message(&self.dismiss(tokens, service, &(&caller).into(), time).await?))
             }
             DiagnosticsRequest::Lookups(records) => {
                 self.store_lookups(records);
@@ -156,6 +179,21 @@ impl ClusterDiagnostics {
             RpcCall { method, body, timeout: RESPONSE_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
         decode_message(&self.transport.call(server, call).await?)
     }
+}
+
+/// Refuses a call unless the caller's token passes `is_allowed`.
+async fn authorize(
+    tokens: &dyn TokenResolver,
+    caller: &Principal,
+    is_allowed: impl FnOnce(Authorizer) -> bool,
+) -> Result<(), RpcError> {
+    if let Some(lookup) = tokens.fetch_token(caller) {
+        // This only loads the token into the cache. A failure can be ignored, because the token
+        // is checked below.
+        let _ = lookup.await;
+    }
+    let is_allowed = tokens.authorizer(caller).is_ok_and(is_allowed);
+    is_allowed.then_some(()).ok_or_else(|| RpcError::Refused(PERMISSION_DENIED.to_owned()))
 }
 
 /// Timeout for connecting to a server. It is short, because operators often request diagnostics

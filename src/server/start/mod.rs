@@ -223,15 +223,25 @@ fn build_agent_handle(
     })
 }
 
-/// Spawns the background tasks for metrics, user events, member history, duplicate clusters,
+/// Spawns the background tasks for metrics, user events, the history, duplicate clusters,
 /// problems, the DNS overlay and certificate expiry.
-fn spawn_monitoring_tasks(handle: &RunningAgentHandle, tls: &AgentTls, group: &mut TaskGroup<'_>) {
+fn spawn_monitoring_tasks(
+    handle: &Arc<RunningAgentHandle>,
+    tls: &AgentTls,
+    group: &mut TaskGroup<'_>,
+) {
     let (metrics, tls) = (handle.metrics.clone(), tls.clone());
     handle.members.spawn_event_delivery(&handle.agent, group);
     group.spawn("metrics", || metrics.rotate_intervals_periodically());
     let (diagnostics, node, members) =
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
     group.spawn("history of members", || diagnostics.record_member_changes(node, members));
+    if handle.role.remote_catalog().is_none() {
+        let handle = Arc::clone(handle);
+        group.spawn_with_cleanup("history of services", |stop| async move {
+            handle.diagnostics.timeline.run(&handle, &stop).await;
+        });
+    }
     let (guard, members) = (Arc::clone(&handle.duplicate_guard), handle.members.clone());
     group.spawn("duplicate cluster", || guard.run(members));
     let (exchange, problems) = (Arc::clone(&handle.problems), handle.problems.own.clone());

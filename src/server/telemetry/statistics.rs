@@ -87,6 +87,7 @@ impl StatsCollector<'_> {
         for (source, problem) in problems.own.all() {
             let count = counts.entry(source.as_str()).or_default();
             if *count < NOTICES_PER_SOURCE_MAX
+                && problem.vanished_from.is_none()
                 && can_read_service_of(&problem, self.acl)
                 && cluster.iter().all(|(it, _)| *it != source)
             {

@@ -24,10 +24,14 @@ pub struct HealthEvaluator<'p> {
     now: Now,
 }
 
-/// An instance that was deregistered because it crashed, as reported by its agent.
+/// An instance that was deregistered because it crashed, as reported by its agent, or the last
+/// instance of a service that is still requested, as reported by a server.
 #[derive(Debug)]
 pub struct LostInstance {
+    /// The reporting agent.
     pub node: NodeName,
+    /// The node of the instance, if a server reports it.
+    pub vanished_from: Option<NodeName>,
     pub service: ServiceName,
     pub id: String,
     pub cause: String,
@@ -40,7 +44,12 @@ pub struct LostInstances(BTreeMap<String, Vec<LostInstance>>);
 
 impl LostInstances {
     pub fn insert(&mut self, instance: LostInstance) {
-        self.0.entry(instance.service.folded().to_owned()).or_default().push(instance);
+        let lost = self.0.entry(instance.service.folded().to_owned()).or_default();
+        // Several servers may report a vanished service, and a crash explains it better.
+        if instance.vanished_from.is_none() || lost.is_empty() {
+            lost.retain(|it| it.vanished_from.is_none());
+            lost.push(instance);
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &LostInstance> {
@@ -49,11 +58,11 @@ impl LostInstances {
 
     /// Counts the lost instances of a service as critical.
     pub fn add_to<'a>(&'a self, folded_name: &str, health: &mut ServiceHealth<'a>) {
-        for LostInstance { node, id, cause, since, .. } in
+        for LostInstance { node, vanished_from, id, cause, since, .. } in
             self.0.get(folded_name).into_iter().flatten()
         {
             let check = FailingCheck {
-                node: node.as_str(),
+                node: vanished_from.as_ref().unwrap_or(node).as_str(),
                 id: "",
                 is_node_check: false,
                 severity: HealthSeverity::Critical,

@@ -6,9 +6,9 @@
 use axum::response::Response;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::report::history::{HistoryEntry, summarize_history};
-use lictor_base::model::time::parse_duration;
 use serde_json::{Value, json};
 
+use crate::endpoint::timeline::parse_period;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::{Api, response};
@@ -17,8 +17,7 @@ use crate::{Api, response};
 /// hours by default), and a summary of them.
 pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    let period = parse_duration(call.params.non_empty_value("since").unwrap_or("24h"));
-    let period = period.map_err(|error| ApiError::Invalid(format!("Invalid since: {error}")))?;
+    let period = parse_period(&call)?;
     let backend = &api.services.backend;
     let ((history, unreachable), now) = (backend.collect_change_history().await, backend.now());
     let mut entries = Vec::from(history.entries);

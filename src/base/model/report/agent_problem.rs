@@ -33,6 +33,10 @@ pub struct AgentProblem {
     /// The ID of an instance of `service` that was deregistered because it crashed. The service
     /// counts as degraded or down while the problem lasts.
     pub lost_instance: Option<String>,
+    /// The node of `lost_instance`, if a server reports it as the last instance of a service that is
+    /// still requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vanished_from: Option<NodeName>,
     /// Some of the running agents that this agent cannot reach, if that is the problem.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<NodeName>,

@@ -125,6 +125,9 @@ pub struct Problem {
     /// What an agent's own problem affects, such as `zone example.test`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subject: String,
+    /// The service in whose history an agent's own problem appears.
+    #[serde(skip)]
+    pub affected_service: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub next_step: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -408,6 +411,7 @@ impl Problem {
                 ProblemSeverity::Warning => ProblemKind::Warning,
             },
             subject: to_safe_line(&problem.subject),
+            affected_service: problem.service.clone(),
             next_step: to_safe_line(&problem.next_step),
             since: (problem.since != Now(0)).then(|| problem.since.to_string()),
             ..Self::node_warning(node, &problem.cause)

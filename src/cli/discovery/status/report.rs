@@ -103,6 +103,9 @@ pub(super) struct InstanceStatusReport {
     /// Whether the instance was deregistered because it crashed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) crashed: bool,
+    /// Whether it was the last instance of a name that is still requested.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) vanished: bool,
     /// The tool that registered the instance, from the metadata key `external-source`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) external_source: String,
@@ -130,8 +133,9 @@ impl InstanceStatusReport {
         self.caveat.as_ref().is_some_and(|it| it.kind == kind)
     }
 
-    fn from_lost(node: &str, LostInstance { id, output, .. }: LostInstance) -> Self {
-        let (status, node) = (HealthSeverity::Critical, node.to_owned());
+    fn from_lost(node: &str, LostInstance { id, output, vanished_from, .. }: LostInstance) -> Self {
+        let (status, vanished) = (HealthSeverity::Critical, vanished_from.is_some());
+        let node = vanished_from.unwrap_or_else(|| node.to_owned());
         let [check_id, name, notes, address, external_source, container_name] = Default::default();
         let check = HealthCheck {
             node: node.clone(),
@@ -151,7 +155,8 @@ impl InstanceStatusReport {
             checks: vec![check],
             in_dns: false,
             standby: false,
-            crashed: true,
+            crashed: !vanished,
+            vanished,
             caveat: None,
             external_source,
             container_name,
@@ -223,6 +228,7 @@ impl StatusData {
                 checks,
                 in_dns,
                 crashed: false,
+                vanished: false,
                 external_source: meta.remove("external-source").unwrap_or_default(),
                 container_name: meta.remove("container-name").unwrap_or_default(),
             };

@@ -77,6 +77,7 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         }
         (true, _) => "yes",
         (false, _) if instance.crashed => "no: crashed",
+        (false, _) if instance.vanished => "no: deregistered",
         (false, HealthSeverity::Maintenance) => "no: maintenance",
         (false, _) if instance.has_caveat(CaveatKind::BadAddress) => "no: bad address",
         (false, _) if instance.has_caveat(CaveatKind::Starting) => "no: starting",

@@ -1,4 +1,4 @@
-//! Keeps an in-memory history of recent changes to checks, services, nodes and members.
+//! Keeps a history of recent changes to checks, services, nodes and members.
 
 mod source;
 mod summary;
@@ -28,10 +28,13 @@ pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
 /// A list of changes, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HistoryLog {
-    /// The time from which the history is complete. Earlier changes were evicted or happened before
-    /// the agent started.
+    /// The time from which the history is complete. Earlier changes may have been evicted, or have
+    /// happened while the agent was stopped.
     pub since: Now,
     pub entries: VecDeque<HistoryEntry>,
+    /// The number of entries that were appended since the last [`ChangeHistory::take_unsaved`].
+    #[serde(skip)]
+    pub unsaved: usize,
 }
 
 /// One recorded change to a check, service, node or the leadership. All servers record an identical
@@ -80,11 +83,28 @@ impl ChangeHistory {
                 log.since = oldest.time;
             }
             log.entries.push_back(entry);
+            log.unsaved += 1;
         }
     }
 
-    /// Returns a copy of the recorded changes. The history is not persisted, so the copy's `since`
-    /// is raised to at least `started_at`, the agent's start time.
+    /// Returns the entries that no earlier call has returned or, with `includes_saved`, all.
+    #[must_use]
+    pub fn take_unsaved(&self, includes_saved: bool) -> Vec<HistoryEntry> {
+        let mut log = lock(&self.0);
+        let saved = log.entries.len().saturating_sub(std::mem::take(&mut log.unsaved));
+        log.entries.iter().skip(if includes_saved { 0 } else { saved }).cloned().collect()
+    }
+
+    /// Inserts the newest of an earlier process's entries, as far as there is room.
+    pub fn prepend_saved(&self, saved: Vec<HistoryEntry>) {
+        let mut log = lock(&self.0);
+        for entry in saved.into_iter().rev().take(HISTORY_ENTRIES_MAX - log.entries.len()) {
+            log.entries.push_front(entry);
+        }
+    }
+
+    /// Returns a copy of the recorded changes. A stopped agent misses changes, so the copy's
+    /// `since` is at least `started_at`, the agent's start time.
     #[must_use]
     pub fn snapshot(&self, started_at: Now) -> HistoryLog {
         let log = lock(&self.0).clone();

@@ -90,7 +90,7 @@ impl Attribution {
 /// Formats the words that follow "by".
 impl fmt::Display for Attribution {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.accessor.map(|it| it.to_string()), self.description.as_str()) {
+        match (self.accessor.as_ref().map(ToString::to_string), self.description.as_str()) {
             (Some(accessor), "") => write!(out, "token {accessor:.8}"),
             (Some(accessor), description) => write!(out, "{description} ({accessor:.8})"),
             (None, _) => out.write_str(match self.source {

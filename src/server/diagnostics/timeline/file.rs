@@ -1,0 +1,92 @@
+//! Stores a server's history in the file `history.log` of its data directory.
+//!
+//! Each line has a CRC-32 in eight hexadecimal digits, a space and a record in JSON. A reader skips
+//! the lines that it cannot use. Nothing is synced, so that Raft's syncs never wait for this file.
+
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use fs_err::os::unix::fs::OpenOptionsExt as _;
+use fs_err::{File, OpenOptions};
+use lictor_base::model::report::history::HistoryEntry;
+use lictor_base::model::report::timeline::ServiceEvent;
+use lictor_base::model::time::Now;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum HistoryRecord {
+    Event(Arc<ServiceEvent>),
+    /// The start and the end of a period of recording. A later record may extend it.
+    Coverage(Now, Now),
+    Catalog(HistoryEntry),
+    Member(HistoryEntry),
+}
+
+impl HistoryRecord {
+    /// Appends the record's line, and returns its length.
+    pub(super) fn encode(&self, lines: &mut Vec<u8>) -> usize {
+        let (start, json) = (lines.len(), serde_json::to_vec(self).unwrap_or_default());
+        // The line break comes first, so that a torn write does not damage the next record.
+        let _ = write!(lines, "\n{:08x} ", crc32fast::hash(&json));
+        lines.extend(json);
+        lines.len() - start
+    }
+
+    fn decode(line: &[u8]) -> Option<Self> {
+        let (checksum, json) = std::str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
+        let is_intact = u32::from_str_radix(checksum, 16) == Ok(crc32fast::hash(json.as_bytes()));
+        is_intact.then(|| serde_json::from_str(json).ok())?
+    }
+}
+
+/// Passes each line to `visit` with its length. The record of a damaged line is `None`.
+pub(super) fn read_records(
+    path: &Path,
+    mut visit: impl FnMut(Option<HistoryRecord>, usize),
+) -> io::Result<()> {
+    let size = match fs_err::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        metadata => metadata?.len(),
+    };
+    let (mut reader, mut line) = (BufReader::new(File::open(path)?.take(size)), Vec::new());
+    while 0 < reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? {
+        if !line.trim_ascii().is_empty() {
+            visit(HistoryRecord::decode(&line), line.len());
+        }
+        line.clear();
+    }
+    Ok(())
+}
+
+/// Fails if the file is missing, so that a deleted file is written again in full.
+pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
+    OpenOptions::new().append(true).open(path)?.write_all(lines)
+}
+
+/// Replaces the file, and returns its new size.
+pub(super) fn rewrite(path: &Path, records: &[HistoryRecord]) -> io::Result<usize> {
+    let temporary = path.with_extension("tmp");
+    let write = || {
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary)?;
+        let (mut file, mut line, mut size) = (BufWriter::new(file), Vec::new(), 0);
+        for record in records {
+            size += record.encode(&mut line);
+            file.write_all(&line)?;
+            line.clear();
+        }
+        file.flush()?;
+        fs_err::rename(&temporary, path).map(|()| size)
+    };
+    write().inspect_err(|_| drop(fs_err::remove_file(&temporary)))
+}
+
+pub(super) const FILE_NAME: &str = "history.log";
+
+const LINE_BYTES_MAX: u64 = 64 * 1024;

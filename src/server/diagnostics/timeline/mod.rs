@@ -1,0 +1,233 @@
+//! Records the history of services on a server, and saves it to the data directory.
+//!
+//! ```text
+//! apply ─ CatalogVersion ─► queue ─► EventDeriver ─► TimelineStore ─► history.log
+//! ```
+//! Nothing waits for the file. Of the configured size, the events in memory may take a quarter and
+//! the file a half, which leaves room for the second file during a compaction.
+
+mod file;
+mod problems;
+mod state;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lictor_base::model::report::history::ChangeHistory;
+use lictor_base::model::report::timeline::{ServiceEvent, TimelineExtract, TimelineQuery};
+use lictor_base::supervise::{block_in_place, spawn_blocking};
+use lictor_base::util::lock::lock;
+use lictor_config::Config;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
+use tokio::sync::OnceCell;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::file::HistoryRecord;
+use self::state::RecorderState;
+use crate::api_backend::RunningAgentHandle;
+use crate::clock;
+
+pub(crate) struct TimelineRecorder {
+    /// `None` without a data directory.
+    path: Option<PathBuf>,
+    bytes_max: usize,
+    retention: Duration,
+    /// Set once the file has been read.
+    state: OnceCell<Mutex<RecorderState>>,
+    member_history: ChangeHistory,
+    reader: ViewReader,
+    proposer: Arc<dyn Proposer>,
+}
+
+impl TimelineRecorder {
+    pub(super) fn new(
+        config: &Config,
+        reader: ViewReader,
+        proposer: Arc<dyn Proposer>,
+        member_history: ChangeHistory,
+    ) -> Self {
+        Self {
+            path: config
+                .data_dir
+                .as_ref()
+                .filter(|_| config.server)
+                .map(|dir| dir.join(file::FILE_NAME)),
+            bytes_max: usize::from(config.settings.history_size_mib_max.max(SIZE_MIB_MIN))
+                .saturating_mul(1 << 20),
+            retention: config.settings.history_retention,
+            state: OnceCell::new(),
+            member_history,
+            reader,
+            proposer,
+        }
+    }
+
+    pub(crate) async fn run(&self, handle: &RunningAgentHandle, stop: &CancellationToken) {
+        let record = async {
+            loop {
+                self.update(|_| ()).await;
+                self.reader.wait_for_queued_version().await;
+                sleep(BATCH_DELAY).await;
+            }
+        };
+        let expire = async {
+            loop {
+                let cutoff = clock::now().before(self.retention);
+                self.update(|state| {
+                    if state.store.expire(cutoff) {
+                        state.unsaved = None;
+                    }
+                })
+                .await;
+                sleep(self.retention.clamp(RETRY_DELAY, EXPIRY_INTERVAL)).await;
+            }
+        };
+        let work = async {
+            let all = async { tokio::join!(biased; record, expire, self.track_problems(handle)) };
+            stop.run_until_cancelled(all).await;
+            sleep(FINAL_SAVE_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.save_until_stopped(stop) => {}
+            () = work => {}
+        }
+    }
+
+    pub(super) async fn extract(&self, query: &TimelineQuery) -> TimelineExtract {
+        let view = self.reader.load_full();
+        let query = TimelineQuery {
+            from: query.from.max(clock::now().before(self.retention)),
+            ..query.clone()
+        };
+        self.update(|state| {
+            state.store.extract(&query, |name| view.service(name.folded()).is_some())
+        })
+        .await
+    }
+
+    /// Records a dismissal if its service has vanished, and returns whether it has.
+    pub(super) async fn dismiss(&self, event: ServiceEvent) -> bool {
+        self.update(|state| {
+            let has_vanished =
+                event.service.as_ref().is_some_and(|it| state.store.find_vanishing(it).is_some());
+            if has_vanished {
+                state.record(event);
+            }
+            has_vanished
+        })
+        .await
+    }
+
+    /// Records the queued changes, and then calls `work`.
+    async fn update<T>(&self, work: impl FnOnce(&mut RecorderState) -> T) -> T {
+        let state = self.state.get_or_init(|| self.load()).await;
+        block_in_place(|| {
+            let mut state = lock(state);
+            for version in self.reader.take_queued_versions() {
+                state.record_version(&version);
+            }
+            if self.proposer.leader_contact().has_leader {
+                state.extend_coverage(clock::now());
+            }
+            work(&mut state)
+        })
+    }
+
+    async fn load(&self) -> Mutex<RecorderState> {
+        let (path, bytes_max) = (self.path.clone(), self.bytes_max / 4);
+        let loaded = spawn_blocking(move || RecorderState::load(path.as_deref(), bytes_max)).await;
+        let (state, [catalog, members]) =
+            loaded.unwrap_or_else(|_| RecorderState::load(None, bytes_max));
+        self.reader.recent_catalog_changes().prepend_saved(catalog);
+        self.member_history.prepend_saved(members);
+        Mutex::new(state)
+    }
+
+    async fn save_until_stopped(&self, stop: &CancellationToken) {
+        let Some(path) = &self.path else { return stop.cancelled().await };
+        let (mut has_failed, mut is_final) = (false, false);
+        while !is_final {
+            let delay = if has_failed { RETRY_DELAY } else { SAVE_INTERVAL };
+            is_final = timeout(delay, stop.cancelled()).await.is_ok();
+            // The remaining space is reserved for Raft.
+            if self.proposer.cluster_status().is_disk_full {
+                continue;
+            }
+            let result = self.save(path.clone(), is_final).await;
+            if let Err(error) = &result {
+                self.update(|state| state.unsaved = None).await;
+                if !has_failed {
+                    tracing::warn!(%error, "cannot save the history of services, which a restart may lose");
+                }
+            }
+            has_failed = result.is_err();
+        }
+    }
+
+    async fn save(&self, path: PathBuf, is_final: bool) -> std::io::Result<()> {
+        match self.update(|state| self.plan_write(state, is_final)).await {
+            FileWrite::Append(lines) if lines.is_empty() => {}
+            FileWrite::Append(lines) => {
+                spawn_blocking(move || file::append(&path, &lines)).await??;
+            }
+            FileWrite::Replace(records) => {
+                let size = spawn_blocking(move || file::rewrite(&path, &records)).await??;
+                self.update(|state| state.room = state.room.saturating_sub(size)).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn plan_write(&self, state: &mut RecorderState, is_final: bool) -> FileWrite {
+        let cutoff = clock::now().before(self.retention);
+        let changes = |includes_saved| {
+            let [catalog, members] = [self.reader.recent_catalog_changes(), &self.member_history]
+                .map(|history| {
+                    history
+                        .take_unsaved(includes_saved)
+                        .into_iter()
+                        .filter(move |it| cutoff <= it.time)
+                });
+            catalog.map(HistoryRecord::Catalog).chain(members.map(HistoryRecord::Member))
+        };
+        for record in changes(false) {
+            state.save(&record);
+        }
+        let is_idle = !is_final && state.unsaved.as_ref().is_some_and(Vec::is_empty);
+        state.save_coverage(if is_idle { IDLE_SAVE_INTERVAL } else { Duration::ZERO });
+        if let Some(lines) = state.unsaved.replace(Vec::new()) {
+            return FileWrite::Append(lines);
+        }
+        state.room = self.bytes_max / 2;
+        // The coverage follows the events, because a reader distrusts it after a damaged line.
+        let coverage =
+            state.store.coverage.iter().map(|(start, end)| HistoryRecord::Coverage(*start, *end));
+        let events = state.store.events().cloned().map(HistoryRecord::Event);
+        FileWrite::Replace(events.chain(coverage).chain(changes(true)).collect())
+    }
+}
+
+enum FileWrite {
+    Append(Vec<u8>),
+    Replace(Vec<HistoryRecord>),
+}
+
+const SIZE_MIB_MIN: u16 = 4;
+
+/// Lets versions accumulate, so that a write does not wake a task.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After a crash, at most this much of the preceding time is unknown.
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+const FINAL_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);

@@ -1,0 +1,148 @@
+//! Records the start and the end of problems, and reports the vanished names that clients request.
+//!
+//! A lookup reaches only one server, so each reports its own findings like any agent's problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_api::{AgentReport, ClusterSummary};
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::consumers::{
+    ConsumerOrigin, ConsumerRecord, LookupName, LookupProtocol,
+};
+use lictor_base::model::report::timeline::{EventKind, ServiceEvent, TimelineStore};
+use lictor_base::model::time::Now;
+use lictor_base::problems::ProblemSource;
+use lictor_base::supervise::block_in_place;
+use lictor_base::util::lock::lock;
+use lictor_state::acl::Authorizer;
+use tokio::time::sleep;
+
+use crate::api_backend::RunningAgentHandle;
+use crate::clock;
+use crate::diagnostics::timeline::TimelineRecorder;
+
+impl TimelineRecorder {
+    pub(super) async fn track_problems(&self, handle: &RunningAgentHandle) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let (view, now) = (self.reader.load_full(), clock::now());
+            let is_missing =
+                |it: &LookupName| !it.is_query && view.service(it.name.folded()).is_none();
+            let (lookups, problems) = block_in_place(|| {
+                let lookups =
+                    handle.diagnostics.consumers.as_ref().map(|it| it.list(is_missing, now));
+                (lookups.unwrap_or_default(), list_problems(handle))
+            });
+            let vanished = self.update(|state| {
+                if let Some(problems) = problems {
+                    state.record_problems(problems, now);
+                }
+                find_vanished_names(&state.store, lookups, &handle.identity.node, now)
+            });
+            handle.problems.own.set(ProblemSource::VanishedNames, vanished.await);
+        }
+    }
+
+    /// Removes the vanished names that have returned or were dismissed since they were reported.
+    pub(crate) fn remove_settled_names(&self, reports: &mut [AgentReport]) {
+        let Some(state) = self.state.get() else { return };
+        let is_settled = |problem: &AgentProblem| {
+            let name = problem.service.as_ref().filter(|_| problem.vanished_from.is_some());
+            name.and_then(|it| ServiceName::new(it).ok()).is_some_and(|name| {
+                let store = &lock(state).store;
+                self.reader.load().service(name.folded()).is_some()
+                    || (store.latest_step(&name).is_some() && store.find_vanishing(&name).is_none())
+            })
+        };
+        for AgentReport { report, .. } in reports {
+            if report.problems.iter().any(is_settled) {
+                Arc::make_mut(report).problems.retain(|it| !is_settled(it));
+            }
+        }
+    }
+}
+
+/// Lists the problems that the catalog does not show. Without a leader, this server may be cut off,
+/// so the result is `None`.
+fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
+    let cluster = Some(handle.proposer.cluster_status()).filter(|it| it.leader.is_some())?;
+    let (view, acl) = (handle.reader.load_full(), Authorizer::allow_all());
+    let summary = ClusterSummary::collect(handle, &cluster, &handle.identity.node, &view, &acl);
+    let crashes =
+        summary.lost.iter().filter(|it| it.vanished_from.is_none()).map(|it| ServiceEvent {
+            kind: EventKind::Crashed,
+            service: Some(it.service.clone()),
+            node: Some(it.node.clone()),
+            id: it.id.clone(),
+            action: it.cause.clone(),
+            ..ServiceEvent::default()
+        });
+    let others = summary.facts.others.into_iter().map(|it| ServiceEvent {
+        kind: EventKind::Problem,
+        service: ServiceName::new(&it.affected_service.unwrap_or(it.service)).ok(),
+        node: NodeName::new(&it.node).ok(),
+        id: it.subject + &it.check,
+        action: it.output,
+        ..ServiceEvent::default()
+    });
+    Some(crashes.chain(others).collect())
+}
+
+fn find_vanished_names(
+    store: &TimelineStore,
+    lookups: Vec<ConsumerRecord>,
+    server: &NodeName,
+    now: Now,
+) -> Vec<AgentProblem> {
+    let mut names = BTreeMap::new();
+    for ConsumerRecord { name, consumer, age } in lookups {
+        let Some(removal) = store.find_vanishing(&name.name) else { continue };
+        let (age, absence) = (age.unwrap_or_default(), now.since(removal.at.time));
+        let grace = match consumer.via {
+            LookupProtocol::Dns => DNS_GRACE,
+            LookupProtocol::Http => HTTP_GRACE,
+        };
+        if age < LOOKUP_AGE_MAX && (age + grace..ABSENCE_MAX).contains(&absence) {
+            names.entry(name.name).or_insert((removal, BTreeSet::new())).1.insert(
+                match consumer.origin {
+                    ConsumerOrigin::Node(node) => node.to_string(),
+                    ConsumerOrigin::Address(address) => address.to_string(),
+                },
+            );
+        }
+    }
+    let problems = names.into_iter().map(|(name, (removal, clients))| {
+        let mut removal = removal.clone();
+        removal.by.iter_mut().for_each(|by| by.description.clear());
+        let more = if CLIENTS_LISTED_MAX < clients.len() { " and others" } else { "" };
+        let clients = clients.into_iter().take(CLIENTS_LISTED_MAX).collect::<Vec<_>>().join(", ");
+        let cause = format!(
+            "{}, but `{name}` is still requested by {clients}{more}",
+            removal.describe_cause()
+        );
+        let next_step = format!("if that is intended, run `lictor status -dismiss {name}`");
+        AgentProblem {
+            vanished_from: Some(removal.node.unwrap_or_else(|| server.clone())),
+            ..AgentProblem::critical(&format!("service {name}"), &cause, &next_step)
+                .with_lost_instance(name.as_str(), &removal.id)
+        }
+    });
+    problems.collect()
+}
+
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A lookup within this time after the removal may have been under way already.
+const DNS_GRACE: Duration = Duration::from_secs(5);
+
+/// A program that watches every service needs some time to end the watch of a removed one.
+const HTTP_GRACE: Duration = Duration::from_secs(60);
+
+const LOOKUP_AGE_MAX: Duration = Duration::from_secs(300);
+
+const ABSENCE_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+const CLIENTS_LISTED_MAX: usize = 3;
