@@ -8,7 +8,7 @@ use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
 
 use crate::api::agent::AgentHistory;
 use crate::client::{AgentClient, ApiRequest};
-use crate::discovery::status::{ERROR_CONTEXT, Flags};
+use crate::discovery::status::{ERROR_CONTEXT, Flags, timeline};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::output::table::{self, OutputFormat};
@@ -26,10 +26,9 @@ pub(super) fn run(
     }
     let history: AgentHistory = client.fetch_json(&request)?;
     client.warn_if_acl_filtered(output);
-    if !history.unanswered.is_empty() {
-        output.print_diagnostic(&format!("note: no answer from {}", history.unanswered.join(", ")));
-    }
-    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))
+    timeline::note_unanswered_servers(&history.unanswered, output);
+    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))?;
+    timeline::print_outages(client, span, flags, output)
 }
 
 /// Parses a duration that may start with a number of days, such as `1d` or `2d12h`.

@@ -42,6 +42,8 @@ mod service;
 
 mod history;
 
+mod timeline;
+
 /// Flags of `lictor status`.
 #[derive(Args)]
 pub(crate) struct Flags {
@@ -54,10 +56,13 @@ pub(crate) struct Flags {
     /// Prints a summary line first, and exits with 0, 1 or 2 like a Nagios plugin
     #[arg(long)]
     check: bool,
+    /// Ends the alarm for a service that was removed on purpose but is still requested
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["since", "check", "operands"])]
+    dismiss: Option<String>,
     /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Lists the instances of this service
+    /// Lists the instances of this service or, with `-since`, its history
     #[arg(value_name = "SERVICE")]
     operands: Vec<String>,
     /// Connection flags.
@@ -69,13 +74,18 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if 1 < flags.operands.len() {
         return Err(too_many_args_error("0 or 1", flags.operands.len()));
     }
+    if let Some(name) = &flags.dismiss {
+        return timeline::dismiss(&open_client(flags, output)?, name, output);
+    }
     if let Some(span) = flags.since {
-        if flags.check || !flags.operands.is_empty() {
-            let message = "-since cannot be combined with -check or a service name";
-            return Err(CliError::message(message));
+        if flags.check {
+            return Err(CliError::message("-since cannot be combined with -check"));
         }
         let client = open_client(flags, output)?;
-        return history::run(&client, span, flags, output);
+        return match flags.operands.first() {
+            Some(name) => timeline::print_service_history(&client, name, span, flags, output),
+            None => history::run(&client, span, flags, output),
+        };
     }
     match print_status(flags, output) {
         Ok(result) if flags.check && result.exit_code != 0 => {

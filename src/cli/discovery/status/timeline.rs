@@ -1,0 +1,157 @@
+//! Implements `lictor status -since PERIOD SERVICE` and `lictor status -dismiss SERVICE`.
+
+use std::time::Duration;
+
+use lictor_base::model::report::timeline::{
+    Availability, AvailabilityState, ReportedEvent, TimelineReport,
+};
+use lictor_base::model::time::GoDuration;
+use serde::Deserialize;
+
+use crate::client::{AgentClient, ApiRequest};
+use crate::discovery::status::{ERROR_CONTEXT, Flags};
+use crate::error::CliError;
+use crate::output::Output;
+use crate::output::table::{OutputFormat, render_rows};
+
+pub(super) fn print_service_history(
+    client: &AgentClient,
+    name: &str,
+    span: Duration,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let request = build_request(span).with_param("service", Some(name.to_owned()));
+    if flags.format == OutputFormat::Json {
+        return output.print_json(&client.fetch_json(&request)?);
+    }
+    let report: TimelineReport = client.fetch_json(&request)?;
+    client.warn_if_acl_filtered(output);
+    note_unanswered_servers(&report.unanswered, output);
+    if report.services.is_empty() && report.events.is_empty() {
+        return Err(CliError::Message(format!("No history of a service {name:?}")));
+    }
+    output.render_and_print_escaped(&report, |report| {
+        let mut lines = render_events(report, flags.all, true);
+        let summary = report.services.first().map(|it| summarize(it, span) + " ");
+        lines.push(format!("{}Times are UTC.", summary.unwrap_or_default()));
+        lines.join("\n")
+    })
+}
+
+/// Prints the longest outages and the agents' problems, unless the servers cannot report them.
+pub(super) fn print_outages(
+    client: &AgentClient,
+    span: Duration,
+    flags: &Flags,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let Ok(mut report) = client.fetch_json::<TimelineReport>(&build_request(span)) else {
+        return Ok(());
+    };
+    report.services.retain(|it| OUTAGE_SECONDS_MIN <= it.down_seconds);
+    report.services.sort_by(|one, other| other.down_seconds.total_cmp(&one.down_seconds));
+    if report.services.is_empty() && report.events.is_empty() {
+        return Ok(());
+    }
+    output.render_and_print_escaped(&report, |report| {
+        let mut lines = render_events(report, flags.all, false);
+        let mut outages = report.services.iter().map(|it| summarize(it, span));
+        lines.extend(outages.by_ref().take(if flags.all { usize::MAX } else { OUTAGES_MAX }));
+        lines.extend(
+            (0 < outages.len()).then(|| format!("And {} more, which `-all` shows.", outages.len())),
+        );
+        lines
+            .extend(report.services.first().map(|_| "Add a service's name to see why.".to_owned()));
+        format!("\n{}", lines.join("\n"))
+    })
+}
+
+pub(super) fn dismiss(
+    client: &AgentClient,
+    name: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Dismissal {
+        dismissed: bool,
+        unanswered: Vec<String>,
+    }
+    let request = ApiRequest::put(ERROR_CONTEXT, "/v1/catalog/history/dismiss", Vec::new());
+    let result: Dismissal =
+        client.fetch_json(&request.with_param("service", Some(name.to_owned())))?;
+    note_unanswered_servers(&result.unanswered, output);
+    if result.dismissed {
+        output
+            .print_line(&format!("Lookups of {name:?} raise no alarm until it has instances again"))
+    } else {
+        Err(CliError::Message(format!(
+            "Nothing to dismiss: {name:?} has instances, is unknown, or is already dismissed"
+        )))
+    }
+}
+
+pub(super) fn note_unanswered_servers(servers: &[String], output: &mut Output) {
+    if !servers.is_empty() {
+        output.print_diagnostic(&format!("note: no answer from {}", servers.join(", ")));
+    }
+}
+
+fn build_request(span: Duration) -> ApiRequest<'static> {
+    ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/history")
+        .with_param("since", Some(GoDuration(span).to_string()))
+}
+
+fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<String> {
+    let omitted = if all { 0 } else { report.events.len().saturating_sub(EVENTS_MAX) };
+    let events = report.events.iter().skip(omitted);
+    let is_today = events.clone().all(|it| it.time.get(..10) == report.until.get(..10));
+    let row = |ReportedEvent { time, subject, counts, cause, .. }: &ReportedEvent| {
+        let time =
+            time.get(if is_today { 11..19 } else { 5..19 }).unwrap_or(time).replace('T', " ");
+        let counts = has_counts.then(|| format!("{} of {}", counts.in_dns, counts.instances));
+        [time, subject.clone()].into_iter().chain(counts).chain([cause.clone()]).collect()
+    };
+    let rows: Vec<Vec<_>> = events.map(row).collect();
+    let lines = [
+        report.is_truncated.then(|| "The oldest events exceed the limit of a response.".to_owned()),
+        (0 < omitted).then(|| format!("`-all` shows {omitted} earlier events.")),
+        (!rows.is_empty()).then(|| render_rows(&rows)),
+    ];
+    lines.into_iter().flatten().collect()
+}
+
+/// Returns sentences such as `web was down for 4m22s of 8h.`
+fn summarize(availability: &Availability, span: Duration) -> String {
+    let Availability { service, down_seconds, unknown_seconds, periods, .. } = availability;
+    let [down, unknown, span] =
+        [*down_seconds, *unknown_seconds, span.as_secs_f64()].map(format_seconds);
+    let is_down = periods
+        .last()
+        .is_some_and(|it| it.counts.in_dns == 0 && it.state != AvailabilityState::Unknown);
+    let outage = match (0.0 < *down_seconds, is_down) {
+        (true, true) => format!("{service} was down for {down} of {span}, and still is."),
+        (true, false) => format!("{service} was down for {down} of {span}."),
+        (false, _) => format!("{service} has no recorded outage in {span}."),
+    };
+    if *unknown_seconds < 1.0 {
+        outage
+    } else {
+        format!("{outage} Its state is unknown for {unknown}.")
+    }
+}
+
+/// Rounds to whole seconds, but not to zero, and omits trailing zero units.
+fn format_seconds(seconds: f64) -> String {
+    let duration = Duration::try_from_secs_f64(seconds.round().max(1.0)).unwrap_or_default();
+    let text = GoDuration(duration).to_string().replace("m0s", "m");
+    text.strip_suffix("h0m").map_or_else(|| text.clone(), |hours| format!("{hours}h"))
+}
+
+/// The list of all services omits shorter outages, such as the wait for a first check result.
+const OUTAGE_SECONDS_MIN: f64 = 10.0;
+
+const OUTAGES_MAX: usize = 10;
+
+const EVENTS_MAX: usize = 40;
