@@ -75,7 +75,7 @@ pub(super) fn build_services(
         services.push(source.build()?);
     }
     let is_ignored = |it: &Endpoint| settings.is_ignored(Some(it.port.number));
-    if services.is_empty() && !endpoints.iter().any(is_ignored) {
+    if services.is_empty() && !endpoints.iter().any(is_ignored) && settings.is_deliberate() {
         return Err(SkipReason::new(
             "it has a service name, but no published port for it",
             "publish one with `-p`, or set `containers.address` to `internal`",
@@ -182,6 +182,14 @@ impl<'a> ContainerSettings<'a> {
             && self.0.iter().any(describes_service)
     }
 
+    /// Returns whether the settings are certainly meant for a registration. Many programs read
+    /// variables such as `SERVICE_NAME` and `SERVICE_VERSION` for their own logs and traces.
+    fn is_deliberate(&self) -> bool {
+        self.0.values().flat_map(|port| &port.0).any(|(key, value)| {
+            value.is_label || value.is_per_port || key == "tags" || key.starts_with("check_")
+        })
+    }
+
     /// A per-port setting of an image cannot undo the operator's `SERVICE_IGNORE`.
     fn is_ignored(&self, port: Option<u16>) -> bool {
         [port, None].iter().any(|port| self.0.get(port).is_some_and(|it| it.is_on("ignore")))
@@ -242,7 +250,8 @@ fn find_endpoints(
     if is_published && container.has_exited() {
         let bindings = container.host_config.port_bindings.iter().flatten();
         let bound: BTreeSet<_> = bindings.filter_map(|(it, _)| ContainerPort::parse(it)).collect();
-        if !bound.is_empty() && !container.host_config.publish_all_ports {
+        let may_be_service = settings.is_deliberate() || container.network_owner().is_some();
+        if (!bound.is_empty() || !may_be_service) && !container.host_config.publish_all_ports {
             ports = bound;
         }
     } else if is_published {

@@ -69,6 +69,21 @@ fn crash_loses_each_registered_instance() {
 }
 
 #[test]
+fn name_variable_without_a_published_port_is_no_problem() {
+    let is_skipped = |words| {
+        build_services(&details(&container(words)), &context(ContainerAddress::Published)).is_err()
+    };
+    let crash = |words| problems_after_exit(&container(words), "die", &json!({ "ExitCode": 1 }));
+    for words in ["$SERVICE_NAME=job", "80/tcp $SERVICE_NAME=job $SERVICE_VERSION=2"] {
+        assert!(!is_skipped(words) && crash(words).is_empty(), "{words}");
+    }
+    for words in ["SERVICE_NAME=web", "$SERVICE_80_NAME=web", "$SERVICE_NAME=web $SERVICE_TAGS=a"] {
+        assert!(is_skipped(words), "{words}");
+    }
+    assert_eq!(crash("80/tcp>:8080 $SERVICE_NAME=web").len(), 1);
+}
+
+#[test]
 fn crash_lasts_until_the_container_runs_is_removed_or_is_replaced() {
     let task = container(&format!("{WEB} com.docker.swarm.task.name=web.1.x"));
     let crash = || {
