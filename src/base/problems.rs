@@ -49,6 +49,8 @@ pub enum ProblemSource {
     LateExternalChecks,
     /// Another server would run no external checks.
     ExternalChecks,
+    /// A client agent cannot write its data directory.
+    DataDir,
 }
 
 impl ProblemSource {
@@ -71,6 +73,7 @@ impl ProblemSource {
             Self::AclReplication => "acl_replication",
             Self::Kubernetes | Self::KubernetesAccess => "kubernetes",
             Self::LateExternalChecks | Self::ExternalChecks => "external_checks",
+            Self::DataDir => "data_dir",
         }
     }
 }

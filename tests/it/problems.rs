@@ -109,6 +109,20 @@ fn standby_is_marked() {
     assert!(matches!(standbys[..], [line] if line.starts_with("two ")), "{output}");
 }
 
+#[test]
+fn unwritable_data_dir_of_a_client_agent_is_a_problem() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = TestAgent::dev().args(["-datacenter", "disk"]).start();
+    let client = server.peer_server("c1", dir.path());
+    let _client = client.args(["-server=false", "-datacenter", "disk"]).start();
+    // Unlike permissions, a directory in place of the file also stops root.
+    let obstacle = dir.path().join("write-probe.tmp");
+    wait_until("the probe's path is occupied", || fs::create_dir(&obstacle).is_ok());
+    wait_for_status(&server, "", 1, "WARNING: disk on c1 warning");
+    fs::remove_dir(&obstacle).unwrap();
+    wait_for_status(&server, "", 0, "OK: no problems");
+}
+
 fn write_zone(dir: &Path, address: &str) {
     let zone =
         format!("$TTL 300\n@ SOA ns1 admin 1 3600 600 604800 300\n@ NS ns1\nns1 A {address}\n");

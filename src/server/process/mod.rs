@@ -1,6 +1,7 @@
 //! Manages the process's resources, and reports its state to the service manager.
 
 pub(crate) mod banner;
+pub(crate) mod data_dir;
 pub(crate) mod memory;
 pub(crate) mod notify;
 pub(crate) mod open_files;

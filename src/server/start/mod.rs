@@ -39,6 +39,7 @@ use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
 use crate::host::{Host, ProcessResources};
 use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
 use crate::process::banner::Banner;
+use crate::process::data_dir::monitor_data_dir;
 use crate::process::open_files::OpenFileBudget;
 use crate::process::pid_file::PidFile;
 use crate::relay::RelayHandler;
@@ -288,6 +289,10 @@ fn spawn_catalog_tasks(
             let (responder, cache) = (Arc::clone(responder), remote.cache.clone());
             let selector = PrefetchSelector { responder, cache, members: members.clone() };
             tasks.spawn("prefetch", || selector.run());
+            if let Some(data_dir) = config.data_dir.clone() {
+                let problems = catalog.problems.clone();
+                tasks.spawn("data directory", || monitor_data_dir(data_dir, problems));
+            }
             return;
         }
     };
