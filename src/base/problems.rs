@@ -51,6 +51,9 @@ pub enum ProblemSource {
     ExternalChecks,
     /// A client agent cannot write its data directory.
     DataDir,
+    /// The leader reaches no server of another datacenter.
+    Datacenters,
+    Backups,
 }
 
 impl ProblemSource {
@@ -74,6 +77,8 @@ impl ProblemSource {
             Self::Kubernetes | Self::KubernetesAccess => "kubernetes",
             Self::LateExternalChecks | Self::ExternalChecks => "external_checks",
             Self::DataDir => "data_dir",
+            Self::Datacenters => "datacenters",
+            Self::Backups => "backups",
         }
     }
 }

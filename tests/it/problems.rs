@@ -123,6 +123,48 @@ fn unwritable_data_dir_of_a_client_agent_is_a_problem() {
     wait_for_status(&server, "", 0, "OK: no problems");
 }
 
+#[test]
+fn unreachable_datacenter_is_a_problem_until_its_servers_are_removed() {
+    let [near, far] = ["near", "far"]
+        .map(|name| TestAgent::dev().args(["-datacenter", name, "-serf-wan-port", "0"]).start());
+    let members = far.http_ok("GET", "/v1/agent/members?wan=1", "");
+    let members: Value = serde_json::from_str(&members).unwrap();
+    near.http_ok("PUT", &format!("/v1/agent/join/127.0.0.1:{}?wan=1", members[0]["Port"]), "");
+    wait_until("the datacenters have joined", || {
+        near.http_ok("GET", "/v1/catalog/datacenters", "").contains("far")
+    });
+    far.kill();
+    wait_for_status(&near, "", 1, "WARNING: datacenter far on n1 warning");
+    near.http_ok("PUT", "/v1/agent/force-leave/n1.far", "");
+    wait_for_status(&near, "", 0, "OK: no problems");
+}
+
+#[test]
+fn only_a_scheduled_backup_becomes_overdue() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), "/v1/kv/lictor/backup-deadline");
+    let server = TestAgent::dev().start();
+    let snapshot = |arguments: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
+        command.arg("snapshot").args(arguments.split(' ')).current_dir(dir.path()).env_clear();
+        let output = command.env("CONSUL_HTTP_ADDR", server.http.to_string()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    for arguments in ["save manual.snap", "backup .", "backup -warn-after 0s ."] {
+        snapshot(arguments);
+        assert_eq!(server.http("GET", key, b"").0, 404, "{arguments}");
+    }
+    for is_disabled in [false, true] {
+        snapshot("backup -warn-after 1ms .");
+        wait_for_status(&server, "", 1, "WARNING: backups on n1 warning");
+        if is_disabled {
+            server.http_ok("DELETE", key, "");
+        } else {
+            snapshot("backup -warn-after 1h .");
+        }
+        wait_for_status(&server, "", 0, "OK: no problems");
+    }
+}
+
 fn write_zone(dir: &Path, address: &str) {
     let zone =
         format!("$TTL 300\n@ SOA ns1 admin 1 3600 600 604800 300\n@ NS ns1\nns1 A {address}\n");

@@ -43,3 +43,7 @@ impl KvPair {
         }
     }
 }
+
+/// The key in which `snapshot backup -warn-after` stores when the next backup becomes overdue, as
+/// decimal milliseconds since the Unix epoch.
+pub const BACKUP_DEADLINE_KEY: &str = "lictor/backup-deadline";

@@ -10,6 +10,7 @@ mod autopilot;
 mod deadlines;
 mod duties;
 mod external_checks;
+mod problems;
 mod upkeep;
 
 use std::sync::Arc;
@@ -83,6 +84,8 @@ pub(crate) fn spawn_tasks(
     spawn(tasks, term, Arc::new(deadlines::Deadlines));
     spawn(tasks, term, Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
     spawn(tasks, term, Arc::new(KubernetesSync::new(cluster)));
+    let (problems, wan_pool) = (catalog.problems.clone(), cluster.wan_pool.clone());
+    spawn(tasks, term, Arc::new(problems::ClusterMonitor { problems, wan_pool }));
     if let Some(replicator) = acl_replication::AclReplicator::new(config, catalog) {
         spawn(tasks, term, Arc::new(replicator));
     }

@@ -3,6 +3,7 @@
 //! lictor's own snapshots are not checked, because restoring a backup is a deliberate rollback.
 
 use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
+use lictor_base::model::kv::BACKUP_DEADLINE_KEY;
 use lictor_base::model::name::Datacenter;
 use lictor_state::acl::replication::revision_from_replication_suffix;
 use lictor_state::catalog::archive::Archive;
@@ -52,6 +53,7 @@ fn describe_write_lost_by_restore(view: &View, incoming: &Catalog) -> Option<Str
             .kv_pair(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
         pair.key.as_bytes() != IMPORT_LOCK_KEY.as_bytes()
+            && pair.key.as_bytes() != BACKUP_DEADLINE_KEY.as_bytes()
             && (!is_preserved || pair.session.is_some())
     });
     let query = view.prepared_queries().find(|it| restored < it.modify_revision);

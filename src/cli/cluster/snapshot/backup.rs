@@ -9,7 +9,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use fs_err as fs;
-use lictor_base::model::time::Now;
+use lictor_base::model::kv::BACKUP_DEADLINE_KEY;
+use lictor_base::model::time::{Now, parse_duration};
 use lictor_state::catalog::archive::{self, ArchiveMeta};
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
@@ -25,6 +26,9 @@ pub(crate) struct Flags {
     /// Number of this cluster's backups to keep
     #[arg(long, value_name = "NUMBER", default_value = "14")]
     keep: NonZeroUsize,
+    /// Makes `lictor status` warn unless another backup with this flag succeeds within this time
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    warn_after: Option<Duration>,
     /// The directory for the backups
     #[arg(value_name = "DIR")]
     directory: PathBuf,
@@ -49,6 +53,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     // The new directory entry must be on disk before older backups are deleted.
     fs::File::open(directory).and_then(|it| it.sync_all()).map_err(CliError::File)?;
+    if let Some(period) = flags.warn_after.filter(|period| !period.is_zero()) {
+        store_deadline(&client, now.after(period), output);
+    }
 
     let OlderFiles { own, foreign_count, partial } =
         list_older_files(directory, &saved, &meta).map_err(CliError::File)?;
@@ -65,6 +72,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         ));
     }
     Ok(())
+}
+
+/// A failure is only a warning, because the backup itself needs no access to keys.
+fn store_deadline(client: &AgentClient, deadline: Now, output: &mut Output) {
+    let context = format!("cannot write the key {BACKUP_DEADLINE_KEY} for -warn-after");
+    let (path, value) = (format!("/v1/kv/{BACKUP_DEADLINE_KEY}"), deadline.0.to_string());
+    if let Err(error) = client.fetch(&ApiRequest::put(&context, path, value.into_bytes())) {
+        output.print_diagnostic(&format!("warning: {error}"));
+    }
 }
 
 #[derive(Default)]

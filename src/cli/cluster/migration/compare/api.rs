@@ -6,6 +6,7 @@ use std::io::BufReader;
 use data_encoding::HEXLOWER;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::imported_node::{IMPORT_LOCK_KEY, IMPORTED_CHECK_ID};
+use lictor_base::model::kv::BACKUP_DEADLINE_KEY;
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -112,8 +113,11 @@ pub(super) fn collect_kv_for_comparison(
         let fact = answers
             .get_or_insert_answer(format!("key {key}"))
             .add(format!("value with hash {value}, flags {flags}"));
-        fact.exemption =
-            (key == IMPORT_LOCK_KEY).then_some("it is the lock of `lictor import -follow`");
+        fact.exemption = match &*key {
+            IMPORT_LOCK_KEY => Some("it is the lock of `lictor import -follow`"),
+            BACKUP_DEADLINE_KEY => Some("`lictor snapshot backup` writes it"),
+            _ => None,
+        };
     }
     Ok(())
 }
