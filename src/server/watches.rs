@@ -14,6 +14,9 @@ use lictor_api::HttpCaller;
 use lictor_api::router::HttpService;
 use lictor_base::model::config::watch::{WatchDefinition, WatchProgress};
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
+use lictor_base::model::report::problem_watch::{
+    POLL_INTERVAL, POLL_TIMEOUT, build_failure_overview,
+};
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::TaskGroup;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -72,8 +75,7 @@ impl WatchRunner {
     /// itself have requested the reload that removed the watch.
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
-        while let Some(answer) =
-            stop.run_until_cancelled(self.run_blocking_query(&watch, progress.index)).await
+        while let Some(answer) = stop.run_until_cancelled(self.fetch_next(&watch, &progress)).await
         {
             let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
             match answer {
@@ -93,6 +95,23 @@ impl WatchRunner {
                 }
             }
         }
+    }
+
+    async fn fetch_next(
+        &self,
+        watch: &WatchDefinition,
+        progress: &WatchProgress,
+    ) -> Result<(u64, Value), String> {
+        let query = self.run_blocking_query(watch, progress.index);
+        if !watch.query.is_for_problems() {
+            return query.await;
+        }
+        if progress.previous.is_some() {
+            sleep(POLL_INTERVAL).await;
+        }
+        let answer = timeout(POLL_TIMEOUT, query).await;
+        let answer = answer.unwrap_or_else(|_| Err("the request timed out".to_owned()));
+        answer.or_else(|error| Ok((0, build_failure_overview(&error))))
     }
 
     async fn run_blocking_query(

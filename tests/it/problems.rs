@@ -165,6 +165,31 @@ fn only_a_scheduled_backup_becomes_overdue() {
     }
 }
 
+#[test]
+fn watch_reports_problems_and_the_loss_of_all_servers() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("problems.json");
+    let watch =
+        format!(r#"watches = [{{ type = "problems" handler = "cat >{}" }}]"#, file.display());
+    let server = TestAgent::dev().args(["-datacenter", "watched"]).start();
+    let _client =
+        server.client_agent("c1").args(["-datacenter", "watched", "-hcl", &watch]).start();
+    let wait_for_input = |text: &str| {
+        wait_until(&format!("the handler receives `{text}`"), || {
+            fs::read_to_string(&file).is_ok_and(|input| input.contains(text))
+        });
+    };
+    wait_for_input("[]\n");
+    let service = json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}});
+    server.http_ok("PUT", "/v1/agent/service/register", &service.to_string());
+    server.http_ok("PUT", "/v1/agent/check/fail/service:web?note=broken", "");
+    wait_for_input(r#""Kind":"down""#);
+    server.http_ok("PUT", "/v1/agent/check/pass/service:web", "");
+    wait_for_input("[]\n");
+    server.kill();
+    wait_for_input(r#""Subject":"watch""#);
+}
+
 fn write_zone(dir: &Path, address: &str) {
     let zone =
         format!("$TTL 300\n@ SOA ns1 admin 1 3600 600 604800 300\n@ NS ns1\nns1 A {address}\n");

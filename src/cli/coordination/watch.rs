@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::config::watch::{KV_ROUTE, WatchProgress, WatchQuery};
+use lictor_base::model::report::problem_watch::{
+    POLL_INTERVAL, POLL_TIMEOUT, build_failure_overview,
+};
 use lictor_base::util::error_chain::format_error_chain;
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -24,7 +27,7 @@ use crate::process::signals::SignalListener;
 /// Flags of `lictor watch`.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// What to watch: key, keyprefix, services, nodes, service, checks or event
+    /// What to watch: key, keyprefix, services, nodes, service, checks, event or problems
     #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
     kind: String,
     /// The key, for `key`
@@ -87,11 +90,18 @@ async fn watch_loop(
         if 0 < progress.index {
             request = request.with_param("index", Some(progress.index.to_string()));
         }
+        let fetch = async {
+            if query.is_for_problems() {
+                poll_problems(client, &request, progress.previous.is_none()).await
+            } else {
+                fetch_watched_data(client, &request).await
+            }
+        };
         let answer = tokio::select! {
             // A signal takes priority over the pending query.
             biased;
             _ = signals.wait_for_terminating_signal() => return Ok(()),
-            answer = fetch_watched_data(client, &request) => answer,
+            answer = fetch => answer,
         };
         let (next, value) = match answer {
             Ok(answer) => answer,
@@ -122,6 +132,23 @@ async fn watch_loop(
         if let Some(failure) = child::describe_failed_exit(status) {
             return Err(CliError::Message(format!("Error executing handler: {failure}")));
         }
+    }
+}
+
+/// Converts a failure to a problem, unless the agent is unreachable from the start.
+async fn poll_problems(
+    client: &AgentClient,
+    request: &ApiRequest<'_>,
+    is_first: bool,
+) -> Result<(u64, Value), CliError> {
+    if !is_first {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    match tokio::time::timeout(POLL_TIMEOUT, fetch_watched_data(client, request)).await {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(error @ CliError::Unreachable { .. })) if is_first => Err(error),
+        Ok(Err(error)) => Ok((0, build_failure_overview(&format_error_chain(&error)))),
+        Err(_) => Ok((0, build_failure_overview("the request timed out"))),
     }
 }
 
@@ -198,7 +225,8 @@ fn watch_query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
 }
 
 fn missing_type_error() -> CliError {
-    let hint = "`-type` is one of key, keyprefix, services, nodes, service, checks and event";
+    let hint =
+        "`-type` is one of key, keyprefix, services, nodes, service, checks, event and problems";
     CliError::with_hint("Watch type must be specified", hint)
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::model::report::problem_watch::ProblemTracker;
+
 /// A watch defined in the agent's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchDefinition {
@@ -54,6 +56,8 @@ enum WatchResponseShape {
     Entry,
     /// A list of events. After the first response, only new events are passed on.
     Events,
+    /// The overview, of which only the problems are passed on.
+    Problems,
 }
 
 impl WatchQuery {
@@ -63,7 +67,7 @@ impl WatchQuery {
     /// # Errors
     /// Returns Consul's error message if an option is missing or not valid for this type.
     pub fn new(kind: &str, options: &[(&'static str, String)]) -> Result<Self, String> {
-        use WatchResponseShape::{Entries, Entry, Events, Plain};
+        use WatchResponseShape::{Entries, Entry, Events, Plain, Problems};
         let find = |name| options.iter().find(|(key, _)| *key == name).map(|(_, value)| &**value);
         let single = |name| {
             find(name)
@@ -93,6 +97,7 @@ impl WatchQuery {
                 }
             },
             "event" => ("/v1/event/list", "", Events, &["name"]),
+            "problems" => ("/v1/internal/ui/overview", "", Problems, &[]),
             kind => return Err(format!("Unsupported watch type: {kind}")),
         };
         let unexpected: BTreeSet<&str> =
@@ -106,7 +111,19 @@ impl WatchQuery {
             "prefix" => Some(("recurse", None)),
             _ => None,
         });
-        Ok(Self { route, subject: subject.to_owned(), params: params.collect(), shape })
+        let mut params: Vec<_> = params.collect();
+        if shape == Problems {
+            // Only a stale read works without a leader. The server caps `per-kind`.
+            params.extend([("stale", None), ("per-kind", Some(u32::MAX.to_string()))]);
+        }
+        Ok(Self { route, subject: subject.to_owned(), params, shape })
+    }
+
+    /// Returns whether the query is polled instead of blocking, and its failure is passed to the
+    /// handler as a problem.
+    #[must_use]
+    pub fn is_for_problems(&self) -> bool {
+        self.shape == WatchResponseShape::Problems
     }
 }
 
@@ -116,6 +133,7 @@ pub struct WatchProgress {
     /// The index for the next blocking query; 0 makes it return immediately.
     pub index: u64,
     pub previous: Option<Value>,
+    problems: ProblemTracker,
 }
 
 impl WatchProgress {
@@ -127,6 +145,9 @@ impl WatchProgress {
         index: u64,
         response: Value,
     ) -> Option<Value> {
+        if query.is_for_problems() {
+            return self.problems.advance(self.previous.insert(response));
+        }
         // If the index decreases, as after a snapshot restore, restart the blocking query from
         // index 0. This does not apply to event watches, whose index is derived from a random event
         // ID.

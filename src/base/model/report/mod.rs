@@ -6,5 +6,6 @@ pub mod consumers;
 pub mod drain;
 pub mod explanation;
 pub mod history;
+pub mod problem_watch;
 pub mod severity;
 pub mod timeline;
