@@ -148,8 +148,12 @@ impl DnsHandler {
     #[cfg(test)]
     pub(crate) async fn exchange(&self, incoming: &IncomingQuery<'_>) -> Option<(Vec<u8>, bool)> {
         let (responder, mut reply) = (&self.responder, Vec::new());
-        let outcome =
-            self.handle(&responder.snapshot(), incoming, &mut responder.new_worker(), &mut reply);
+        let outcome = self.handle(
+            &responder.snapshot(),
+            incoming,
+            &mut responder.new_recording_worker(),
+            &mut reply,
+        );
         match outcome {
             MessageOutcome::Reply(_) => Some((reply, false)),
             MessageOutcome::Deferred(replies) => Some((replies.await.next()?, true)),

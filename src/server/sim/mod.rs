@@ -42,6 +42,8 @@ mod convergence;
 
 mod rest;
 
+mod timeline;
+
 mod faults;
 
 mod client;

@@ -50,7 +50,9 @@ pub(super) async fn wait_for_real_problem(hosts: &Hosts) -> String {
 fn find_real_problem(hosts: &Hosts) -> Option<String> {
     hosts.running().iter().find_map(|handle| {
         let mut problems = handle.agent.problems().own.all().into_iter();
-        let (_, problem) = problems.find(|(source, _)| *source != SOURCE)?;
+        // The workloads keep requesting the services that they have removed.
+        let (_, problem) =
+            problems.find(|(source, it)| *source != SOURCE && it.vanished_from.is_none())?;
         Some(format!("{} has the problem: {problem}", handle.name()))
     })
 }
@@ -65,8 +67,8 @@ fn find_wrong_report(hosts: &Hosts) -> Option<String> {
     running.iter().filter(|handle| handle.agent.raft().is_some()).find_map(|server| {
         let mut actual = BTreeSet::new();
         for it in server.agent.problems().reports() {
-            actual
-                .extend(it.report.problems.iter().map(|problem| format!("{}: {problem}", it.node)));
+            let problems = it.report.problems.iter().filter(|it| it.vanished_from.is_none());
+            actual.extend(problems.map(|problem| format!("{}: {problem}", it.node)));
         }
         (actual != expected)
             .then(|| format!("{} reports {actual:?}, not {expected:?}", server.name()))

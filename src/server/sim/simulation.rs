@@ -36,6 +36,7 @@ use crate::sim::rest::await_rest;
 use crate::sim::script::{ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
 use crate::sim::site::{Protection, Site};
+use crate::sim::timeline::find_wrong_history;
 use crate::sim::updater::{NameClaims, UpdateClient};
 
 #[derive(Debug, Default)]
@@ -213,6 +214,7 @@ impl Simulation {
         recovered?;
         stopped.map_err(|_elapsed| "a client never got an answer".to_owned())?;
         report.violations.extend(await_rest(&hosts).await.err());
+        report.violations.extend(find_wrong_history(&self.servers).await);
         self.servers.clone().stop().await;
         Ok(())
     }

@@ -31,6 +31,10 @@ mod external;
 
 mod kubernetes;
 
+mod alarms;
+
+mod timeline;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;

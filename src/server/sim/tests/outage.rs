@@ -227,13 +227,13 @@ async fn restarted_server_catches_up_before_it_answers() {
 }
 
 /// Servers and four client agents.
-struct TestCluster {
-    servers: SimServers,
-    agents: SimAgents,
+pub(super) struct TestCluster {
+    pub(super) servers: SimServers,
+    pub(super) agents: SimAgents,
 }
 
 impl TestCluster {
-    async fn start(count: u8, protection: Protection) -> Self {
+    pub(super) async fn start(count: u8, protection: Protection) -> Self {
         let servers = SimServers::new(1, count);
         let mut site = servers.site();
         site.protection = protection;
@@ -252,11 +252,11 @@ impl TestCluster {
         Self { servers, agents }
     }
 
-    fn agent(&self, number: u8) -> AgentHandle {
+    pub(super) fn agent(&self, number: u8) -> AgentHandle {
         self.agents.agent(number).unwrap().handle
     }
 
-    fn server(&self) -> AgentHandle {
+    pub(super) fn server(&self) -> AgentHandle {
         self.servers.server(1).unwrap().handle
     }
 
@@ -282,7 +282,7 @@ impl TestCluster {
     }
 }
 
-fn instance(name: &str, number: u8) -> Value {
+pub(super) fn instance(name: &str, number: u8) -> Value {
     json!({
         "ID": format!("{name}{number}"), "Name": name, "Address": format!("192.0.2.{number}"),
         "Check": {"TTL": "1h", "Status": "passing"},
@@ -305,7 +305,7 @@ async fn put(agent: &AgentHandle, path: &str) {
 }
 
 /// Returns the last octet of each address in the answer.
-async fn resolve(agent: &AgentHandle, service: &str) -> Vec<u8> {
+pub(super) async fn resolve(agent: &AgentHandle, service: &str) -> Vec<u8> {
     let last_octet = |ip| match ip {
         IpAddr::V4(ip) => ip.octets()[3],
         IpAddr::V6(ip) => panic!("an A query returned {ip}"),
@@ -322,6 +322,6 @@ async fn assert_steady(agents: &[&AgentHandle], service: &str, expected: &[u8], 
     }
 }
 
-async fn wait(seconds: u64) {
+pub(super) async fn wait(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }

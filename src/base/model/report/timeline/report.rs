@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -174,7 +175,10 @@ fn merge_events(
 
 /// `coverage` must be sorted and must not overlap.
 fn split_into_periods(steps: &Steps, coverage: &[(Now, Now)], window: &Range<Now>) -> Vec<Period> {
-    let counts: BTreeMap<_, _> = steps.iter().map(|(at, counts)| (at.time, *counts)).collect();
+    // The leader's clock may have been ahead, so the latest step applies by the end of the window.
+    let latest = window.end.before(Duration::from_millis(1));
+    let counts: BTreeMap<_, _> =
+        steps.iter().map(|(at, counts)| (at.time.min(latest), *counts)).collect();
     let counts_at = |time| {
         let span = coverage.get(coverage.partition_point(|(_, end)| *end <= time))?;
         counts.range(..=time).next_back().filter(|_| span.0 <= time).map(|(_, it)| *it)

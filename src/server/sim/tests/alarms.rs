@@ -1,0 +1,177 @@
+//! Tests that each failure raises an alarm, and that no harmless event leaves one.
+//!
+//! A row starts with three servers, of which n1 is asked, and four client agents. The only instance
+//! of `web` is `web1` on a1. `api` has `api2` on a2 and `api3` on a3.
+
+use lictor_base::fixture::scaled;
+use lictor_base::model::report::severity::Problem;
+use serde_json::{Value, json};
+
+use crate::sim::network::FirewallRule;
+use crate::sim::site::{OPERATOR_TOKEN, Protection};
+use crate::sim::tests::outage::{TestCluster, instance, resolve, wait};
+
+/// Each row has its steps, and a part of the most severe problem.
+const FAILURES: &[(&str, &str)] = &[
+    (
+        "a1 agent/service/deregister/web1; a4 asks web",
+        "Down web a1 deregistered by an API client, but `web` is still requested by a4",
+    ),
+    ("a1 agent/leave; n2 asks web", "Down web a1 its node was deregistered"),
+    (
+        "a1 dies; wait 15; n1 agent/force-leave/a1; a4 asks web",
+        "Down web a1 its node was deregistered by the leader",
+    ),
+    (r#"a1 registers {"ID":"web1","Name":"wbe"}; a4 asks web"#, "Down web a1 deregistered"),
+    (
+        r#"a1 registers {"Name":"job","Check":{"TTL":"1s","DeregisterCriticalServiceAfter":"1m"}}; wait 95; a4 asks job"#,
+        "Down job a1 deregistered by deregister_critical",
+    ),
+    (
+        r#"n1 catalog/external/x {"Name":"db","Address":"192.0.2.9"}; n1 catalog/deregister {"Node":"x"}; n3 asks db"#,
+        "Down db x its node was deregistered by an API client",
+    ),
+    (
+        "a1 agent/service/deregister/web1; n1 restarts; n2 restarts; n3 restarts; a4 asks web",
+        "Down web a1 deregistered by an API client",
+    ),
+    (r#"a1 registers {"Name":"shop","Address":"https://shop.test"}"#, "Down shop a1 its address"),
+    (r#"a1 registers {"Name":"api","Address":"192.0.2.1:80"}"#, "Degraded api a1 its address"),
+    (r#"a1 registers {"Name":"shop","Address":"192.168.1.402"}"#, "Down shop a1 its address"),
+    ("a1 agent/check/fail/service:web1", "Down web a1"),
+    ("a2 agent/check/fail/service:api2", "Degraded api a2"),
+    ("a2 agent/check/warn/service:api2", "Warning api a2"),
+    (
+        r#"a1 registers {"Name":"job","Check":{"TTL":"2s","Status":"passing"}}"#,
+        "Down job a1 TTL expired",
+    ),
+    (
+        r#"a1 registers {"Name":"db","Check":{"TCP":"192.0.2.9:1","Interval":"9s","Timeout":"1s"}}"#,
+        "Down db a1",
+    ),
+    (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
+    ("a1 flaps web1", "Flapping web a1"),
+    ("a1 dies; wait 10", "Down on-a1 a1"),
+    ("n3 dies; wait 10", "NoTolerance"),
+    ("n2 dies; n3 dies; wait 10", "NoLeader"),
+    ("a4 loses-gossip; wait 40", "gossip"),
+    ("a4 loses-disk; wait 10", "Warning  a4 the agent cannot write"),
+    ("n1 kv/lictor/backup-deadline 1", "a scheduled backup has been overdue"),
+    (
+        r#"n1 catalog/register {"Node":"x","Address":"192.0.2.9","Check":{"Name":"c","Status":"passing","Definition":{"TCP":"192.0.2.9:1","Interval":"1s"}}}"#,
+        "not checked",
+    ),
+];
+
+const HARMLESS: &[&str] = &[
+    "a4 asks web; a1 agent/service/deregister/web1; wait 20",
+    "a4 asks never-registered",
+    "a2 agent/service/deregister/api2; a4 asks api",
+    r#"a1 agent/service/deregister/web1; a4 asks web; a2 registers {"Name":"web"}"#,
+    "a1 agent/service/deregister/web1; a4 asks web; wait 300",
+    "a1 agent/service/deregister/web1; n2 asks web; a3 catalog/history/dismiss?service=web; n1 restarts; n1 asks web",
+    "a1 agent/service/maintenance/web1?enable=true; a4 asks web",
+    "a1 agent/service/maintenance/web1?enable=true; a1 flaps web1; a1 agent/service/maintenance/web1?enable=false",
+    "a1 agent/maintenance?enable=true; a1 flaps web1; a1 agent/maintenance?enable=false",
+    "a2 agent/maintenance?enable=true; a2 dies; wait 15",
+    "a1 flaps web1; a1 agent/service/deregister/web1",
+    "a1 agent/check/fail/service:web1; a1 agent/check/pass/service:web1",
+    r#"a1 registers {"Name":"slow","Check":{"TCP":"192.0.2.9:1","Interval":"2m","Timeout":"1m"}}"#,
+    r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
+    "a4 agent/leave; wait 15",
+    "n1 restarts; n2 restarts; n3 restarts",
+];
+
+#[test]
+fn every_failure_raises_an_alarm() {
+    let results = FAILURES.iter().step_by(scaled(6, 1)).map(|it| (it, run_row(it.0)));
+    let missed: Vec<_> = results.filter(|(row, alarm)| !alarm.contains(row.1)).collect();
+    assert!(missed.is_empty(), "{missed:#?}");
+}
+
+#[test]
+fn no_harmless_event_leaves_an_alarm() {
+    let results = HARMLESS.iter().step_by(scaled(6, 1)).map(|steps| (steps, run_row(steps)));
+    let raised: Vec<_> = results.filter(|(_, alarm)| !alarm.is_empty()).collect();
+    assert!(raised.is_empty(), "{raised:#?}");
+}
+
+/// Returns the most severe problem that would make `status -check` fail, or an empty string.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn run_row(steps: &str) -> String {
+    let cluster = TestCluster::start(3, Protection::None).await;
+    // Connections to this address hang.
+    cluster.servers.net.cut_link(cluster.agents.ip(1), [192, 0, 2, 9].into());
+    for (name, number) in [("web", 1), ("api", 2), ("api", 3)] {
+        cluster.run(&format!("a{number} registers {}", instance(name, number))).await;
+    }
+    cluster.run(steps).await;
+    wait(8).await;
+    let overview = cluster.server().send("GET /v1/internal/ui/overview?stale", &Value::Null).await;
+    let problems: Vec<Problem> =
+        serde_json::from_value(overview.unwrap().json()["Problems"].take()).unwrap();
+    let alarm = problems.iter().find(|it| it.kind.severity().is_some());
+    alarm
+        .map(|it| format!("{:?} {} {} {}", it.kind, it.service, it.node, it.output))
+        .unwrap_or_default()
+}
+
+impl TestCluster {
+    /// Runs steps of the form `AGENT VERB [ARGUMENT]`. An unknown verb is the path of a PUT request.
+    pub(super) async fn run(&self, steps: &str) {
+        for step in steps.split("; ") {
+            let mut words = step.splitn(3, ' ');
+            match [(); 3].map(|()| words.next().unwrap_or_default()) {
+                ["wait", seconds, _] => wait(seconds.parse().unwrap()).await,
+                [host, verb, argument] => self.run_step(host, verb, argument).await,
+            }
+        }
+    }
+
+    async fn run_step(&self, host: &str, verb: &str, argument: &str) {
+        let (is_server, number) = (host.starts_with('n'), host[1..].parse().unwrap());
+        let agent = || {
+            if is_server { self.servers.server(number).unwrap().handle } else { self.agent(number) }
+        };
+        let put = async |path: &str, body: &str| {
+            let response =
+                agent().send_as(OPERATOR_TOKEN, &format!("PUT /v1/{path}"), body.as_bytes()).await;
+            // An agent that leaves may exit before it responds.
+            assert!(response.is_none_or(|it| it.status == 200), "{path}");
+            wait(1).await;
+        };
+        match verb {
+            "registers" => put("agent/service/register", argument).await,
+            "dies" => agent().control.kill(),
+            "starts" => self.servers.start(number).await,
+            "restarts" => {
+                let process = agent().control;
+                process.terminate.cancel();
+                process.wait_for_exit().await;
+                self.servers.start(number).await;
+                wait(5).await;
+            }
+            "asks" => {
+                for _ in 0..15 {
+                    resolve(&agent(), argument).await;
+                    wait(1).await;
+                }
+            }
+            "flaps" => {
+                for status in ["critical", "passing"].repeat(3) {
+                    put(
+                        &format!("agent/check/update/service:{argument}"),
+                        &json!({ "Status": status }).to_string(),
+                    )
+                    .await;
+                }
+            }
+            "loses-gossip" => self
+                .servers
+                .net
+                .add_firewall(FirewallRule::DropGossip, [1, number].map(|it| self.agents.ip(it))),
+            "loses-disk" => fs_err::remove_dir_all(&agent().control.machine.data_dir).unwrap(),
+            path => put(path, argument).await,
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Tests the history of services across restarts, damaged files and ACLs.
+
+use expect_test::expect;
+use fs_err as fs;
+use lictor_base::fixture::scaled;
+use lictor_base::model::report::timeline::TimelineReport;
+use serde_json::json;
+
+use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN, Protection, put_until_accepted};
+use crate::sim::tests::outage::{TestCluster, instance};
+
+#[tokio::test(start_paused = true)]
+async fn events_name_their_source_as_far_as_the_token_may_see() {
+    let cluster = TestCluster::start(1, Protection::Acl).await;
+    let secret = "5ec00000-0000-4000-8000-000000000000";
+    let token = json!({
+        "AccessorID": "4f1c9a2e-0000-4000-8000-000000000000", "SecretID": secret,
+        "Description": "deploy-bot", "Policies": [{"Name": "global-management"}],
+    });
+    cluster.run(&format!("n1 acl/token {token}")).await;
+    for path in [
+        "agent/service/maintenance/on-a1?enable=true&reason=release",
+        "agent/service/maintenance/on-a1?enable=false",
+        "agent/service/deregister/on-a1",
+        "catalog/history/dismiss?service=on-a1",
+    ] {
+        put_until_accepted(&cluster.agent(1), secret, &format!("/v1/{path}"), json!({})).await;
+        cluster.run("wait 3").await;
+    }
+    let history = read(&cluster, OPERATOR_TOKEN, "on-a1").await;
+    expect![[r#"
+        [Unknown, Up, Maintenance, Up, Down]
+        on-a1 on a1 entered DNS: registered by its agent's files
+        on-a1 on a1 left DNS: maintenance by deploy-bot (4f1c9a2e): release
+        on-a1 on a1 entered DNS: maintenance ended by deploy-bot (4f1c9a2e)
+        on-a1 on a1 left DNS: deregistered by deploy-bot (4f1c9a2e)
+        on-a1 is gone on purpose: the alarm was dismissed by deploy-bot (4f1c9a2e)"#]]
+    .assert_eq(&history);
+    assert_eq!(
+        read(&cluster, APP_TOKEN, "on-a1").await,
+        history.replace("deploy-bot (4f1c9a2e)", "token 4f1c9a2e")
+    );
+    let file =
+        fs::read_to_string(cluster.server().control.machine.data_dir.join("history.log")).unwrap();
+    assert!(file.contains("4f1c9a2e") && !file.contains(secret));
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_outlasts_churn_and_the_loss_of_power_and_of_files() {
+    let cluster = TestCluster::start(3, Protection::None).await;
+    let files = [1, 2, 3]
+        .map(|it| cluster.servers.process(it).unwrap().machine.data_dir.join("history.log"));
+    cluster.run(&format!("a1 registers {}", instance("web", 1))).await;
+    cluster.run("n1 dies; wait 5; a1 agent/check/fail/service:web1?note=OOM; wait 20; a1 agent/check/pass/service:web1; n1 starts; wait 5").await;
+    for number in 0..scaled(10, 600) {
+        let job = json!({"Node": "batch", "Address": "192.0.2.9", "Service": {"ID": "job", "Service": format!("job-{number}")}});
+        put_until_accepted(&cluster.server(), "", "/v1/catalog/register", job).await;
+    }
+    cluster.run("wait 3; n1 dies; n2 dies; n3 dies; wait 60").await;
+    fs::write(&files[0], fs::read_to_string(&files[0]).unwrap().replace("OOM", "BAD")).unwrap();
+    fs::remove_file(&files[1]).unwrap();
+    fs::create_dir(&files[1]).unwrap();
+    cluster.run("n1 starts; n2 starts; n3 starts; wait 20").await;
+    expect![[r#"
+        [Unknown, Up, Down, Up, Unknown, Up]
+        web1 on a1 entered DNS: registered by an API client
+        web1 on a1 left DNS: check `service:web1`: OOM
+        web1 on a1 entered DNS: check `service:web1`: passing"#]]
+    .assert_eq(&read(&cluster, "", "web").await);
+}
+
+/// Returns the states of a service's periods, and its events.
+async fn read(cluster: &TestCluster, token: &str, service: &str) -> String {
+    let request = format!("GET /v1/catalog/history?service={service}");
+    let response = cluster.agent(2).send_as(token, &request, b"").await.unwrap();
+    let report: TimelineReport = serde_json::from_value(response.json()).unwrap();
+    let states: Vec<_> = report.services[0].periods.iter().map(|it| it.state).collect();
+    let events: Vec<_> =
+        report.events.iter().map(|it| format!("{}: {}", it.subject, it.cause)).collect();
+    format!("{states:?}\n{}", events.join("\n"))
+}

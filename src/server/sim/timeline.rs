@@ -1,0 +1,34 @@
+//! Checks that the servers' merged history of services ends in the state of the catalog.
+
+use std::time::Duration;
+
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::report::timeline::TimelineReport;
+use tokio::time::sleep;
+
+use crate::sim::process::AgentHandle;
+use crate::sim::servers::SimServers;
+use crate::sim::simulation::current_leader;
+use crate::sim::site::OPERATOR_TOKEN;
+
+/// Tries twice, because a TTL may expire during the request.
+pub(super) async fn find_wrong_history(servers: &SimServers) -> Option<String> {
+    compare_with_catalog(servers).await?;
+    sleep(Duration::from_secs(1)).await;
+    compare_with_catalog(servers).await
+}
+
+async fn compare_with_catalog(servers: &SimServers) -> Option<String> {
+    let leader = current_leader(servers)?;
+    let server: AgentHandle = servers.server(leader)?.handle;
+    let response = server.send_as(OPERATOR_TOKEN, "GET /v1/catalog/history", b"").await?;
+    let report: TimelineReport = serde_json::from_value(response.json()).unwrap();
+    servers.reader(leader).load().services().find_map(|entry| {
+        let healthy = entry.instances.values().filter(|it| it.status() != HealthStatus::Critical);
+        let expected = (healthy.count(), entry.instances.len());
+        let history = report.services.iter().find(|it| it.service == entry.name.as_str());
+        let last = history.and_then(|it| it.periods.last());
+        (last.map(|it| (it.counts.in_dns as usize, it.counts.instances as usize)) != Some(expected))
+            .then(|| format!("the history of {} ends with {last:?}, not {expected:?}", entry.name))
+    })
+}
