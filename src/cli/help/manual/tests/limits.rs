@@ -292,6 +292,8 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ("minimum check interval", milliseconds(max::CHECK_INTERVAL_MIN_MS)),
         ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
         ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),
+        ("events in a response about a service's history", format_count(max::TIMELINE_EVENTS_MAX)),
+        ("changes of instance counts in such a response", format_count(max::TIMELINE_STEPS_MAX)),
         ("queued log lines", format_count(max::LOG_LINES_QUEUED_MAX)),
         (
             "consecutive lines per check or service",
