@@ -60,7 +60,7 @@ function explanation({ question, names, asks, answer, message }) {
   const records = lines => lines.length > 0 && h('pre', {}, lines.join('\n'));
   const columns = {
     Instance: row => [row.service_id, ' on ', link('nodes', row.node)],
-    Address: row => hostAndPort(row.address, row.port),
+    Address: addressCell,
     DNS: verdict,
     Reason: row => [row.verdict !== 'told' && `${VERDICT_LABELS[row.verdict] ?? row.verdict}: `, prose(row.reason)],
   };
@@ -90,6 +90,12 @@ function explanation({ question, names, asks, answer, message }) {
       message && records([...answer.authorities, ...answer.additionals]),
     ),
   ];
+}
+
+/** Only a very long host wraps, and the port never does. */
+function addressCell({ address, port }) {
+  const [host, suffix] = hostAndPort(address, port).split(/(?=:\d+$)/);
+  return h('span', { class: 'address' }, host, h('span', {}, suffix));
 }
 
 function offerMisses(parent) {
