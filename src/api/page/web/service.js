@@ -3,6 +3,7 @@
 import { instanceAction, serviceAction } from './actions.js';
 import { agent, datacenter, encode, href, isRemote } from './address.js';
 import { pause, tryFetchJson } from './api.js';
+import { availabilityCard } from './availability.js';
 import { sourceOf, watchService } from './catalog.js';
 import { consumersCard } from './consumers.js';
 import { verdict } from './dig.js';
@@ -56,7 +57,9 @@ export function service(name, chosen) {
     emptyHint: 'No instance of this service is registered.',
   });
   const consumers = h('div', { 'data-polled': '' });
-  main.append(dns, consumers, history);
+  const availability = h('div', { class: 'availability', 'data-polled': '', 'data-volatile': '' });
+  const refreshAvailability = availabilityCard(availability, name);
+  main.append(availability, dns, consumers, history);
   let nodes = new Set();
   const refreshHistory = historyLoader(({ Changes }) => {
     // Changes of a node affect its instances too.
@@ -68,6 +71,7 @@ export function service(name, chosen) {
   watchService(name, async (instances, meta) => {
     nodes = new Set(instances.map(instance => instance.Node.Node));
     refreshHistory(meta);
+    if (meta.isChanged) refreshAvailability();
     let { rows, lookups } = await explain(instances, dnsName);
     // A client agent may learn of a change a moment after this page does.
     if (rows.some(row => row.dns?.status !== worstOf(row.Checks))) {

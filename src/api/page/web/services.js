@@ -2,6 +2,7 @@
 
 import { encode, href } from './address.js';
 import { watch } from './api.js';
+import { availabilityBars } from './availability.js';
 import { h } from './dom.js';
 import { STATES, badge, bar, inDnsText, stateOfCounts } from './health.js';
 import { list } from './list.js';
@@ -11,12 +12,15 @@ export function services() {
   title('Services');
   command('catalog services', '-tags');
   main.append(heading('Services'));
+  let render;
+  const availabilityBar = availabilityBars(() => render?.());
   const fill = list({
     nouns: ['service'],
     columns: {
       Name: row => [link('services', row.Name), sources(row)],
       State: row => [badge(stateOf(row)), row.FailingOpen && [' ', badge('warning', 'failing open')]],
       Instances: instances,
+      'Last 24 hours': row => availabilityBar(row.Name),
       Tags: row => chips(row.Tags?.map(tagLink), TAGS_MAX),
     },
     sortKeys: { Name: row => row.Name, State: rank, Instances: row => row.InstanceCount },
@@ -27,12 +31,11 @@ export function services() {
     tagsOf: row => row.Tags,
     emptyHint: ['Register one with ', h('code', {}, 'lictor services register'), '.'],
   });
-  watch('internal/ui/services', { lost: '' }, (rows, meta) =>
-    fill(
-      rows?.sort((one, other) => lost(other) - lost(one)),
-      meta,
-    ),
-  );
+  watch('internal/ui/services', { lost: '' }, (rows, meta) => {
+    rows?.sort((one, other) => lost(other) - lost(one));
+    render = () => fill(rows, meta);
+    return render();
+  });
 }
 
 const stateOf = row => row.State ?? stateOfCounts(row);
