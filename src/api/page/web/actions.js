@@ -105,6 +105,21 @@ export async function serviceAction(name, instances) {
   return maintenanceButton({ name }, isEnabled, isEnabled ? 'Return to DNS' : 'Take out of DNS');
 }
 
+/**
+ * Returns the button that ends the alarm for a service that has vanished but is still requested.
+ * @param {string} service
+ */
+export function dismissButton(service) {
+  const effect = 'The service is no longer reported as down. DNS is not affected, so its clients still get no address.';
+  async function run() {
+    const response = /** @type {{ Unanswered: string[] }} */ (await put('catalog/history/dismiss', { service }));
+    const silent = listNames(response.Unanswered);
+    return `Dismissed ${service}${silent && `, but ${silent} did not respond and may still report it`}`;
+  }
+  const action = { question: `Dismiss ${service}?`, effect, label: 'Yes, dismiss', kind: 'primary', run };
+  return button('Dismiss', () => confirmAction(action));
+}
+
 /** @param {string} node */
 function removeNode(node) {
   if (isRemote || isDotSegment(node))

@@ -1,5 +1,6 @@
 // Renders the overview's ranked list of problems.
 
+import { dismissButton } from './actions.js';
 import { href } from './address.js';
 import { h } from './dom.js';
 import { badge, inDnsText, toneOf } from './health.js';
@@ -21,6 +22,7 @@ import { count, elapsed, link, prose } from './parts.js';
  * @property {string} [Output]
  * @property {string} [Subject] What a problem that an agent reports affects.
  * @property {string} [NextStep]
+ * @property {string} [VanishedFrom] The node of the last instance of a service that is still requested.
  * @property {string} [Since]
  * @property {number} [Servers]
  * @property {number} [HealthyServers]
@@ -73,7 +75,7 @@ function problemItem(problem) {
     { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Kind === 'flapping' && Check, Subject]) },
     h('div', {}, badge(state, label)),
     h('div', {}, h('p', { class: 'subject' }, subject), h('p', { class: 'quiet' }, detail), affectedList(problem)),
-    h('div', {}, elapsed(Since)),
+    h('div', {}, elapsed(Since), problem.VanishedFrom ? dismissButton(Service ?? '') : null),
   );
 }
 
@@ -95,6 +97,7 @@ function describeProblem(problem) {
   const output = Output || ['check ', h('code', {}, Check)];
   const name = Service ? link('services', Service) : link('nodes', Node);
   if (Kind === 'flapping') return [name, prose(Output)];
+  if (problem.VanishedFrom) return [[name, h('span', {}, ' has no instances')], prose(Output)];
   if (problem.NextStep)
     return [[name, h('span', {}, ` ${problem.Subject ?? 'agent'}`)], prose(`${Output}; ${problem.NextStep}`)];
   if (!Service) {

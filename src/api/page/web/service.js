@@ -1,6 +1,6 @@
 // Shows one service: its DNS names and current answers, its instances, and their history.
 
-import { instanceAction, serviceAction } from './actions.js';
+import { dismissButton, instanceAction, serviceAction } from './actions.js';
 import { agent, datacenter, encode, href, isRemote } from './address.js';
 import { pause, tryFetchJson } from './api.js';
 import { availabilityCard } from './availability.js';
@@ -16,6 +16,7 @@ import { historyLoader, timeline } from './timeline.js';
 
 /**
  * @import { Instance } from './catalog.js'
+ * @import { Problem } from './problems.js'
  * @typedef {{ node: string, service_id: string, status: string, verdict: string, reason: string }} DnsReport
  * @typedef {Instance & { dns?: DnsReport, addressVerdict?: string }} Row
  * @typedef {object} Explanation
@@ -78,16 +79,20 @@ export function service(name, chosen) {
       await pause(200);
       ({ rows, lookups } = await explain(instances, dnsName));
     }
-    title(name, rows.filter(row => ['critical', 'warning'].includes(worstOf(row.Checks))).length);
+    const { crashes, caveats, isUncertain, starting } = await fetchRemarks(name);
+    const vanished = rows.length === 0 && (await fetchVanished(name));
+    const losses = vanished ? [p([badge('critical', 'vanished'), ' ', prose(vanished.Output ?? '')])] : crashes;
+    const started = rows.filter(row => isInDns(row) || !starting.has(keyOf(row)));
+    title(name, started.filter(row => ['critical', 'warning'].includes(worstOf(row.Checks))).length);
     const actions = [
       dashboardLink(name, rows),
       h('a', { class: 'button', href: `${href('dig')}?name=${encode(dnsName)}&type=SRV` }, 'Explain DNS'),
       await serviceAction(name, instances),
+      vanished && dismissButton(name),
     ];
-    const { crashes, caveats, isUncertain } = await fetchRemarks(name);
     const marks =
-      crashes.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows, isUncertain);
-    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), crashes, caveats);
+      losses.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(started, isUncertain);
+    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), losses, caveats);
     show(dns, rows.length > 0 && h('div', { class: 'columns' }, namesCard(name, rows), answerCard(lookups)));
     await fill(rows, meta);
     consumersCard(name, !rows.some(isInDns)).then(content => show(consumers, content));
@@ -106,16 +111,32 @@ async function fetchRemarks(service) {
   );
   /** @type {Map<string, { Kind: string, first: string, total: number }>} */
   const groups = new Map();
+  const starting = new Set();
   for (const { Node, Caveats = {} } of value ?? []) {
     for (const [id, { Kind, Text }] of Object.entries(Caveats)) {
+      if (Kind === 'starting') starting.add(JSON.stringify([Node, id]));
       const group = groups.get(Text) ?? { Kind, first: `${id} on ${Node}`, total: 0 };
       groups.set(Text, { ...group, total: group.total + 1 });
     }
   }
   const caveats = [...groups].map(([text, { Kind, first, total }]) =>
-    p([badge('warning', Kind), ` ${first}${total > 1 ? ` and ${total - 1} more` : ''}: `, prose(text)]),
+    p([caveatBadge(Kind), ` ${first}${total > 1 ? ` and ${total - 1} more` : ''}: `, prose(text)]),
   );
-  return { crashes, caveats, isUncertain: [...groups.values()].some(it => it.Kind !== 'SRV only') };
+  const isUncertain = [...groups.values()].some(it => !['SRV only', 'starting'].includes(it.Kind));
+  return { crashes, caveats, isUncertain, starting };
+}
+
+/** @param {string} kind */
+const caveatBadge = kind => badge({ 'bad address': 'critical', starting: 'neutral' }[kind] ?? 'warning', kind);
+
+/**
+ * Returns the problem of a service that has vanished. It comes from the overview, because the node may be gone too.
+ * @param {string} service
+ */
+async function fetchVanished(service) {
+  /** @type {Problem[]} */
+  const problems = (await tryFetchJson('internal/ui/overview')).value?.Problems ?? [];
+  return problems.find(it => it.VanishedFrom && it.Service?.toLowerCase() === service.toLowerCase());
 }
 
 /** @param {Instance} instance */
