@@ -4,7 +4,7 @@ import { query, setQueryParam } from './address.js';
 import { tryFetchJson } from './api.js';
 import { h, show } from './dom.js';
 import { badge, inDnsText } from './health.js';
-import { button, card, count, duration, emptyState, number, p, prose } from './parts.js';
+import { button, card, duration, emptyState, number, prose } from './parts.js';
 
 /**
  * @typedef {{ InDNS: number, Instances: number }} Counts
@@ -125,7 +125,7 @@ function chart({ From, Until, Services: [service], Events }, index, select) {
     event.preventDefault();
     select(index + KEY_STEPS[event.key]);
   };
-  const event = Events[index];
+  const event = Events.at(index);
   const slider = event && {
     role: 'slider',
     tabindex: 0,
@@ -191,19 +191,26 @@ function eventList({ Events, IsTruncated }, index, select) {
   if (Events.length === 0) return h('p', { class: 'total' }, 'No events were recorded in this period.');
   const newest = index + ((Events.length - 1 - index) % ROWS);
   const page = Events.slice(Math.max(0, newest + 1 - ROWS), newest + 1).reverse();
-  const rows = page.map(({ Time, InDNS, Instances, Subject, Cause }, at) =>
+  const rows = page.map((event, at) =>
     h(
       'li',
       { 'aria-current': newest - at === index && 'true', onclick: () => select(newest - at) },
-      h('time', { title: Time }, formatTime(Time)),
-      h('span', {}, badge(!InDNS ? 'down' : InDNS < Instances ? 'degraded' : 'passing', inDnsText(InDNS, Instances))),
-      h('span', {}, prose(Subject), h('small', {}, ' ', prose(Cause))),
+      h('time', { title: event.Time }, formatTime(event.Time)),
+      h('span', {}, eventBadge(event)),
+      h('span', {}, prose(event.Subject), h('small', {}, ' ', prose(event.Cause))),
     ),
   );
-  const position = `${number(index + 1)} of ${IsTruncated ? 'the last ' : ''}${count(Events.length, 'event')}`;
+  const position = `Event ${number(index + 1)} of ${IsTruncated ? 'the last ' : ''}${number(Events.length)}`;
   const buttons = [button('Earlier', () => select(index - 1)), button('Later', () => select(index + 1))];
-  const controls = h('div', { class: 'total' }, p(position), h('div', { class: 'actions' }, buttons));
+  const controls = h('div', { class: 'total' }, position, h('div', { class: 'actions' }, buttons));
   return [controls, h('ol', { class: 'timeline' }, rows)];
+}
+
+/** @param {HistoryEvent} event */
+function eventBadge({ Kind, InDNS, Instances, Cause }) {
+  if (['problem', 'resolved', 'dismissed'].includes(Kind)) return badge(Kind === 'problem' ? 'warning' : 'neutral', Kind);
+  const state = !InDNS ? 'down' : InDNS < Instances ? 'degraded' : 'passing';
+  return badge(Kind === 'left' && Cause.startsWith('maintenance') ? 'maintenance' : state, inDnsText(InDNS, Instances));
 }
 
 /** @type {(service: Availability) => [tone: string, text: string][]} */
@@ -212,7 +219,7 @@ function totalsOf(service) {
   /** @type {(tone: string, label: string, isCounted: (period: Period) => boolean) => [string, string][]} */
   const total = (tone, label, isCounted) => {
     const seconds = secondsOf(service.Periods.filter(isCounted));
-    return seconds > 0 ? [[tone, `${label} for ${duration(seconds * 1000)}`]] : [];
+    return seconds > 0 ? [[tone, `${label} for ${formatSeconds(seconds)}`]] : [];
   };
   const totals = [
     ...total('critical', 'outage', it => it.State === 'down'),
@@ -238,6 +245,16 @@ const secondsOf = periods => periods.reduce((sum, it) => sum + it.Seconds, 0);
 
 /** @type {(service: Availability) => number} */
 const peakOf = ({ Periods }) => Periods.reduce((peak, it) => Math.max(peak, it.Instances, it.InDNS), 1);
+
+/**
+ * Formats a long duration with two units, because rounding down to one would understate an outage by up to a third.
+ * @param {number} seconds
+ */
+function formatSeconds(seconds) {
+  const [hours, minutes] = [Math.floor(seconds / 3600), Math.floor(seconds / 60) % 60];
+  const rest = hours >= 48 ? hours % 24 > 0 && ` ${hours % 24} h` : hours >= 2 && minutes > 0 && ` ${minutes} min`;
+  return duration(seconds * 1000) + (rest || '');
+}
 
 /** @type {(moment: string) => string} */
 function formatTime(moment) {

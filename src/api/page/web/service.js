@@ -67,7 +67,8 @@ export function service(name, chosen) {
     const changes = Changes.filter(({ Service, Node, State }) =>
       Service ? Service.toLowerCase() === name.toLowerCase() : nodes.has(Node) && NODE_EVENTS.test(State),
     );
-    show(history, card('History', timeline(changes)));
+    // A restart erases these changes, so an empty list could contradict the availability timeline.
+    show(history, changes.length > 0 && card('Recent changes', timeline(changes)));
   });
   watchService(name, async (instances, meta) => {
     nodes = new Set(instances.map(instance => instance.Node.Node));
