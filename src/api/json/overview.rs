@@ -182,6 +182,7 @@ impl<'a> OverviewJson<'a> {
         per_kind: Option<usize>,
     ) -> Self {
         self.problems = rank_problems(&summary.facts, &self.failing_nodes, &self.failing_services);
+        self.problems.iter_mut().for_each(|it| summary.lost.mark_if_vanished(it));
         self.problem_count = self.problems.len();
         if let Some(count) = per_kind {
             let kinds = self.problems.chunk_by(|one, other| one.kind == other.kind);

@@ -8,7 +8,7 @@ use lictor_base::model::check::Check;
 use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::health::{HealthSeverity, HealthStatus};
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::report::severity::{FailingCheck, ServiceHealth};
+use lictor_base::model::report::severity::{FailingCheck, Problem, ServiceHealth};
 use lictor_base::model::time::Now;
 
 use crate::acl::Authorizer;
@@ -71,6 +71,12 @@ impl LostInstances {
             };
             health.add_instance(id, false, std::iter::once(check));
         }
+    }
+
+    /// Completes the problem of a service that has vanished.
+    pub fn mark_if_vanished(&self, problem: &mut Problem) {
+        let lost = self.0.get(&problem.service.to_lowercase()).and_then(|it| it.first());
+        problem.vanished_from = lost.and_then(|it| Some(it.vanished_from.as_ref()?.to_string()));
     }
 
     /// Returns the health of the services that are no longer in the catalog.

@@ -1,5 +1,7 @@
 """The UI explains afterwards when a service was out of DNS, and why."""
 
+import socket
+
 from browser import ENTER, TAB, PageTest, until
 
 END, HOME, RIGHT = "\ue010", "\ue011", "\ue014"
@@ -54,7 +56,9 @@ class Availability(PageTest):
 
     def test_bad_address_is_a_problem_and_a_starting_instance_is_not(self):
         agent = self.start()
-        agent.put("agent/service/register", {"Name": "db", "ID": "new", "Check": {"TTL": "1h"}})
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        check = {"HTTP": f"http://127.0.0.1:{silent.getsockname()[1]}", "Interval": "1h", "Timeout": "30m"}
+        agent.put("agent/service/register", {"Name": "db", "ID": "new", "Check": check})
         self.browser.sees("starting new on m1", "db healthy")
         agent.put("agent/service/register", {"Name": "db", "ID": "url", "Address": "http://10.0.0.1:80"})
         self.browser.sees("bad address url on m1", "db degraded")

@@ -130,6 +130,9 @@ pub struct Problem {
     pub affected_service: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub next_step: String,
+    /// The node of the last instance, if the service has none left but is still requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vanished_from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
