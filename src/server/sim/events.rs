@@ -141,7 +141,8 @@ impl EventBuilder<'_> {
         self.at += Duration::from_secs(8);
         self.add(ScriptAction::NodeAction(NodeAction::Kill, vec![NodeSelector::All]), 2_000);
         let empty = (11..=13).map(NodeSelector::Server).collect();
-        self.add(ScriptAction::NodeAction(NodeAction::StartEmpty, empty), 6_000);
+        self.add(ScriptAction::NodeAction(NodeAction::StartEmpty, empty), 2_000);
+        self.at += Duration::from_secs(5);
         self.add(ScriptAction::Heal, 0);
     }
 }

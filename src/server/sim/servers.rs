@@ -120,6 +120,10 @@ impl SimServers {
         lock(&self.state).replacements.extend(numbers);
     }
 
+    pub(super) fn is_replacement(&self, number: u8) -> bool {
+        lock(&self.state).replacements.contains(&number)
+    }
+
     pub(super) fn site(&self) -> Site {
         lock(&self.state).site.clone()
     }

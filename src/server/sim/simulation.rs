@@ -181,6 +181,11 @@ impl Simulation {
             problem = wait_for_real_problem(&hosts), if script.is_routine => return Err(problem),
             () = change_problems(hosts.clone(), rng), if script.has_applications => unreachable!(),
         };
+        if let Some(leader) =
+            current_leader(&self.servers).filter(|it| self.servers.is_replacement(*it))
+        {
+            return Err(format!("the empty server n{leader} leads a second cluster"));
+        }
         applications.iter().for_each(ApiWorkload::stop_changes);
         databases.iter().for_each(DatabaseWorkload::stop_changes);
         self.heal_all_faults(script).await?;
