@@ -41,7 +41,12 @@ fn check_runs_are_spread_over_their_interval() {
     // meanwhile.
     let beats = beat.requests.try_iter().count();
     assert!(2 <= beats, "{beats} HTTP checks during 1000 TCP checks, {before} before");
-    assert_eq!(dig(&agent, "s7.service.consul"), super::DNS_PASSING);
+    // A run may have failed while the listener's backlog was full.
+    listener.set_nonblocking(true).unwrap();
+    wait_until("a check passes", || {
+        while listener.accept().is_ok() {}
+        dig(&agent, "s7.service.consul") == super::DNS_PASSING
+    });
 }
 
 #[test]
