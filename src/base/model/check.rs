@@ -14,7 +14,7 @@ use crate::model::marker::{
 };
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
-use crate::model::time::{Now, parse_duration};
+use crate::model::time::Now;
 use crate::util::redact::redact;
 
 /// A health check of a node or of one of its services.
@@ -70,18 +70,18 @@ impl Check {
         self.status != HealthStatus::Critical || self.has_passed_before
     }
 
-    /// Returns whether a periodic check still has its initial status. A failure can lack output
-    /// too, so this ends after the check's timeout.
+    /// Returns whether a periodic check probably still has its initial status. A failure can lack
+    /// output too, as that of a program often does, so this ends after a fixed time.
     #[must_use]
     pub fn is_in_first_run(&self, now: Now) -> bool {
-        let settings = self.settings.as_ref().filter(|it| !it.interval.is_empty());
-        let external = self.definition.as_ref().filter(|it| !it.interval.is_zero());
-        let timeout = external
-            .map(|it| it.timeout)
-            .or(settings.map(|it| parse_duration(&it.timeout).unwrap_or_default()));
-        !self.has_passed()
+        let is_periodic = self.settings.as_ref().is_some_and(|it| !it.interval.is_empty())
+            || self.definition.as_ref().is_some_and(|it| !it.interval.is_zero());
+        let is_program = matches!(self.kind.as_str(), "script" | "docker");
+        let time_max = if is_program { FIRST_PROGRAM_RUN_MAX } else { FIRST_PROBE_MAX };
+        is_periodic
+            && !self.has_passed()
             && self.output.is_empty()
-            && timeout.is_some_and(|it| now.since(self.status_since) < it.max(FIRST_RUN_TIME_MIN))
+            && now.since(self.status_since) < time_max
     }
 
     /// Returns the name of the sessions that set this check's status, or `None` if it is not a
@@ -252,8 +252,8 @@ pub struct CheckedService {
     pub tags: Vec<Tag>,
 }
 
-/// Covers the default timeout of a script check, which is the longest.
-const FIRST_RUN_TIME_MIN: Duration = Duration::from_secs(30);
+const FIRST_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);
+const FIRST_PROBE_MAX: Duration = Duration::from_secs(30);
 
 /// ID of the check that reports whether a node's agent is alive. It matches Consul's because
 /// clients look for it.

@@ -470,7 +470,7 @@ pub fn describe_overdue_renewal(expiry: &str) -> String {
 
 pub const BAD_ADDRESS_OUTPUT: &str = "its address is neither an IP address nor a host name";
 
-pub const STARTING_OUTPUT: &str = "its check has not run yet";
+pub const STARTING_OUTPUT: &str = "its new check has not passed yet";
 
 const DUPLICATE_OUTPUT: &str =
     "an earlier cluster exists; `lictor operator start-over` keeps this one";

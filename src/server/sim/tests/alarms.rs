@@ -51,6 +51,10 @@ const FAILURES: &[(&str, &str)] = &[
     ),
     (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
     ("a1 flaps web1", "Flapping web a1"),
+    (
+        r#"a1 registers {"Name":"db","Check":{"TCP":"192.0.2.9:1","Interval":"1h","Timeout":"1h"}}; wait 25"#,
+        "Down db a1",
+    ),
     ("a1 dies; wait 10", "Down on-a1 a1"),
     ("n3 dies; wait 10", "NoTolerance"),
     ("n2 dies; n3 dies; wait 10", "NoLeader"),
