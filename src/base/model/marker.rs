@@ -26,6 +26,9 @@ pub const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";
 /// The reason of a maintenance record that version 0.10.0 stored for a failover.
 pub const HOLD_REASON: &str = "it failed and a standby took over (failback = false)";
 
+/// Ends the notes of a maintenance check that only a failover requires.
+pub const FAILOVER_NOTES_SUFFIX: &str = "(failback = false)";
+
 /// Precedes the resource version in the notes of a Kubernetes instance's check.
 pub const KUBERNETES_VERSION_PREFIX: &str = "Written at resource version ";
 
@@ -82,6 +85,7 @@ mod tests {
         assert_eq!(ENDING_MAINTENANCE_NAME, "Ending Maintenance Mode");
         assert_eq!(NO_MAINTENANCE_REASON, "but no reason was provided. This is a default message.");
         assert_eq!(AWAITED_CHECK_PREFIX, "waiting for the result of check ");
+        assert_eq!(FAILOVER_NOTES_SUFFIX, "(failback = false)");
         assert_eq!(HOLD_REASON, "it failed and a standby took over (failback = false)");
         assert_eq!(KUBERNETES_VERSION_PREFIX, "Written at resource version ");
         assert_eq!(ACL_REPLICA_INFIX, " [replicated from the primary datacenter at index ");

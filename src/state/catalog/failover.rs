@@ -9,7 +9,7 @@ use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstanc
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_RETURN_TIME};
 use lictor_base::model::maintenance::{Failback, Maintenance, MaintenanceTarget};
-use lictor_base::model::marker::HOLD_REASON;
+use lictor_base::model::marker::{FAILOVER_NOTES_SUFFIX, HOLD_REASON};
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Priority;
 use lictor_base::model::service::Service;
@@ -228,10 +228,10 @@ impl Catalog {
         Some(if record.replaced.contains_key(&key) {
             HOLD_REASON.to_owned()
         } else if record.held_since(&key, service).is_some() {
-            "a standby has taken over from its priority (failback = false)".to_owned()
+            format!("a standby has taken over from its priority {FAILOVER_NOTES_SUFFIX}")
         } else {
             format!(
-                "the primary may return until {} (failback = false)",
+                "the primary may return until {} {FAILOVER_NOTES_SUFFIX}",
                 record.waits_until(service)?
             )
         })

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::check::redacted_first_line;
 use crate::model::health::HealthSeverity;
+use crate::model::marker::FAILOVER_NOTES_SUFFIX;
 use crate::model::report::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
 use crate::model::time::Now;
 
@@ -182,7 +183,7 @@ pub struct FailingCheck<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
-    /// No instance is in DNS, and not all are in maintenance.
+    /// No instance is in DNS, and not all are in planned maintenance.
     Down,
     /// Some instances have failed.
     Degraded,
@@ -201,6 +202,8 @@ pub struct ServiceHealth<'a> {
     pub states: InstanceStates,
     /// The number of instances outside maintenance that are critical or excluded from DNS.
     lost: usize,
+    /// The number of instances that a failover keeps out of DNS, which count as in maintenance.
+    held: usize,
     /// The node of each instance that was lost with its node.
     failed_nodes: Vec<&'a str>,
     /// The most severe cause, preferring those that no node problem reports.
@@ -249,6 +252,7 @@ impl<'a> ServiceHealth<'a> {
         let is_critical = check.severity == HealthSeverity::Critical;
         let is_excluded_warning = check.severity == HealthSeverity::Warning && !is_in_dns;
         self.states.add(check.severity, 1);
+        self.held += usize::from(check.output.ends_with(FAILOVER_NOTES_SUFFIX));
         self.lost += usize::from(is_critical || is_excluded_warning);
         if is_critical && check.is_node_check {
             self.failed_nodes.push(check.node);
@@ -278,7 +282,7 @@ impl<'a> ServiceHealth<'a> {
 
     #[must_use]
     pub fn state(&self) -> ServiceState {
-        if 0 < self.lost && self.in_dns == 0 {
+        if (0 < self.lost || self.instances().max(1) == self.held) && self.in_dns == 0 {
             ServiceState::Down
         } else if 0 < self.lost || self.is_failing_open {
             ServiceState::Degraded

@@ -52,6 +52,10 @@ const FAILURES: &[(&str, &str)] = &[
     (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
     ("a1 flaps web1", "Flapping web a1"),
     (
+        r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a2 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5; a2 agent/service/deregister/db"#,
+        "Down db a1",
+    ),
+    (
         r#"a1 registers {"Name":"db","Check":{"TCP":"192.0.2.9:1","Interval":"1h","Timeout":"1h"}}; wait 25"#,
         "Down db a1",
     ),

@@ -69,6 +69,23 @@ async fn outage_outlasts_churn_and_the_loss_of_power_and_of_files() {
     .assert_eq(&read(&cluster, "", "web").await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn failover_and_shutdown_keep_their_causes() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    cluster.run(r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a3 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5"#).await;
+    cluster.run("a1 agent/check/pass/service:db; a3 agent/leave; wait 5").await;
+    expect![[r#"
+        [Unknown, Up, Up, Degraded, Down]
+        db on a1 entered DNS: registered by an API client
+        db on a3 entered DNS: registered by an API client
+        db on a1 left DNS: check `service:db`: full
+        db failed over: priority 2 took over from priority 1
+        failover on a1 has a problem: a standby has replaced this primary of `db`
+        db on a1 changed: held: it failed and a standby took over (failback = false)
+        db on a3 left DNS: its agent left the cluster"#]]
+    .assert_eq(&read(&cluster, "", "db").await);
+}
+
 /// Returns the states of a service's periods, and its events.
 async fn read(cluster: &TestCluster, token: &str, service: &str) -> String {
     let request = format!("GET /v1/catalog/history?service={service}");

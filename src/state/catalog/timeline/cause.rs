@@ -4,7 +4,7 @@ use std::mem::discriminant;
 
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::health::{HealthSeverity, HealthStatus};
-use lictor_base::model::marker::{AWAITED_CHECK_PREFIX, TERMINATING_POD_OUTPUT};
+use lictor_base::model::marker::{FAILOVER_NOTES_SUFFIX, TERMINATING_POD_OUTPUT};
 use lictor_base::model::report::history::Attribution;
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
@@ -24,12 +24,12 @@ pub(super) enum InstanceState<'a> {
 impl<'a> InstanceState<'a> {
     pub(super) fn of(instance: &'a Instance) -> Self {
         let critical = || instance.checks().filter(|it| it.status == HealthStatus::Critical);
-        if let Some(check) =
-            critical().find(|it| it.is_maintenance() || it.output == TERMINATING_POD_OUTPUT)
+        if let Some(check) = critical()
+            .find(|it| (it.is_maintenance() && !is_hold(it)) || it.output == TERMINATING_POD_OUTPUT)
         {
             Self::Maintenance(check)
         } else if instance.has_usable_address() {
-            critical().next().map_or(Self::InDns, |check| Self::Failed(check))
+            critical().min_by_key(|it| is_hold(it)).map_or(Self::InDns, |check| Self::Failed(check))
         } else {
             Self::BadAddress
         }
@@ -40,7 +40,7 @@ impl<'a> InstanceState<'a> {
         match self {
             Self::InDns => (String::new(), ""),
             Self::BadAddress => (BAD_ADDRESS_OUTPUT.to_owned(), ""),
-            Self::Maintenance(check) if check.notes.starts_with(AWAITED_CHECK_PREFIX) => {
+            Self::Maintenance(check) if check.is_ending_maintenance() => {
                 ("withheld".to_owned(), &check.notes)
             }
             Self::Maintenance(check) => {
@@ -48,6 +48,7 @@ impl<'a> InstanceState<'a> {
                     maintenance_reason(check.texts().summarize(HealthSeverity::Maintenance));
                 ("maintenance".to_owned(), reason.unwrap_or_default())
             }
+            Self::Failed(check) if is_hold(check) => ("held".to_owned(), &check.notes),
             Self::Failed(check) if check.is_serf_health() => {
                 ("its node failed".to_owned(), &check.output)
             }
@@ -139,6 +140,7 @@ fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, St
                 Some(check) => {
                     return (format!("check `{}`", check.id), check.status.as_str().to_owned());
                 }
+                None if is_hold(old) => "released".to_owned(),
                 None => format!("check `{}` was removed", old.id),
             }
         }
@@ -148,6 +150,10 @@ fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, St
         }
     };
     (action, after.describe_in_one_line())
+}
+
+fn is_hold(check: &Check) -> bool {
+    check.is_cluster_maintenance() && check.notes.ends_with(FAILOVER_NOTES_SUFFIX)
 }
 
 /// Lists the changes of address, port and priority, with both values.
