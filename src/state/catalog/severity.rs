@@ -145,13 +145,16 @@ impl Instance {
     /// Returns whether DNS can lead a client in the local datacenter to the instance.
     #[must_use]
     pub fn has_usable_address(&self) -> bool {
-        let has_tagged_ip = |key: &str| {
-            let own = self.service.tagged_addresses.get(key).map(|it| &*it.address);
-            let node =
-                self.node.tagged_addresses.get(key).filter(|_| self.service.address.is_none());
-            own.or(node.map(String::as_str)).is_some_and(|it| it.parse::<IpAddr>().is_ok())
-        };
+        let has_tagged_ip =
+            |key| self.tagged_address(key).is_some_and(|it| it.parse::<IpAddr>().is_ok());
         self.address().is_usable() || ["lan_ipv4", "lan_ipv6"].into_iter().any(has_tagged_ip)
+    }
+
+    /// Falls back to the node's tagged address if the instance uses the node's address.
+    pub(in crate::catalog) fn tagged_address(&self, key: &str) -> Option<&str> {
+        let own = self.service.tagged_addresses.get(key).map(|it| &*it.address);
+        let node = self.node.tagged_addresses.get(key).filter(|_| self.service.address.is_none());
+        own.or(node.map(String::as_str))
     }
 
     /// Returns whether the instance is critical only because of checks that have not run yet.

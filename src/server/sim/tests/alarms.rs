@@ -17,7 +17,7 @@ const FAILURES: &[(&str, &str)] = &[
         "a1 agent/service/deregister/web1; a4 asks web",
         "Down web a1 deregistered by an API client, but `web` is still requested by a4",
     ),
-    ("a1 agent/leave; n2 asks web", "Down web a1 its node was deregistered"),
+    ("a1 agent/leave; n2 asks web", "Down web a1 its agent left"),
     (
         "a1 dies; wait 15; n1 agent/force-leave/a1; a4 asks web",
         "Down web a1 its node was deregistered by the leader",

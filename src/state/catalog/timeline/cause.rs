@@ -5,7 +5,7 @@ use std::mem::discriminant;
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::health::{HealthSeverity, HealthStatus};
 use lictor_base::model::marker::{FAILOVER_NOTES_SUFFIX, TERMINATING_POD_OUTPUT};
-use lictor_base::model::report::history::Attribution;
+use lictor_base::model::report::history::{Attribution, ChangeSource};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
 
@@ -92,6 +92,12 @@ pub(super) fn describe_change(
         [Some(old), None] if version.nodes.contains_key(&old.node.name) => {
             ("deregistered".to_owned(), String::new())
         }
+        [Some(_), None]
+            if version.by.as_ref().is_some_and(|it| it.source == ChangeSource::Agent) =>
+        {
+            by = None;
+            ("its agent left the cluster".to_owned(), String::new())
+        }
         [Some(_), None] => ("its node was deregistered".to_owned(), String::new()),
         [Some(old), Some(new)] => {
             let (edits, [before, after]) =
@@ -131,9 +137,6 @@ fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, St
     let after = InstanceState::of(new);
     let action = match (before, after) {
         (InstanceState::Maintenance(_), _) => "maintenance ended".to_owned(),
-        (InstanceState::BadAddress, InstanceState::InDns) => {
-            "a tagged address was added".to_owned()
-        }
         (InstanceState::Failed(old), InstanceState::InDns) => {
             match new.checks().find(|it| it.id == old.id) {
                 Some(check) if check.is_serf_health() => "its node returned".to_owned(),
@@ -158,14 +161,17 @@ fn is_hold(check: &Check) -> bool {
 
 /// Lists the changes of address, port and priority, with both values.
 fn list_edits(old: &Instance, new: &Instance) -> Vec<String> {
-    fn describe<T: PartialEq + ToString>(field: &str, values: [&T; 2]) -> Option<String> {
+    fn describe<T: PartialEq + ToString + ?Sized>(field: &str, values: [&T; 2]) -> Option<String> {
         let [old, new] = (values[0] != values[1])
             .then_some(values)?
             .map(|it| redacted_first_line(&it.to_string()));
         Some(format!("{field} from {old} to {new}"))
     }
+    let tagged = |key| describe(key, [old, new].map(|it| it.tagged_address(key).unwrap_or("none")));
     let edits = [
         describe("address", [old.address(), new.address()]),
+        tagged("lan_ipv4").filter(|_| old.address() == new.address()),
+        tagged("lan_ipv6").filter(|_| old.address() == new.address()),
         describe("port", [&old.service.port, &new.service.port]),
         describe("priority", [&old.service.priority, &new.service.priority]),
     ];

@@ -46,7 +46,7 @@ struct Tally {
     priorities: BTreeMap<Priority, u32>,
     last_served: Option<Priority>,
     /// The sources that ended the maintenance of instances whose checks are being rerun.
-    ended_by: BTreeMap<(NodeName, ServiceId), Option<Attribution>>,
+    ended_by: BTreeMap<(NodeName, ServiceId), Attribution>,
 }
 
 impl CatalogVersion {
@@ -129,10 +129,12 @@ impl Tally {
             self.count(new, 1);
             let ended_by = self.ended_by.remove(key);
             if new.is_some_and(|it| it.checks().any(|check| check.is_ending_maintenance())) {
-                self.ended_by
-                    .insert(key.clone(), ended_by.clone().unwrap_or_else(|| version.by.clone()));
+                // The agent may add its own check before it passes on the request.
+                let by =
+                    ended_by.clone().filter(|it| !it.is_automatic()).or_else(|| version.by.clone());
+                self.ended_by.extend(by.map(|by| (key.clone(), by)));
             }
-            let Some(event) = describe_change([old, new], version, ended_by.flatten()) else {
+            let Some(event) = describe_change([old, new], version, ended_by) else {
                 continue;
             };
             if events.len() < INSTANCES_LISTED_MAX {

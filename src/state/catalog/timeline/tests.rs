@@ -38,6 +38,10 @@ fn events_explain_each_change() {
         register("b", &json!({ "id": "db-2", "name": "db", "priority": 5 })),
         register("a", &json!({ "id": "web", "name": "web", "address": "http://u:secret@web" })),
         register("a", &json!({ "id": "web", "name": "web", "port": 80 })),
+        register(
+            "a",
+            &json!({ "id": "web", "name": "web", "port": 80, "tagged_addresses": { "lan_ipv6": { "address": "fd00::1", "port": 80 } } }),
+        ),
         check("a", "serfHealth", "critical", "no response"),
         check("a", "serfHealth", "critical", "still no response"),
         check("b", "disk", "warning", "nearly full"),
@@ -57,13 +61,14 @@ fn events_explain_each_change() {
         db-2 on b entered DNS, 2 of 2, registered by its agent
         web on a changed, 0 of 1, registered by its agent: its address is neither an IP address nor a host name
         web on a entered DNS, 1 of 1, address from http://<hidden>@web to 192.0.2.1, port from 0 to 80 by its agent
+        web on a changed, 1 of 1, lan_ipv6 from none to fd00::1 by its agent
         db-1 on a left DNS, 1 of 2, its node failed: no response
         db failed over, 1 of 2, priority 5 took over from priority 1
         web on a left DNS, 0 of 1, its node failed: no response
         db-2 on b left DNS, 0 of 2, maintenance by its agent: new kernel
         db-2 on b changed, 0 of 2, maintenance ended by its agent: check `disk`: full
         db-2 on b entered DNS, 1 of 2, check `disk`: passing
-        db-2 on b left DNS, 0 of 1, its node was deregistered by its agent"#]].assert_eq(&lines.collect::<Vec<_>>().join("\n"));
+        db-2 on b left DNS, 0 of 1, its agent left the cluster"#]].assert_eq(&lines.collect::<Vec<_>>().join("\n"));
 }
 
 /// The maps are large enough for a comparison to skip shared subtrees.
