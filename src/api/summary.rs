@@ -209,7 +209,7 @@ fn describe_unconfirmed_primary(server: &NodeName, service: &ServiceName) -> Pro
         format!("check `lictor failover list`, then run `lictor failover confirm{flag}`");
     let problem =
         AgentProblem::warning(&format!("unconfirmed primary of {service}"), &cause, &next_step);
-    Problem::from_agent(server.as_str(), &problem)
+    Problem::from_agent(server.as_str(), &problem.about_service(service.as_str()))
 }
 
 /// Returns `true` also for a problem that concerns no service.

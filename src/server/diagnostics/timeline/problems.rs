@@ -71,15 +71,20 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
     let cluster = Some(handle.proposer.cluster_status()).filter(|it| it.leader.is_some())?;
     let (view, acl) = (handle.reader.load_full(), Authorizer::allow_all());
     let summary = ClusterSummary::collect(handle, &cluster, &handle.identity.node, &view, &acl);
-    let crashes =
-        summary.lost.iter().filter(|it| it.vanished_from.is_none()).map(|it| ServiceEvent {
-            kind: EventKind::Crashed,
-            service: Some(it.service.clone()),
-            node: Some(it.node.clone()),
-            id: it.id.clone(),
-            action: it.cause.clone(),
-            ..ServiceEvent::default()
-        });
+    let lost = summary.lost.iter().map(|it| ServiceEvent {
+        kind: if it.vanished_from.is_some() { EventKind::Problem } else { EventKind::Crashed },
+        service: Some(it.service.clone()),
+        node: Some(it.vanished_from.as_ref().unwrap_or(&it.node).clone()),
+        id: it.id.clone(),
+        // The cause of a vanished name lists clients, which a reader may not be allowed to see.
+        action: if it.vanished_from.is_some() {
+            "it is gone, but still requested"
+        } else {
+            &it.cause
+        }
+        .to_owned(),
+        ..ServiceEvent::default()
+    });
     let others = summary.facts.others.into_iter().map(|it| ServiceEvent {
         kind: EventKind::Problem,
         service: ServiceName::new(&it.affected_service.unwrap_or(it.service)).ok(),
@@ -88,7 +93,8 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
         action: it.output,
         ..ServiceEvent::default()
     });
-    Some(crashes.chain(others).collect())
+    // A problem without a subject is a placeholder for details that have not arrived.
+    Some(lost.chain(others).filter(|it| it.service.is_some() || !it.id.is_empty()).collect())
 }
 
 fn find_vanished_names(

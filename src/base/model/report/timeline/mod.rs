@@ -111,7 +111,7 @@ impl ServiceEvent {
             EventKind::Changed | EventKind::Observed => "changed",
             EventKind::Crashed => "crashed",
             EventKind::Problem => "has a problem",
-            EventKind::Resolved => "has no problem any more",
+            EventKind::Resolved => "is no longer reported",
             EventKind::Dismissed => "is gone on purpose",
         };
         format!("{subject} {predicate}")

@@ -163,7 +163,11 @@ impl Timeline {
     }
 
     fn is_finished_job(&self) -> bool {
+        let is_routine = |it: &Arc<ServiceEvent>| {
+            matches!(it.kind, EventKind::Entered | EventKind::Left | EventKind::Changed)
+        };
         self.0.len() <= JOB_EVENTS_MAX
+            && self.events().all(is_routine)
             && self.events().next().zip(self.latest_step()).is_some_and(|(first, last)| {
                 is_removal(last) && last.at.time.since(first.at.time) < JOB_LIFETIME_MAX
             })

@@ -89,3 +89,12 @@ fn quiet_service_keeps_its_counts_when_its_events_expire() {
     assert_eq!(read(&[&store]), "Up 90; 0 events");
     assert!(!store.expire(Now(10_000)));
 }
+
+#[test]
+fn vanished_name_with_an_alarm_is_not_a_finished_job() {
+    let alarm = ServiceEvent { kind: EventKind::Problem, counts: None, ..step("web", 3, 0, 0) };
+    let jobs = (4..5_000).map(|number| step(&format!("job-{number}"), number, 0, 0));
+    let store =
+        store(&[], [step("web", 1, 1, 1), step("web", 2, 0, 0), alarm].into_iter().chain(jobs));
+    assert!(store.find_vanishing(&name("web")).is_some());
+}
