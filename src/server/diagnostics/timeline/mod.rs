@@ -203,10 +203,11 @@ impl TimelineRecorder {
             return FileWrite::Append(lines);
         }
         state.room = self.bytes_max / 2;
-        // The coverage follows the events, because a reader distrusts it after a damaged line.
         let coverage =
             state.store.coverage.iter().map(|(start, end)| HistoryRecord::Coverage(*start, *end));
-        let events = state.store.events().cloned().map(HistoryRecord::Event);
+        let mut events: Vec<_> = state.store.events().cloned().collect();
+        events.sort_by_key(|it| it.at.time);
+        let events = events.into_iter().map(HistoryRecord::Event);
         FileWrite::Replace(events.chain(coverage).chain(changes(true)).collect())
     }
 }

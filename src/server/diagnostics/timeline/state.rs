@@ -36,21 +36,37 @@ impl RecorderState {
     /// Also returns the saved changes of the catalog and of the members.
     pub(super) fn load(path: Option<&Path>, bytes_max: usize) -> (Self, [Vec<HistoryEntry>; 2]) {
         let mut state = Self { store: TimelineStore::new(bytes_max), ..Self::default() };
-        let (mut catalog, mut members, mut damaged) = (Vec::new(), Vec::new(), 0_usize);
-        let visit = |record, bytes| match record {
-            Some(HistoryRecord::Event(event)) => state.insert(event, bytes),
-            // A damaged line may have recorded an outage.
-            Some(HistoryRecord::Coverage(start, end)) => {
-                state.store.coverage.extend((damaged == 0).then_some((start, end)));
-            }
-            Some(HistoryRecord::Catalog(entry)) => catalog.push(entry),
-            Some(HistoryRecord::Member(entry)) => members.push(entry),
-            None => damaged += 1,
+        let (mut catalog, mut members) = (Vec::new(), Vec::new());
+        // The file is in chronological order, so intact lines enclose the time of a damaged one.
+        let (mut latest, mut is_damaged, mut gaps) = (Now(0), false, Vec::new());
+        let visit = |record, bytes| {
+            let time = match record {
+                Some(HistoryRecord::Event(event)) => {
+                    let time = event.at.time;
+                    state.insert(event, bytes);
+                    time
+                }
+                Some(HistoryRecord::Coverage(start, end)) => {
+                    state.store.coverage.insert(start, end);
+                    end
+                }
+                Some(HistoryRecord::Catalog(entry)) => return catalog.push(entry),
+                Some(HistoryRecord::Member(entry)) => return members.push(entry),
+                None => {
+                    is_damaged = true;
+                    return;
+                }
+            };
+            gaps.extend(std::mem::take(&mut is_damaged).then_some(latest..time));
+            latest = time;
         };
         if let Some(Err(error)) = path.map(|path| read_records(path, visit)) {
             tracing::warn!(%error, "cannot read the history of services");
-        } else if 0 < damaged {
-            tracing::warn!(lines = damaged, "skipped damaged lines in the history of services");
+        } else if is_damaged || !gaps.is_empty() {
+            tracing::warn!("skipped damaged lines in the history of services");
+        }
+        for gap in gaps {
+            state.store.remove_coverage(&gap);
         }
         let last = state.store.events().map(|it| it.at).max_by_key(|at| at.revision);
         state.replay_until = Some(last.unwrap_or_default());

@@ -1,6 +1,7 @@
 //! Holds one server's events within a limit on their size and age.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +74,15 @@ impl TimelineStore {
         let before = self.bytes;
         self.release_unused_memory();
         self.bytes < before
+    }
+
+    /// Makes a period unknown.
+    pub fn remove_coverage(&mut self, gap: &Range<Now>) {
+        let parts = self
+            .coverage
+            .iter()
+            .flat_map(|(&start, &end)| [(start, end.min(gap.start)), (start.max(gap.end), end)]);
+        self.coverage = parts.filter(|(start, end)| start < end).collect();
     }
 
     /// `is_listed` selects the services of a query that names none.

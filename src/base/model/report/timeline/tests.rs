@@ -98,3 +98,10 @@ fn vanished_name_with_an_alarm_is_not_a_finished_job() {
         store(&[], [step("web", 1, 1, 1), step("web", 2, 0, 0), alarm].into_iter().chain(jobs));
     assert!(store.find_vanishing(&name("web")).is_some());
 }
+
+#[test]
+fn damage_makes_only_its_own_period_unknown() {
+    let mut store = store(&[(0, 100)], [step("web", 1, 1, 1), step("web", 90, 0, 1)]);
+    store.remove_coverage(&(Now(20_000)..Now(30_000)));
+    assert_eq!(read(&[&store]), "Up 10, Unknown 10, Up 60, Down 10; 1 events");
+}
