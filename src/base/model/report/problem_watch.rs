@@ -23,7 +23,7 @@ impl ProblemTracker {
     /// Returns the problems after the first poll, and whenever two successive polls agree that one
     /// has begun or ended. A leader election or one failed request therefore runs no handler.
     pub(crate) fn advance(&mut self, overview: &Value) -> Option<Value> {
-        let problems = list_problems(overview);
+        let mut problems = list_problems(overview);
         let before =
             std::mem::replace(&mut self.last_polled, problems.iter().map(to_key).collect());
         let current = &self.last_polled;
@@ -32,7 +32,11 @@ impl ProblemTracker {
             changed.any(|key| before.contains(key) == current.contains(key))
         });
         has_changed.then(|| {
-            self.reported = Some(current.clone());
+            if let Some(reported) = &self.reported {
+                problems
+                    .retain(|it| [reported, &before].iter().any(|keys| keys.contains(&to_key(it))));
+            }
+            self.reported = Some(problems.iter().map(to_key).collect());
             Value::Array(problems)
         })
     }
@@ -50,11 +54,15 @@ fn list_problems(overview: &Value) -> Vec<Value> {
     };
     let mut problems: Vec<_> =
         all.iter().filter(|it| it["Kind"] != "maintenance").cloned().collect();
-    // A cluster with a leader has a node, so ACLs hide the catalog and any outage in it.
-    if overview["Leader"] != "" && overview.pointer("/Nodes/Total").is_some_and(|it| it == 0) {
+    // A cluster with a leader has a node and the service `consul`, so ACLs hide them and any outage.
+    let is_empty = |path| overview.pointer(path).is_some_and(|it| it == 0);
+    if overview["Leader"] != "" && (is_empty("/Nodes/Total") || is_empty("/Services/Total")) {
         let next_step = "give it read access to `operator` and to all agents, nodes and services";
-        let problem =
-            AgentProblem::critical("watch token", "the watch's token can read no node", next_step);
+        let problem = AgentProblem::critical(
+            "watch token",
+            "the watch's token can read no node or no service",
+            next_step,
+        );
         problems.insert(0, json!(Problem::from_agent("", &problem)));
     }
     problems
@@ -112,6 +120,7 @@ mod tests {
             (json!({"Problems": [], "Leader": "a", "Nodes": {"Total": 0}}), "watch token"),
             (build_failure_overview("refused"), "watch"),
             (Value::Null, "watch"),
+            (json!({"Problems": [], "Leader": "a", "Services": {"Total": 0}}), "watch token"),
         ] {
             assert_eq!(list_problems(&overview)[0]["Subject"], subject);
         }
