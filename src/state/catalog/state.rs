@@ -196,6 +196,9 @@ impl NodeEntry {
 /// A service and its instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceEntry {
+    /// The revision at which an instance, its node or its checks were last added, changed or
+    /// removed. It comes first, so that comparing two versions visits no instance.
+    pub revision: Revision,
     /// The service name, in the letter case of the most recently registered instance.
     pub name: ServiceName,
     /// Instances ordered by node name and service ID.
@@ -203,9 +206,6 @@ pub struct ServiceEntry {
     /// The number of instances whose priority is not the default. If it is 0, a DNS answer for a
     /// large service need not visit every instance.
     pub prioritized_instances: usize,
-    /// The revision at which an instance, its node or its checks were last added, changed or
-    /// removed.
-    pub revision: Revision,
 }
 
 /// A service instance, joined with its node and checks so that readers need no further lookups.

@@ -219,8 +219,9 @@ enum FileWrite {
 
 const SIZE_MIB_MIN: u16 = 4;
 
-/// Lets versions accumulate, so that a write does not wake a task.
-const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// Lets versions accumulate, so that not every write wakes a task. A longer delay slows writes,
+/// because their memory leaves the CPU cache before it is reused.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 

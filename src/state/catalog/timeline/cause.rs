@@ -89,9 +89,7 @@ pub(super) fn describe_change(
     let mut by = version.by.clone();
     let (action, detail) = match instances {
         [None, new] => ("registered".to_owned(), InstanceState::of(new?).describe_in_one_line()),
-        [Some(old), None] if version.nodes.contains_key(&old.node.name) => {
-            ("deregistered".to_owned(), String::new())
-        }
+        [Some(_), None] if !version.has_removed_node => ("deregistered".to_owned(), String::new()),
         [Some(_), None]
             if version.by.as_ref().is_some_and(|it| it.source == ChangeSource::Agent) =>
         {

@@ -18,9 +18,9 @@ use lictor_base::model::report::timeline::{
 };
 
 use self::cause::{InstanceState, describe_change};
-use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
+use crate::catalog::state::{Catalog, Instance, ServiceEntry};
 
-/// The nodes and services after one command.
+/// The services after one command.
 #[derive(Clone, Default)]
 pub struct CatalogVersion {
     pub at: EventPosition,
@@ -28,7 +28,7 @@ pub struct CatalogVersion {
     pub is_successor: bool,
     by: Option<Attribution>,
     restored: Revision,
-    nodes: OrdMap<NodeName, Arc<NodeEntry>>,
+    has_removed_node: bool,
     services: OrdMap<ServiceName, Arc<ServiceEntry>>,
 }
 
@@ -64,7 +64,7 @@ impl CatalogVersion {
             is_successor: true,
             by,
             restored: tables.restored,
-            nodes: catalog.nodes.clone(),
+            has_removed_node: tables.node_extinction == tables.applied,
             services: catalog.services.clone(),
         }
     }
