@@ -90,3 +90,21 @@ pub(super) fn rewrite(path: &Path, records: &[HistoryRecord]) -> io::Result<usiz
 pub(super) const FILE_NAME: &str = "history.log";
 
 const LINE_BYTES_MAX: u64 = 64 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_version_0_12_0_keep_their_meaning() {
+        for line in [
+            r#"4bbda5c8 {"event":{"at":{"time":1000,"revision":7,"number":0},"kind":"left","service":"web","node":"n1","id":"web-1","counts":{"InDNS":1,"Instances":2,"Maintenance":1},"action":"maintenance","by":{"source":"api","accessor":"4f1c9a2e-0000-4000-8000-000000000000","description":"bot"},"detail":"release"}}"#,
+            r#"c50d0e55 {"coverage":[1000,2000]}"#,
+        ] {
+            let mut encoded = Vec::new();
+            HistoryRecord::decode(line.as_bytes()).unwrap().encode(&mut encoded);
+            assert_eq!(String::from_utf8(encoded).unwrap().trim(), line);
+            assert!(HistoryRecord::decode(line.replace("1000", "1001").as_bytes()).is_none());
+        }
+    }
+}

@@ -17,6 +17,7 @@ use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::block_in_place;
 use lictor_base::util::lock::lock;
+use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
 use tokio::time::sleep;
 
@@ -129,7 +130,8 @@ fn find_vanished_names(
             "{}, but `{name}` is still requested by {clients}{more}",
             removal.describe_cause()
         );
-        let next_step = format!("if that is intended, run `lictor status -dismiss {name}`");
+        let flag = format_flag("dismiss", name.as_str());
+        let next_step = format!("if that is intended, run `lictor status{flag}`");
         AgentProblem {
             vanished_from: Some(removal.node.unwrap_or_else(|| server.clone())),
             ..AgentProblem::critical(&format!("service {name}"), &cause, &next_step)
