@@ -75,6 +75,9 @@ impl Catalog {
     #[must_use]
     pub fn add_token_description(&self, by: Attribution) -> Attribution {
         let Some(token) = by.accessor.as_ref().and_then(|it| self.acl_token(it)) else { return by };
+        if token.description.is_empty() {
+            return by;
+        }
         let description = token.description.replace(token.secret.as_str(), "<hidden>");
         Attribution { description: redacted_first_line(&description), ..by }
     }

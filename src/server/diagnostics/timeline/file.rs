@@ -27,7 +27,9 @@ pub(super) enum HistoryRecord {
 impl HistoryRecord {
     /// Appends the record's line, and returns its length.
     pub(super) fn encode(&self, lines: &mut Vec<u8>) -> usize {
-        let (start, json) = (lines.len(), serde_json::to_vec(self).unwrap_or_default());
+        let (start, mut json) = (lines.len(), Vec::with_capacity(LINE_BYTES_TYPICAL));
+        // Writing to a `Vec` cannot fail.
+        let _ = serde_json::to_writer(&mut json, self);
         // The line break comes first, so that a torn write does not damage the next record.
         let _ = write!(lines, "\n{:08x} ", crc32fast::hash(&json));
         lines.extend(json);
@@ -88,6 +90,8 @@ pub(super) fn rewrite(path: &Path, records: &[HistoryRecord]) -> io::Result<usiz
 }
 
 pub(super) const FILE_NAME: &str = "history.log";
+
+const LINE_BYTES_TYPICAL: usize = 512;
 
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 

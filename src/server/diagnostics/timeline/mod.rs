@@ -11,7 +11,7 @@ mod problems;
 mod state;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lictor_base::model::report::history::ChangeHistory;
@@ -65,12 +65,19 @@ impl TimelineRecorder {
         }
     }
 
-    pub(crate) async fn run(&self, handle: &RunningAgentHandle, stop: &CancellationToken) {
+    pub(crate) async fn run(&self, handle: &Arc<RunningAgentHandle>, stop: &CancellationToken) {
         let record = async {
+            self.update(|_| ()).await;
             loop {
-                self.update(|_| ()).await;
                 self.reader.wait_for_queued_version().await;
                 sleep(BATCH_DELAY).await;
+                // Unlike `update`, this does not move the other tasks to another thread.
+                let diagnostics = Arc::clone(&handle.diagnostics);
+                let _ = spawn_blocking(move || {
+                    let recorder = &diagnostics.timeline;
+                    drop(recorder.state.get().map(|state| recorder.catch_up(state)));
+                })
+                .await;
             }
         };
         let expire = async {
@@ -125,16 +132,18 @@ impl TimelineRecorder {
     /// Records the queued changes, and then calls `work`.
     async fn update<T>(&self, work: impl FnOnce(&mut RecorderState) -> T) -> T {
         let state = self.state.get_or_init(|| self.load()).await;
-        block_in_place(|| {
-            let mut state = lock(state);
-            for version in self.reader.take_queued_versions() {
-                state.record_version(&version);
-            }
-            if self.proposer.leader_contact().has_leader {
-                state.extend_coverage(clock::now());
-            }
-            work(&mut state)
-        })
+        block_in_place(|| work(&mut self.catch_up(state)))
+    }
+
+    fn catch_up<'a>(&self, state: &'a Mutex<RecorderState>) -> MutexGuard<'a, RecorderState> {
+        let mut state = lock(state);
+        for version in self.reader.take_queued_versions() {
+            state.record_version(&version);
+        }
+        if self.proposer.leader_contact().has_leader {
+            state.extend_coverage(clock::now());
+        }
+        state
     }
 
     async fn load(&self) -> Mutex<RecorderState> {
@@ -221,7 +230,7 @@ const SIZE_MIB_MIN: u16 = 4;
 
 /// Lets versions accumulate, so that not every write wakes a task. A longer delay slows writes,
 /// because their memory leaves the CPU cache before it is reused.
-const BATCH_DELAY: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(25);
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
