@@ -105,7 +105,7 @@ pub(super) fn describe_change(
             } else if before.differs_from(after) {
                 let is_planned =
                     [before, after].iter().any(|it| matches!(it, InstanceState::Maintenance(_)));
-                // An agent's check decides by itself, whoever has registered it.
+                // Do not attribute a check's result to the token that registered the check.
                 let is_result = old.checks().count() == new.checks().count()
                     && new.checks().any(|it| it.is_serf_health());
                 by = maintenance_ended_by

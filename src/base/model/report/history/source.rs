@@ -19,7 +19,7 @@ pub enum ChangeSource {
     Reaper,
     Kubernetes,
     Leader,
-    /// The node's agent. This also stands for the sources of later versions.
+    /// The node's agent. Unknown sources from later versions also deserialize to this.
     #[default]
     #[serde(other)]
     Agent,

@@ -61,8 +61,8 @@ pub enum EventKind {
     Resolved,
     /// An operator has confirmed that the service is gone on purpose.
     Dismissed,
-    /// An instance changed without entering or leaving DNS. This also stands for the kinds of later
-    /// versions.
+    /// An instance changed without entering or leaving DNS. Unknown kinds from later versions also
+    /// deserialize to this.
     #[default]
     #[serde(other)]
     Changed,
