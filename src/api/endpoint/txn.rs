@@ -1,10 +1,11 @@
 //! Handles `/v1/txn`, which applies operations on keys, nodes, services, checks and sessions
 //! atomically.
 
+use lictor_state::cluster::ReadConsistency;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
-use lictor_state::acl::Denial;
+use lictor_state::acl::{Denial, NamedResource};
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::Transaction;
 use lictor_state::catalog::operation::{TxnConflict, TxnFailure, TxnOperation, TxnOutcome};
@@ -20,7 +21,7 @@ use crate::json::transaction::{
 use crate::read::blocking::read_view;
 use crate::read::scan::Scan;
 use crate::request::body::read_transaction_body;
-use crate::request::call::{ApiCall, ReadOptions};
+use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 use crate::request::rate::{RateClass, RequestKind, check_request_rate};
 use crate::response::{QueryMeta, acl_filter_headers, json_response_with_headers};
 use crate::router::{Routes, put};
@@ -46,9 +47,22 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
         }
     }
     let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
-    let is_local = must_fail || operations.iter().all(TxnOperation::is_read_only);
+    // Such a caller can delete only sessions that have ended, and must not make the log grow.
+    let is_futile = |operation: &TxnOperation| {
+        matches!(operation, TxnOperation::SessionDestroy(_))
+            && !call.acl.can_write_any(NamedResource::Session)
+    };
+    let is_local = must_fail || operations.iter().all(|it| it.is_read_only() || is_futile(it));
     let kind = if is_local { RequestKind::Read } else { RequestKind::Write };
     check_request_rate(&api, kind, call.route.path, call.peer)?;
+    if is_local && operations.iter().any(is_futile) {
+        // Catch up with the leader, so that a new session does not count as ended.
+        let options = ReadOptions {
+            freshness: ReadFreshness::Mode(ReadConsistency::Lease),
+            blocking: None,
+        };
+        read_view(&api, options, Vec::new(), View::revision).await?;
+    }
     if is_local || !failures.is_empty() {
         // The transaction does not reach the leader, which would authorize it.
         let writer = WriteAuthorizer::resolve(&*api.services.tokens, &call.principal)?;

@@ -160,3 +160,29 @@ const WRITE_TOKEN: &str = "33333333-3333-3333-3333-333333333333";
 
 /// Only a hanging test reaches this timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[test]
+fn deleting_an_ended_session_without_permission_writes_nothing() {
+    let config = r#"acl { enabled = true default_policy = "deny" tokens { master = "root" } }"#;
+    let agent = TestAgent::dev().args(["-hcl", config]).start();
+    let create = || {
+        let reply: serde_json::Value = agent
+            .http_ok("PUT", "/v1/session/create?token=root", r#"{"Checks": []}"#)
+            .parse()
+            .unwrap();
+        let id = reply["ID"].as_str().unwrap().to_owned();
+        let info: serde_json::Value =
+            agent.http_ok("GET", &format!("/v1/session/info/{id}?token=root"), "").parse().unwrap();
+        (id, info[0]["CreateIndex"].as_u64().unwrap())
+    };
+    let delete = |id: &str| {
+        let body = serde_json::json!([{"Session": {"Verb": "delete", "Session": {"ID": id}}}]);
+        agent.http("PUT", "/v1/txn", body.to_string().as_bytes()).0
+    };
+    let (live, before) = create();
+    assert_eq!(delete(&live), 409);
+    for _ in 0..50 {
+        assert_eq!(delete("aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"), 200);
+    }
+    assert!(create().1 < before + 50);
+}
