@@ -224,7 +224,7 @@ fn reject_conflicting_params(call: &ApiCall, names: &[&str]) -> Result<(), ApiEr
     if 1 < names.iter().filter(|name| call.params.has(name)).count() {
         return Err(ApiError::Invalid(format!(
             "Conflicting flags: {}",
-            call.params.to_query_string()
+            call.all_params().to_query_string()
         )));
     }
     Ok(())

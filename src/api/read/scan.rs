@@ -136,7 +136,7 @@ impl<'a> Scan<'a> {
 impl ApiCall {
     pub(crate) fn read_caller(&self) -> ReadCaller {
         let is_blocking_query =
-            self.params.non_empty_value("index").is_some_and(|index| index != "0");
+            self.unshared_params.non_empty_value("index").is_some_and(|index| index != "0");
         ReadCaller { client: self.peer, is_blocking_query }
     }
 }

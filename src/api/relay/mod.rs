@@ -277,8 +277,9 @@ pub(crate) async fn forward_to_primary(
     let relay =
         (relay.ok_or(ApiError::NoPathToDatacenter)?, RelayingAgent { is_cross_dc: true, ..agent });
     let mut target = format!("{}?{FOR_PRIMARY}", call.path());
+    let params = call.all_params();
     for name in ["index", "wait", "stale", "consistent", "pretty", "expanded"] {
-        if let Some(value) = call.params.first_value(name) {
+        if let Some(value) = params.first_value(name) {
             target.extend(["&", name, "="]);
             target.extend(utf8_percent_encode(value, NON_ALPHANUMERIC));
         }
@@ -293,7 +294,7 @@ pub(crate) async fn forward_dns_api_request(
     call: &ApiCall,
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, ApiError> {
-    let target = format!("{}?{}", call.path(), call.params.to_query_string());
+    let target = format!("{}?{}", call.path(), call.all_params().to_query_string());
     let mut agent = local_agent_forwarding_info(api, api.services.rules.load_full());
     add_local_dns_settings(api, &mut agent);
     forward_with_caller_token(

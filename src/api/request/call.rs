@@ -29,6 +29,8 @@ use crate::{Api, ApiOptions, HttpCaller};
 /// A parsed request, without its body.
 pub(crate) struct ApiCall {
     inputs: ReadInputs,
+    /// `index`, `wait` and `token`, which may differ between requests that share a result.
+    pub unshared_params: QueryParams,
     /// The address of the connected client or forwarding agent, which limits apply to.
     pub peer: IpAddr,
     /// Whether one of lictor's commands or the web UI sent the request.
@@ -114,7 +116,7 @@ impl ApiCall {
         head: &Parts,
         caller: HttpCaller,
     ) -> Result<Self, ApiError> {
-        let params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
+        let mut params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
         let principal = principal_from_params(&params, &head.headers);
         let acl = match api.services.tokens.authorizer(&principal) {
             Err(TokenError::Unknown | TokenError::Denied)
@@ -127,6 +129,7 @@ impl ApiCall {
         let rules = caller.effective_http_rules(api);
         let accepted = head.headers.get(header::ACCEPT);
         let has_token_changed = caller.agent.as_ref().is_some_and(|it| it.has_token_changed);
+        let unshared_params = params.split_off(&["index", "wait", "token"]);
         let inputs = ReadInputs {
             pretty: api.options.pretty || params.has("pretty"),
             client: client_address(&head.headers, caller.client),
@@ -143,6 +146,7 @@ impl ApiCall {
         };
         Ok(Self {
             inputs,
+            unshared_params,
             prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
             peer: caller.client.to_canonical(),
             is_from_tool: head.headers.contains_key(const { HeaderName::from_static(TOOL_HEADER) }),
@@ -151,6 +155,10 @@ impl ApiCall {
             acl_changed_at: has_token_changed.then(|| api.services.reader.load().revision()),
             principal,
         })
+    }
+
+    pub(crate) fn all_params(&self) -> QueryParams {
+        self.params.join(&self.unshared_params)
     }
 }
 
@@ -292,7 +300,7 @@ impl ApiCall {
         options: &ApiOptions,
     ) -> Result<Option<BlockingOptions>, ApiError> {
         let wait = self.parse_wait_time(options)?.unwrap_or(options.wait_default);
-        let Some(index) = self.params.non_empty_value("index") else { return Ok(None) };
+        let Some(index) = self.unshared_params.non_empty_value("index") else { return Ok(None) };
         // Rust's parser accepts a leading plus sign, but Go's does not.
         let index = if index.starts_with('+') { None } else { index.parse().ok() };
         let index = index.ok_or_else(|| ApiError::invalid("Invalid index"))?;
@@ -307,7 +315,7 @@ impl ApiCall {
 
     /// Parses `?wait`, capped at the configured maximum. Returns `None` if the default applies.
     fn parse_wait_time(&self, options: &ApiOptions) -> Result<Option<Duration>, ApiError> {
-        match self.params.non_empty_value("wait").map(parse_duration) {
+        match self.unshared_params.non_empty_value("wait").map(parse_duration) {
             Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
             // Go parses negative durations, and Consul uses the default for them.
             None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),

@@ -24,6 +24,7 @@ use crate::response::to_json_bytes;
 use crate::router::RouteInfo;
 
 pub(crate) struct ReadInputs {
+    /// The parameters other than `index`, `wait` and `token`.
     pub params: QueryParams,
     pub accepts_gzip: bool,
     /// Whether to indent JSON responses.
@@ -83,7 +84,7 @@ impl ReadInputs {
         let dns_profile = agent.as_ref().and_then(|agent| agent.dns_profile.as_ref());
         ReadKey {
             path: path.to_string(),
-            params: params.without(&["index", "wait", "token"]),
+            params: params.clone(),
             accepts_gzip: *accepts_gzip,
             wants_wan_addresses: self.wants_wan_addresses(),
             origin: self.requested_origin(options).map(|it| (it.agent.clone(), it.client)),

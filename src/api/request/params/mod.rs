@@ -62,9 +62,15 @@ impl QueryParams {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn without(&self, names: &[&str]) -> Self {
-        let pairs = self.pairs.iter().filter(|(name, _)| !names.contains(&name.as_str()));
-        Self { pairs: pairs.cloned().collect() }
+    /// Removes and returns the parameters with these names.
+    pub(crate) fn split_off(&mut self, names: &[&str]) -> Self {
+        Self {
+            pairs: self.pairs.extract_if(.., |(name, _)| names.contains(&name.as_str())).collect(),
+        }
+    }
+
+    pub(crate) fn join(&self, other: &Self) -> Self {
+        Self { pairs: [&*self.pairs, &*other.pairs].concat() }
     }
 
     /// Formats the parameters as a query string sorted by name, as Consul does when it reports
