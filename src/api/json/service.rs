@@ -153,6 +153,37 @@ fn mesh_kind(mesh: Option<&MeshConfig>) -> &str {
     mesh.map_or("", |mesh| &mesh.kind)
 }
 
+/// The fields that the catalog and the agent report alike, and in the same order.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct EndpointJson<'a> {
+    port: u16,
+    #[serde(skip_serializing_if = "PortsJson::is_empty")]
+    ports: PortsJson<'a>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
+    #[serde(skip_serializing_if = "Priority::is_default")]
+    priority: Priority,
+    #[serde(skip_serializing_if = "Failback::is_default")]
+    failback: Failback,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<LocalityJson<'a>>,
+}
+
+/// Builds an [`EndpointJson`] from a [`Service`] or a [`ServiceDefinition`].
+macro_rules! endpoint_json {
+    ($service:ident, $default_locality:expr) => {
+        EndpointJson {
+            port: $service.port,
+            ports: PortsJson(&$service.ports),
+            socket_path: &$service.socket_path,
+            priority: $service.priority,
+            failback: $service.failback,
+            locality: $service.locality.as_deref().or($default_locality).map(LocalityJson::new),
+        }
+    };
+}
+
 /// A service as stored in the catalog, without its node.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -172,17 +203,8 @@ pub(crate) struct ServiceJson<'a> {
     /// The service's metadata. Empty metadata is always serialized as `{}`. Consul returns `null`
     /// or `{}` depending on how the service was registered, so clients accept both.
     meta: &'a Meta,
-    port: u16,
-    #[serde(skip_serializing_if = "PortsJson::is_empty")]
-    ports: PortsJson<'a>,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    socket_path: &'a str,
-    #[serde(skip_serializing_if = "Priority::is_default")]
-    priority: Priority,
-    #[serde(skip_serializing_if = "Failback::is_default")]
-    failback: Failback,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    locality: Option<LocalityJson<'a>>,
+    #[serde(flatten)]
+    endpoint: EndpointJson<'a>,
     weights: WeightsJson,
     /// If true, tags in the catalog take precedence over the agent's.
     enable_tag_override: bool,
@@ -203,12 +225,7 @@ impl<'a> ServiceJson<'a> {
             address: ServiceAddressJson(service.address.as_ref()),
             tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             meta: &service.meta,
-            port: service.port,
-            ports: PortsJson(&service.ports),
-            socket_path: &service.socket_path,
-            priority: service.priority,
-            failback: service.failback,
-            locality: service.locality.as_deref().map(LocalityJson::new),
+            endpoint: endpoint_json!(service, None),
             weights: WeightsJson::new(service.weights),
             enable_tag_override: service.enable_tag_override,
             proxy: ProxyJson(mesh),
@@ -339,17 +356,8 @@ pub(crate) struct AgentServiceJson<'a> {
     service: &'a str,
     tags: TagsJson<'a>,
     meta: &'a Meta,
-    port: u16,
-    #[serde(skip_serializing_if = "PortsJson::is_empty")]
-    ports: PortsJson<'a>,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    socket_path: &'a str,
-    #[serde(skip_serializing_if = "Priority::is_default")]
-    priority: Priority,
-    #[serde(skip_serializing_if = "Failback::is_default")]
-    failback: Failback,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    locality: Option<LocalityJson<'a>>,
+    #[serde(flatten)]
+    endpoint: EndpointJson<'a>,
     address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
@@ -381,12 +389,7 @@ impl<'a> AgentServiceJson<'a> {
             service: service.name.as_str(),
             tags: TagsJson(&service.tags),
             meta: &service.meta,
-            port: service.port,
-            ports: PortsJson(&service.ports),
-            socket_path: &service.socket_path,
-            priority: service.priority,
-            failback: service.failback,
-            locality: service.locality.as_deref().or(agent_locality).map(LocalityJson::new),
+            endpoint: endpoint_json!(service, agent_locality),
             address: ServiceAddressJson(service.address.as_ref()),
             tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             weights: WeightsJson::new(service.weights),
