@@ -11,6 +11,7 @@ use lictor_base::model::config::containers::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::limits::{CONTAINER_CHECK_TIMEOUT_MAX, CONTAINER_SERVICES_MAX};
 use lictor_base::model::maintenance::Failback;
+use lictor_base::model::marker::CONTAINER_NOTES_PARTS;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::report::agent_problem::AgentProblem;
@@ -472,7 +473,8 @@ impl ServiceSource<'_> {
         let id = CheckId::new(&format!("{CONTAINER_CHECK_PREFIX}{}", service.id))
             .map_err(|it| it.to_string())?;
         let ContainerDetails { id: container, state, .. } = self.container;
-        let notes = format!("Container {container:.12}, started at {}", state.started_at);
+        let [before_id, before_time] = CONTAINER_NOTES_PARTS;
+        let notes = format!("{before_id}{container:.12}{before_time}{}", state.started_at);
         let check = build_agent_owned_check(id, "Container state", notes, Probe::Container);
         Ok(CheckDefinition { service_id: Some(service.id.clone()), ..check })
     }

@@ -38,6 +38,9 @@ pub const ACL_REPLICA_INFIX: &str = " [replicated from the primary datacenter at
 /// Separates a container's name from its state in the output of its check.
 pub const CONTAINER_STATE_INFIX: &str = " is ";
 
+/// Precede the ID and the start time in the notes of a container's check, which identify its run.
+pub const CONTAINER_NOTES_PARTS: [&str; 2] = ["Container ", ", started at "];
+
 /// Starts the output of an external check whose target the servers may not connect to.
 pub const NOT_CHECKED_PREFIX: &str = "not checked: ";
 
@@ -92,6 +95,7 @@ mod tests {
         assert_eq!(NOT_CHECKED_PREFIX, "not checked: ");
         assert_eq!(TERMINATING_POD_OUTPUT, "Kubernetes: terminating");
         assert_eq!(CONTAINER_STATE_INFIX, " is ");
+        assert_eq!(CONTAINER_NOTES_PARTS, ["Container ", ", started at "]);
         assert_eq!(
             OUTDATED_SERVER,
             "does not support this write: upgrade it, or remove it from the cluster"
