@@ -2,6 +2,7 @@
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use lictor_base::util::text::join_hex_pairs;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use serde::Serialize;
 use x509_parser::extensions::ParsedExtension;
@@ -64,10 +65,10 @@ impl<'a> CaRootJson<'a> {
         let name = certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned();
         let serial = certificate.raw_serial().iter();
         Some(Self {
-            id: format_hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, &pem.contents).as_ref()),
+            id: join_hex_pairs(digest(&SHA1_FOR_LEGACY_USE_ONLY, &pem.contents).as_ref(), ":"),
             name,
             serial_number: serial.fold(0, |low, byte| (low << 8) | u64::from(*byte)),
-            signing_key_id: format_hex(key_id.unwrap_or_default()),
+            signing_key_id: join_hex_pairs(key_id.unwrap_or_default(), ":"),
             external_trust_domain: "",
             not_before: format_time(certificate.validity().not_before),
             not_after: format_time(certificate.validity().not_after),
@@ -80,10 +81,6 @@ impl<'a> CaRootJson<'a> {
             modify_index: index.0,
         })
     }
-}
-
-fn format_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }
 
 fn format_time(time: ASN1Time) -> String {

@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use data_encoding::HEXUPPER_PERMISSIVE;
+use lictor_base::util::text::join_hex_pairs;
 
 use crate::zone::field::CERT_TYPES;
 use crate::zone::layout::{self, RdataField};
@@ -72,10 +73,7 @@ fn format_field(field: RdataField, bytes: &[u8]) -> Option<String> {
         RdataField::Text => token::quote_string(bytes),
         RdataField::Hex => HEXUPPER_PERMISSIVE.encode(bytes),
         RdataField::Base64 => STANDARD.encode(bytes),
-        RdataField::Eui(_) => {
-            let pairs: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            pairs.join("-")
-        }
+        RdataField::Eui(_) => join_hex_pairs(bytes, "-"),
         RdataField::TypeBitmap => format_type_bitmap(bytes),
         RdataField::Location => loc::format_loc(bytes)?,
         RdataField::SvcParams => svc_params::format_svc_params(bytes)?,

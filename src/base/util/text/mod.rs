@@ -180,5 +180,11 @@ const BOM: char = '\u{feff}';
 /// The byte order mark, encoded in UTF-8.
 pub const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
+/// Formats bytes as pairs of lowercase hexadecimal digits with `separator` between them.
+#[must_use]
+pub fn join_hex_pairs(bytes: &[u8], separator: &str) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(separator)
+}
+
 #[cfg(test)]
 mod tests;
