@@ -464,16 +464,21 @@ fn check_file(path: &Path) {
         return run(external_address.parse().unwrap());
     }
     run(TestAgent::dev().args(settings_args(path)).start().http);
-    let agent = TestAgent::dev().args(["-hcl", HTTPS_SETTINGS]).args(settings_args(path)).start();
-    let line = agent.wait_for_line("==> ready:");
-    let https =
-        line.split_whitespace().find_map(|word| word.split_once("https://")).expect(&line).1;
-    run_http_file(path, agent.http, Some(https.parse().unwrap()))
+    let (agent, https) = start_with_https(path);
+    run_http_file(path, agent.http, Some(https))
         .unwrap_or_else(|errors| panic!("over HTTP/2:\n{errors}"));
     if !fs_err::read_to_string(path).unwrap().starts_with(SERVER_ONLY_PREFIX) {
         let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
         run(server.client_agent("n1").args(settings_args(path)).start().http);
     }
+}
+
+fn start_with_https(path: &Path) -> (TestAgent, SocketAddr) {
+    let agent = TestAgent::dev().args(["-hcl", HTTPS_SETTINGS]).args(settings_args(path)).start();
+    let line = agent.wait_for_line("==> ready:");
+    let https =
+        line.split_whitespace().find_map(|word| word.split_once("https://")).expect(&line).1;
+    (agent, https.parse().unwrap())
 }
 
 #[test]
@@ -482,6 +487,8 @@ fn files_of_previous_release_pass() {
     crate::release_files::check_release_files("http", |path, text| {
         let agent = TestAgent::dev().args(settings_args(path)).start();
         let mut errors = run_steps(text, agent.http, None, NewFields::Allowed).1;
+        let (agent, https) = start_with_https(path);
+        errors.extend(run_steps(text, agent.http, Some(https), NewFields::Allowed).1);
         if !text.starts_with(SERVER_ONLY_PREFIX) {
             let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
             let client = server.client_agent("n1").args(settings_args(path)).start();
