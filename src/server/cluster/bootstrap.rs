@@ -211,6 +211,7 @@ impl BootstrapCoordinator {
     async fn run_bootstrap_loop(&self) {
         let mut members = self.pool.clone();
         let mut logged = None;
+        let (mut leadership, mut last_event) = (self.raft.watch_leadership(), Instant::now());
         loop {
             self.check_for_successor().await;
             let others = self.remove_abandoned_servers().await;
@@ -223,6 +224,11 @@ impl BootstrapCoordinator {
                     missing.as_ref().map(describe_earlier_cluster_members)
                 }
             };
+            let is_settled = leadership.borrow_and_update().is_some()
+                && reason.is_none()
+                && self.raft.superseded_by().is_none()
+                && self.foreign_servers().is_empty()
+                && SETTLING_TIME < last_event.elapsed();
             if self
                 .record_wait_for_earlier_cluster(reason)
                 .is_some_and(|waited| self.wait <= waited)
@@ -232,8 +238,9 @@ impl BootstrapCoordinator {
             }
             tokio::select! {
                 biased;
-                () = members.changed() => {}
-                () = sleep(CHECK_INTERVAL) => {}
+                () = members.changed() => last_event = Instant::now(),
+                Ok(()) = leadership.changed() => last_event = Instant::now(),
+                () = sleep(CHECK_INTERVAL), if !is_settled => {}
             }
         }
     }
@@ -365,3 +372,6 @@ const ADVERTISE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval between periodic bootstrap checks. Membership changes also trigger one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The other servers' reports about a recovery arrive within this time after a membership change.
+const SETTLING_TIME: Duration = Duration::from_secs(30);
