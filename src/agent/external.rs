@@ -80,7 +80,7 @@ impl ExternalMonitor {
         let interval = check.definition.as_ref()?.to_probe()?.timing()?.interval;
         self.last_key += 1;
         let key = CheckId::new(&self.last_key.to_string()).ok()?;
-        let queue = QueueId { lane: ProbeLane::Socket, source: DefinitionSource::Http };
+        let queue = QueueId { lane: ProbeLane::Socket, source: select_share(check.status) };
         self.schedule.insert(&key, interval, queue, now);
         let monitored = MonitoredCheck {
             stored: Arc::clone(check),
@@ -124,7 +124,9 @@ impl ExternalMonitor {
         let monitored = self.checks.get_mut(&run.id).filter(|_| is_current)?;
         let entry = view.node(check.node.folded())?;
         let stored = entry.checks.get(&check.id).filter(|it| monitored.is_unchanged(it))?;
-        let operations = monitored.record(entry, stored, result?, now)?;
+        let result = result?;
+        self.schedule.set_source(&run.id, select_share(result.status.unwrap_or(stored.status)));
+        let operations = monitored.record(entry, stored, result, now)?;
         Some(Command::Transact(Transaction { operations }))
     }
 }
@@ -187,6 +189,12 @@ impl MonitoredCheck {
         let registration = Box::new(Registration { node, node_info: None, service: None, checks });
         Some(vec![TxnOperation::Register { subject, registration, cas }])
     }
+}
+
+/// Failing checks take their slots from the share of another source, so that their timeouts cannot
+/// delay the healthy checks.
+fn select_share(status: HealthStatus) -> DefinitionSource {
+    if status == HealthStatus::Critical { DefinitionSource::File } else { DefinitionSource::Http }
 }
 
 /// The minimum time between two writes that change only the output of a failing check.

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::NETWORK_PROBES_RUNNING_MAX;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -84,6 +85,28 @@ async fn reserved_node_is_removed_with_its_last_failed_instance() {
         sleep(Duration::from_secs(40)).await;
         assert_eq!(servers.reader(1).load().node("x").is_some(), exists);
     }
+    servers.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn hanging_checks_do_not_delay_a_healthy_one() {
+    let servers = start_servers(SETTINGS).await;
+    let (listener, silent) =
+        (servers.net.attach_process(TARGET).listen(5432), [10, 99, 0, 2].into());
+    register_database(&servers).await;
+    (1..=3).for_each(|it| servers.net.cut_link(servers.ip(it), silent));
+    let count = || healthy_addresses(&servers, 1, "db").unwrap().len();
+    servers.wait_for("the first success", || (count() == 1).then_some(())).await;
+    let check = json!({"TCP": format!("{silent}:1"), "Interval": "1s", "Timeout": "1m"});
+    for node in 0..=NETWORK_PROBES_RUNNING_MAX / 50 {
+        let service = json!({"Name": "gone", "Address": silent, "Checks": vec![&check; 50]});
+        let path = format!("/v1/catalog/external/gone{node}");
+        put_until_accepted(&servers.server(1).unwrap(), APP_TOKEN, &path, service).await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    drop(listener);
+    sleep(Duration::from_secs(6)).await;
+    assert_eq!(count(), 0);
     servers.stop().await;
 }
 
