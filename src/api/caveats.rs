@@ -6,6 +6,7 @@ use std::sync::Arc;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::external::ProbeNetworks;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
@@ -69,6 +70,7 @@ impl<'a> CaveatFinder<'a> {
             0..if self.settings.resolve_host_names { DNS_GLUE_HOSTS_MAX } else { 0 };
         let has_addresses = with(Verdict::Preferred).any(|it| it.address().ip().is_some());
         let networks = &self.networks;
+        let is_served = instances.iter().any(|it| it.0.status() != HealthStatus::Critical);
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
                 instance.checks().find_map(|it| self.view.why_not_checked(it, networks));
@@ -76,7 +78,7 @@ impl<'a> CaveatFinder<'a> {
                 (CaveatKind::BadAddress, BAD_ADDRESS_OUTPUT.to_owned())
             } else if let Some(reason) = not_checked {
                 (CaveatKind::NotChecked, reason.to_string())
-            } else if instance.is_starting(self.now) {
+            } else if instance.is_starting(self.now, is_served) {
                 (CaveatKind::Starting, STARTING_OUTPUT.to_owned())
             } else if verdict.is_available() && !is_confirmed(instance) {
                 let standby = if blocks_standby {

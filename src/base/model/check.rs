@@ -10,7 +10,7 @@ use crate::model::health::{HealthSeverity, HealthStatus};
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::marker::{
     AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME,
-    NO_MAINTENANCE_REASON, TERMINATING_POD_OUTPUT,
+    NO_MAINTENANCE_REASON, TERMINATING_POD_OUTPUT, UNREADY_POD_OUTPUT,
 };
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
@@ -82,6 +82,14 @@ impl Check {
             && !self.has_passed()
             && self.output.is_empty()
             && now.since(self.status_since) < time_max
+    }
+
+    /// Returns whether this is the check of a new pod that has never been ready.
+    #[must_use]
+    pub fn is_of_starting_pod(&self, now: Now) -> bool {
+        self.output == UNREADY_POD_OUTPUT
+            && !self.has_passed()
+            && now.since(self.status_since) < POD_START_MAX
     }
 
     /// Returns the name of the sessions that set this check's status, or `None` if it is not a
@@ -253,6 +261,7 @@ pub struct CheckedService {
 }
 
 const FIRST_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);
+const POD_START_MAX: Duration = Duration::from_secs(300);
 const FIRST_PROBE_MAX: Duration = Duration::from_secs(30);
 
 /// ID of the check that reports whether a node's agent is alive. It matches Consul's because

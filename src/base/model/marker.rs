@@ -44,6 +44,9 @@ pub const CONTAINER_NOTES_PARTS: [&str; 2] = ["Container ", ", started at "];
 /// Starts the output of an external check whose target the servers may not connect to.
 pub const NOT_CHECKED_PREFIX: &str = "not checked: ";
 
+/// The output of the check of a pod that is starting or failing.
+pub const UNREADY_POD_OUTPUT: &str = "Kubernetes: not ready";
+
 /// The output of the check of a terminating pod, which counts as in maintenance.
 pub const TERMINATING_POD_OUTPUT: &str = "Kubernetes: terminating";
 
@@ -94,6 +97,7 @@ mod tests {
         assert_eq!(ACL_REPLICA_INFIX, " [replicated from the primary datacenter at index ");
         assert_eq!(NOT_CHECKED_PREFIX, "not checked: ");
         assert_eq!(TERMINATING_POD_OUTPUT, "Kubernetes: terminating");
+        assert_eq!(UNREADY_POD_OUTPUT, "Kubernetes: not ready");
         assert_eq!(CONTAINER_STATE_INFIX, " is ");
         assert_eq!(CONTAINER_NOTES_PARTS, ["Container ", ", started at "]);
         assert_eq!(

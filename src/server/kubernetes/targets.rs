@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::marker::TERMINATING_POD_OUTPUT;
+use lictor_base::model::marker::{TERMINATING_POD_OUTPUT, UNREADY_POD_OUTPUT};
 use lictor_config::KubernetesConfig;
 
 use crate::kubernetes::inventory::Inventory;
@@ -51,7 +51,7 @@ impl Readiness {
         match self {
             Self::Ready => "Kubernetes: ready",
             Self::Unchecked => "Kubernetes: an external name is not checked",
-            Self::NotReady => "Kubernetes: not ready",
+            Self::NotReady => UNREADY_POD_OUTPUT,
             Self::Terminating => TERMINATING_POD_OUTPUT,
             Self::NoEndpoints => "Kubernetes: no endpoints",
         }

@@ -108,10 +108,11 @@ impl<'p> HealthEvaluator<'p> {
         let selection = self.selection(service);
         let is_failing_open = selection.failing_open.is_some();
         let mut health = ServiceHealth::new(service.name.as_str(), is_failing_open);
+        let is_served = service.instances.values().any(|it| it.status() != HealthStatus::Critical);
         for instance in instances {
             let is_usable = instance.has_usable_address();
             let is_in_dns = is_usable && selection.verdict(instance).is_available();
-            let is_starting = is_usable && instance.is_starting(self.now);
+            let is_starting = is_usable && instance.is_starting(self.now, is_served);
             let checks = instance
                 .checks()
                 .filter_map(to_failing_check)
@@ -158,11 +159,15 @@ impl Instance {
     }
 
     /// Returns whether the instance is critical only because of checks that have not run yet.
+    /// A new pod counts only if the service `is_served` by another instance, as during a rollout.
     #[must_use]
-    pub fn is_starting(&self, now: Now) -> bool {
+    pub fn is_starting(&self, now: Now, is_served: bool) -> bool {
         let mut critical =
             self.checks().filter(|it| it.status == HealthStatus::Critical).peekable();
-        critical.peek().is_some() && critical.all(|check| check.is_in_first_run(now))
+        critical.peek().is_some()
+            && critical.all(|check| {
+                check.is_in_first_run(now) || (is_served && check.is_of_starting_pod(now))
+            })
     }
 }
 

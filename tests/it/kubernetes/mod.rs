@@ -191,6 +191,19 @@ fn cluster_claims_only_permitted_names_and_its_own_node() {
     wait_for_status(&agent, "is losing its instances");
 }
 
+#[test]
+fn starting_pod_is_a_problem_only_if_no_other_serves() {
+    let (api, dir) = start_api_server();
+    let agent = start_agent(&api, dir.path(), "");
+    wait_for_hosts(&agent, "web", &[1, 2]);
+    let mut starting = slice("b", &[3]);
+    starting["endpoints"][0]["conditions"] = json!({"ready": false});
+    api.send("MODIFIED", starting);
+    wait_for_status(&agent, "OK: web maintenance");
+    api.send("DELETED", slice("a", &[]));
+    wait_for_status(&agent, "CRITICAL");
+}
+
 fn start_api_server() -> (ApiServer, tempfile::TempDir) {
     let api = ApiServer::start();
     for object in [service("web"), slice("a", &[1]), slice("b", &[2])] {
