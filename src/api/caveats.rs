@@ -8,7 +8,7 @@ use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
-use lictor_base::model::name::NodeName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, Problem, STARTING_OUTPUT};
@@ -53,17 +53,17 @@ impl<'a> CaveatFinder<'a> {
         }
     }
 
+    pub(crate) fn is_confirmed(&self, node: &NodeName, service: &ServiceName) -> bool {
+        [None, Some(service.as_str())].iter().all(|name| !self.unconfirmed.contains(&(node, *name)))
+    }
+
     /// Takes all instances of one service, and returns those that have a caveat.
     pub(crate) fn find<'i>(
         &self,
         instances: &[(&'i Arc<Instance>, Verdict)],
     ) -> Vec<(&'i Instance, Caveat)> {
         let with = |verdict| instances.iter().filter(move |it| it.1 == verdict).map(|it| &**it.0);
-        let is_confirmed = |it: &Instance| {
-            [None, Some(it.service.name.as_str())]
-                .iter()
-                .all(|name| !self.unconfirmed.contains(&(&it.node.name, *name)))
-        };
+        let is_confirmed = |it: &Instance| self.is_confirmed(&it.node.name, &it.service.name);
         let blocks_standby =
             !with(Verdict::Preferred).any(is_confirmed) && with(Verdict::Standby).any(is_confirmed);
         let mut host_slots =

@@ -6,11 +6,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::response::Response;
+use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
 
 use crate::Api;
+use crate::caveats::CaveatFinder;
 use crate::endpoint::{drain, fail_open};
 use crate::error::ApiError;
 use crate::relay::forward_dns_api_request;
@@ -49,6 +51,7 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
             if let Some(explanation) = &mut explanation {
                 annotate_check_failure_counts(&api, explanation).await;
                 annotate_mass_failure(&api, explanation);
+                annotate_unconfirmed_instances(&api, explanation);
             }
             json(call.pretty, &explanation)
         }
@@ -63,6 +66,22 @@ fn annotate_mass_failure(api: &Api, explanation: &mut DnsExplanation) {
         for name in explanation.names.iter_mut().filter(|name| !name.instances.is_empty()) {
             name.outcome +=
                 "; no client agent responds, so health may be outdated (`mass_failure_grace`)";
+        }
+    }
+}
+
+/// Points out the instances that their Kubernetes cluster does not confirm. Only servers know them.
+fn annotate_unconfirmed_instances(api: &Api, explanation: &mut DnsExplanation) {
+    let (backend, view) = (&api.services.backend, api.services.reader.load());
+    let (settings, reports) = (backend.dns_settings(), backend.agent_reports());
+    let finder = CaveatFinder::new(&view, &settings, &reports, backend.now());
+    for instance in explanation.names.iter_mut().flat_map(|name| &mut name.instances) {
+        if let (Ok(node), Ok(id)) =
+            (NodeName::new(&instance.node), ServiceId::new(&instance.service_id))
+            && let Some(service) = view.node(node.folded()).and_then(|it| it.services.get(&id))
+            && !finder.is_confirmed(&node, &service.name)
+        {
+            instance.reason.insert_str(0, "unconfirmed: by its stored status, ");
         }
     }
 }

@@ -77,6 +77,9 @@ fn failures_are_reported_and_change_nothing() {
     let agent = TestAgent::server(dir.path()).start();
     wait_for_status(&agent, "the leader lacks its block");
     assert!(agent.http_ok("GET", "/v1/internal/ui/nodes?dns", "").contains("unconfirmed"));
+    assert!(
+        agent.http_ok("GET", "/v1/dns/explain?name=web.service.consul", "").contains("unconfirmed")
+    );
     assert_eq!(agent.http_ok("GET", "/v1/health/service/web", ""), before);
     agent.http_ok("PUT", "/v1/catalog/deregister", r#"{"Node": "a"}"#);
     wait_for_status(&agent, "OK: no problems");

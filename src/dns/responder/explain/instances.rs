@@ -242,6 +242,9 @@ pub(super) fn explain_instances_with_filter(
             None => reason,
         };
         let reason = match instance.service.meta.get(KUBERNETES_NAMESPACE_META_KEY) {
+            Some(namespace) if !view.has_entire_catalog() => format!(
+                "{reason}; from Kubernetes namespace {namespace:?}; `lictor status` shows whether it is confirmed"
+            ),
             Some(namespace) => format!("{reason}; from Kubernetes namespace {namespace:?}"),
             None => reason,
         };
