@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::external::ProbeNetworks;
@@ -16,7 +18,9 @@ use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::{Instance, View};
+use tokio::time::timeout;
 
+use crate::Api;
 use crate::summary::AgentReport;
 
 pub(crate) struct CaveatFinder<'a> {
@@ -27,6 +31,8 @@ pub(crate) struct CaveatFinder<'a> {
     networks: ProbeNetworks,
     /// Each node, with the only affected service, if there is one.
     unconfirmed: BTreeSet<(&'a NodeName, Option<&'a str>)>,
+    /// The result of [`find_unresolvable_hosts`], if the caller has it.
+    pub(crate) unresolvable: &'a [Address],
 }
 
 impl<'a> CaveatFinder<'a> {
@@ -42,6 +48,7 @@ impl<'a> CaveatFinder<'a> {
             view,
             settings,
             now,
+            unresolvable: &[],
             networks: if is_stopped {
                 ProbeNetworks::default()
             } else {
@@ -97,6 +104,14 @@ impl<'a> CaveatFinder<'a> {
                     "A answers leave out its host name; see `dns_config.resolve_host_names`"
                         .to_owned(),
                 )
+            } else if has_addresses
+                && verdict == Verdict::Preferred
+                && self.unresolvable.contains(instance.address())
+            {
+                (
+                    CaveatKind::SrvOnly,
+                    "the server cannot resolve its host name; see `recursors`".to_owned(),
+                )
             } else {
                 return None;
             };
@@ -104,6 +119,28 @@ impl<'a> CaveatFinder<'a> {
         });
         caveats.collect()
     }
+}
+
+/// Returns the host names of a service that `resolve_host_names` fails to resolve.
+pub(crate) async fn find_unresolvable_hosts(api: &Api, service: &ServiceName) -> Vec<Address> {
+    let (backend, view) = (&api.services.backend, api.services.reader.load_full());
+    let entry =
+        view.service(service.folded()).filter(|_| backend.dns_settings().resolve_host_names);
+    let mut lookups = Vec::new();
+    for instance in entry.into_iter().flat_map(|it| it.instances.values()) {
+        let host = instance.address();
+        if host.ip().is_none()
+            && instance.status() != HealthStatus::Critical
+            && lookups.len() < DNS_GLUE_HOSTS_MAX
+        {
+            lookups.push(async move {
+                let result =
+                    timeout(LOOKUP_TIMEOUT, backend.is_unresolvable(&host.to_string())).await;
+                result.unwrap_or(true).then(|| host.clone())
+            });
+        }
+    }
+    join_all(lookups).await.into_iter().flatten().collect()
 }
 
 /// Returns one problem for each reason for which checks that `acl` may read are not run.
@@ -133,3 +170,5 @@ pub(crate) fn describe_checks_not_run(
     });
     problems.collect()
 }
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

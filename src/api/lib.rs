@@ -76,6 +76,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringReport};
@@ -193,6 +194,11 @@ pub trait AgentBackend: Send + Sync + 'static {
         viewer: &'a Authorizer,
         profile: Option<DnsProfile>,
     ) -> ExplainFuture<'a>;
+    /// Returns whether this agent's DNS server fails to find an address for a host name.
+    fn is_unresolvable<'a>(&'a self, _host: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+
     /// Returns the current `dns_config` settings.
     fn dns_settings(&self) -> DnsSettings;
     /// Returns the recent changes to checks, services, nodes and members.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use lictor_agent::Agent;
 use lictor_api::relay::{DatacenterDirectory, Relay};
 use lictor_api::{
@@ -297,6 +298,10 @@ impl AgentBackend for RunningAgentHandle {
 
     fn watch_metrics_intervals(&self) -> watch::Receiver<()> {
         self.metrics.interval_ended.subscribe()
+    }
+
+    fn is_unresolvable<'a>(&'a self, host: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(self.dns.is_unresolvable(host))
     }
 
     fn explain_dns<'a>(

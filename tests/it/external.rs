@@ -43,6 +43,19 @@ fn check_runs_only_after_a_reload_allows_it_and_consul_esm_is_gone() {
 }
 
 #[test]
+fn host_name_that_does_not_resolve_is_only_in_srv_answers() {
+    let agent = TestAgent::dev().args(["-hcl", "dns_config { resolve_host_names = true }"]).start();
+    for (address, is_reported) in
+        [("192.0.2.1", false), ("n1.node.consul", false), ("db.example.test", true)]
+    {
+        let service = json!({"ID": address, "Name": "db", "Address": address});
+        agent.http_ok("PUT", "/v1/agent/service/register", &service.to_string());
+        let nodes = agent.http_ok("GET", "/v1/internal/ui/nodes?dns&service=db", "");
+        assert_eq!(nodes.contains("cannot resolve its host name"), is_reported, "{nodes}");
+    }
+}
+
+#[test]
 fn no_name_or_redirect_leads_outside_the_allowed_networks() {
     let forbidden = TcpListener::bind("127.0.0.1:0").unwrap();
     let allowed = TcpListener::bind("127.0.0.2:0").unwrap();

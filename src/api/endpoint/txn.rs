@@ -1,7 +1,6 @@
 //! Handles `/v1/txn`, which applies operations on keys, nodes, services, checks and sessions
 //! atomically.
 
-use lictor_state::cluster::ReadConsistency;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -12,6 +11,7 @@ use lictor_state::catalog::operation::{TxnConflict, TxnFailure, TxnOperation, Tx
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, Reply, View};
 use lictor_state::cluster::ProposeError;
+use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::error::ApiError;
@@ -58,7 +58,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     if is_local && operations.iter().any(is_futile) {
         // Catch up with the leader, so that a new session does not count as ended.
         let options = ReadOptions {
-            freshness: ReadFreshness::Mode(ReadConsistency::Lease),
+            freshness: ReadFreshness::Mode(ReadConsistency::Consistent),
             blocking: None,
         };
         read_view(&api, options, Vec::new(), View::revision).await?;

@@ -15,7 +15,7 @@ use lictor_state::catalog::severity::HealthEvaluator;
 use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 
 use crate::Api;
-use crate::caveats::CaveatFinder;
+use crate::caveats::{CaveatFinder, find_unresolvable_hosts};
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
@@ -111,6 +111,11 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
     let only = call.params.non_empty_value("service").and_then(|name| ServiceName::new(name).ok());
     let is_selected =
         |name: &ServiceName| only.as_ref().is_none_or(|only| only.folded() == name.folded());
+    let unresolvable =
+        match only.as_ref().filter(|it| call.params.has("dns") && call.acl.can_read_service(it)) {
+            Some(service) => find_unresolvable_hosts(&api, service).await,
+            None => Vec::new(),
+        };
     respond_from_catalog(&api, &call, scope, |view| {
         let settings = api.services.backend.dns_settings();
         let evaluator = build_evaluator(&api, &call, &settings);
@@ -120,7 +125,8 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         let services: Vec<_> = services.collect();
         let mut states = dns_states_by_node(&call, services.iter().copied(), &evaluator);
         let reports = api.services.backend.agent_reports();
-        let finder = CaveatFinder::new(view, &settings, &reports, api.services.backend.now());
+        let mut finder = CaveatFinder::new(view, &settings, &reports, api.services.backend.now());
+        finder.unresolvable = &unresolvable;
         for service in services {
             let visible = evaluator.verdicts(service).filter(|it| call.can_see_instance(it.0));
             for (instance, caveat) in finder.find(&visible.collect::<Vec<_>>()) {

@@ -6,17 +6,18 @@
 //!                               transfers)
 //! ```
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use hickory_proto::op::ResponseCode;
+use hickory_proto::op::{Message, ResponseCode};
 use lictor_cluster::remote::ResolveRequest;
 use lictor_dns::responder::primary::is_signed_update;
+use lictor_dns::responder::query::QueryOptions;
 use lictor_dns::responder::upstream::PendingLookup;
 use lictor_dns::responder::{
-    AnswerStats, DnsTransport, DnsWorker, IncomingQuery, QueryDisposition,
+    AnswerStats, DnsTransport, DnsWorker, IncomingQuery, QueryDisposition, build_query,
 };
 use lictor_state::cluster::RpcError;
 
@@ -142,6 +143,23 @@ impl DnsHandler {
             return Err(RpcError::Refused("this server has no current catalog".to_owned()));
         }
         reply.map(Bytes::from).ok_or_else(refused)
+    }
+
+    /// Returns whether a local client would get no address for `host`.
+    pub(crate) async fn is_unresolvable(&self, host: &str) -> bool {
+        for qtype in ["A", "AAAA"] {
+            let Ok(bytes) = build_query(host, qtype, &QueryOptions::default(), 0) else { break };
+            let source = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), UNKNOWN_PORT);
+            let query = IncomingQuery { bytes: &bytes, transport: DnsTransport::Tcp, source };
+            let reply = self.pending.resolve(&query, Prerequisite::Lookups(Vec::new())).await;
+            let reply = reply.and_then(|it| Message::from_vec(&it).ok());
+            if reply
+                .is_none_or(|it| it.answers.iter().any(|record| record.record_type().is_ip_addr()))
+            {
+                return false;
+            }
+        }
+        true
     }
 
     /// Handles a message as a listener does. Returns the first reply, and whether it was deferred.
