@@ -81,6 +81,8 @@ enum DiagnosticsRequest {
     Timeline(TimelineQuery),
     /// Ends the alarm for a vanished service at this time. The principal needs write access to it.
     Dismiss(ServiceName, RemotePrincipal, Now),
+    /// Requests the dismissals of these services, which the calling server may have missed.
+    Dismissals(BTreeSet<ServiceName>),
 }
 
 impl ClusterDiagnostics {
@@ -131,6 +133,9 @@ impl ClusterDiagnostics {
             }
             DiagnosticsRequest::Dismiss(service, caller, time) => {
                 Ok(encode_message(&self.dismiss(tokens, service, &(&caller).into(), time).await?))
+            }
+            DiagnosticsRequest::Dismissals(services) => {
+                Ok(encode_message(&self.timeline.find_dismissals(&services).await))
             }
             DiagnosticsRequest::Lookups(records) => {
                 self.store_lookups(records);

@@ -114,7 +114,7 @@ export function dismissButton(service) {
   async function run() {
     const response = /** @type {{ Unanswered: string[] }} */ (await put('catalog/history/dismiss', { service }));
     const silent = listNames(response.Unanswered);
-    return `Dismissed ${service}${silent && `, but ${silent} did not respond and may still report it`}`;
+    return `Dismissed ${service}${silent && `, but ${silent} did not respond and will learn of it later`}`;
   }
   const action = { question: `Dismiss ${service}?`, effect, label: 'Yes, dismiss', kind: 'primary', run };
   return button('Dismiss', () => confirmAction(action));

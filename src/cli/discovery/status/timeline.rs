@@ -82,9 +82,6 @@ pub(super) fn dismiss(
     let result: Dismissal =
         client.fetch_json(&request.with_param("service", Some(name.to_owned())))?;
     note_unanswered_servers(&result.unanswered, output);
-    if !result.unanswered.is_empty() {
-        output.print_diagnostic("note: repeat the command when all servers answer");
-    }
     if result.dismissed {
         output
             .print_line(&format!("Lookups of {name:?} raise no alarm until it has instances again"))

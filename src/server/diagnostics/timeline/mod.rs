@@ -10,10 +10,12 @@ mod file;
 mod problems;
 mod state;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lictor_base::model::name::ServiceName;
 use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineExtract, TimelineQuery};
 use lictor_base::supervise::{block_in_place, spawn_blocking};
@@ -125,6 +127,16 @@ impl TimelineRecorder {
                 state.record(event);
             }
             has_vanished
+        })
+        .await
+    }
+
+    pub(super) async fn find_dismissals(
+        &self,
+        services: &BTreeSet<ServiceName>,
+    ) -> Vec<ServiceEvent> {
+        self.update(|state| {
+            services.iter().filter_map(|it| state.store.find_dismissal(it)).cloned().collect()
         })
         .await
     }

@@ -23,6 +23,7 @@ use tokio::time::sleep;
 
 use crate::api_backend::RunningAgentHandle;
 use crate::clock;
+use crate::diagnostics::DiagnosticsRequest;
 use crate::diagnostics::timeline::TimelineRecorder;
 
 impl TimelineRecorder {
@@ -43,8 +44,40 @@ impl TimelineRecorder {
                 }
                 find_vanished_names(&state.store, lookups, &handle.identity.node, now)
             });
-            handle.problems.own.set(ProblemSource::VanishedNames, vanished.await);
+            let mut vanished = vanished.await;
+            if !vanished.is_empty() {
+                self.adopt_missed_dismissals(handle, &mut vanished).await;
+            }
+            handle.problems.own.set(ProblemSource::VanishedNames, vanished.into_values());
         }
+    }
+
+    /// Removes the names that were dismissed while this server was down or cut off.
+    async fn adopt_missed_dismissals(
+        &self,
+        handle: &RunningAgentHandle,
+        vanished: &mut BTreeMap<ServiceName, AgentProblem>,
+    ) {
+        let request = DiagnosticsRequest::Dismissals(vanished.keys().cloned().collect());
+        let (responses, _) = handle
+            .diagnostics
+            .query_all_servers::<Vec<ServiceEvent>>(&handle.identity.node, &request)
+            .await;
+        self.update(|state| {
+            for dismissal in responses.into_iter().flatten() {
+                // A server that lags may still have the dismissal of an earlier removal.
+                if let Some(name) = &dismissal.service
+                    && state
+                        .store
+                        .find_vanishing(name)
+                        .is_some_and(|it| it.at.time <= dismissal.at.time)
+                {
+                    vanished.remove(name);
+                    state.record(dismissal);
+                }
+            }
+        })
+        .await;
     }
 
     /// Removes the vanished names that have returned or were dismissed since they were reported.
@@ -103,7 +136,7 @@ fn find_vanished_names(
     lookups: Vec<ConsumerRecord>,
     server: &NodeName,
     now: Now,
-) -> Vec<AgentProblem> {
+) -> BTreeMap<ServiceName, AgentProblem> {
     let mut names = BTreeMap::new();
     for ConsumerRecord { name, consumer, age } in lookups {
         let Some(removal) = store.find_vanishing(&name.name) else { continue };
@@ -132,11 +165,12 @@ fn find_vanished_names(
         );
         let flag = format_flag("dismiss", name.as_str());
         let next_step = format!("if that is intended, run `lictor status{flag}`");
-        AgentProblem {
+        let problem = AgentProblem {
             vanished_from: Some(removal.node.unwrap_or_else(|| server.clone())),
             ..AgentProblem::critical(&format!("service {name}"), &cause, &next_step)
                 .with_lost_instance(name.as_str(), &removal.id)
-        }
+        };
+        (name, problem)
     });
     problems.collect()
 }

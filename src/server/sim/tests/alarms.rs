@@ -87,6 +87,7 @@ const HARMLESS: &[&str] = &[
     r#"a1 registers {"Name":"slow","Check":{"TCP":"192.0.2.9:1","Interval":"2m","Timeout":"1m"}}"#,
     r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
     "a4 agent/leave; wait 15",
+    "a1 agent/service/deregister/web1; wait 3; n1 dies; wait 5; n2 catalog/history/dismiss?service=web; n1 starts; wait 5; n1 asks web",
     "n1 restarts; n2 restarts; n3 restarts",
 ];
 

@@ -55,9 +55,18 @@ impl TimelineStore {
     /// Returns the removal of the service's last instance, unless it has returned or was dismissed.
     #[must_use]
     pub fn find_vanishing(&self, service: &ServiceName) -> Option<&ServiceEvent> {
+        self.latest_step_or_dismissal(service).filter(|it| is_removal(it))
+    }
+
+    /// Returns the dismissal of a service that has not returned since.
+    #[must_use]
+    pub fn find_dismissal(&self, service: &ServiceName) -> Option<&ServiceEvent> {
+        self.latest_step_or_dismissal(service).filter(|it| it.kind == EventKind::Dismissed)
+    }
+
+    fn latest_step_or_dismissal(&self, service: &ServiceName) -> Option<&ServiceEvent> {
         let mut events = self.timelines.get(&Some(service.clone()))?.events();
-        let last = events.rfind(|it| it.counts.is_some() || it.kind == EventKind::Dismissed)?;
-        (last.counts?.instances == 0).then_some(last)
+        events.rfind(|it| it.counts.is_some() || it.kind == EventKind::Dismissed).map(AsRef::as_ref)
     }
 
     /// Removes what happened before `cutoff`, except for the event that gives an existing service's
