@@ -207,8 +207,10 @@ fn describe_unconfirmed_primary(server: &NodeName, service: &ServiceName) -> Pro
     let flag = format_flag("name", service.as_str());
     let next_step =
         format!("check `lictor failover list`, then run `lictor failover confirm{flag}`");
-    let problem =
-        AgentProblem::warning(&format!("unconfirmed primary of {service}"), &cause, &next_step);
+    let problem = AgentProblem {
+        is_cluster_wide: true,
+        ..AgentProblem::warning(&format!("unconfirmed primary of {service}"), &cause, &next_step)
+    };
     Problem::from_agent(server.as_str(), &problem.about_service(service.as_str()))
 }
 

@@ -81,6 +81,17 @@ impl ProblemSource {
             Self::Backups => "backups",
         }
     }
+
+    fn is_leader_task(self) -> bool {
+        matches!(
+            self,
+            Self::Liveness
+                | Self::Kubernetes
+                | Self::LateExternalChecks
+                | Self::Datacenters
+                | Self::Backups
+        )
+    }
 }
 
 impl ProblemList {
@@ -133,6 +144,7 @@ impl ProblemList {
             change(problems);
             for (subject, problem) in problems.iter_mut() {
                 let previous = before.get(subject);
+                problem.is_cluster_wide = source.is_leader_task();
                 problem.since = previous.map_or_else(wall_time, |it| it.since);
                 match problem.severity {
                     _ if previous == Some(problem) => {}

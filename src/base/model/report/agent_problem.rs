@@ -46,6 +46,10 @@ pub struct AgentProblem {
     /// Whether the problem is that the current leader runs no external checks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_external_checks: bool,
+    /// Whether the problem concerns the whole cluster, so that it stays the same if another server
+    /// reports it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cluster_wide: bool,
 }
 
 /// The severities of a problem, most severe first.

@@ -78,7 +78,8 @@ fn describe_failure(error: &str) -> Value {
 /// Identifies a problem without its texts, counts and times.
 fn to_key(problem: &Value) -> String {
     // The problem of a whole service names one of its failing instances only as an example.
-    let location = problem["Instances"].is_null().then(|| [&problem["Node"], &problem["Check"]]);
+    let is_local = problem["Instances"].is_null() && problem["ClusterWide"] != true;
+    let location = is_local.then(|| [&problem["Node"], &problem["Check"]]);
     json!([problem["Kind"], problem["Service"], problem["Subject"], location]).to_string()
 }
 
@@ -95,6 +96,8 @@ mod tests {
     fn only_a_lasting_change_of_the_set_runs_the_handler() {
         let web = |kind: &str, node: &str| json!([{"Kind": kind, "Service": "web", "Instances": 3, "Node": node, "Output": node}]);
         let node = |name: &str| json!([{"Kind": "failed_node", "Node": name}]);
+        let backups =
+            |leader: &str| json!([{"Subject": "backups", "Node": leader, "ClusterWide": true}]);
         let mut tracker = ProblemTracker::default();
         for (problems, runs_by_poll) in [
             (json!([]), &[true, false][..]),
@@ -105,6 +108,8 @@ mod tests {
             (web("down", "b"), &[false, true]),
             (node("a"), &[false, true]),
             (node("b"), &[false, true]),
+            (backups("a"), &[false, true]),
+            (backups("b"), &[false, false]),
             (json!([]), &[false, true]),
         ] {
             for runs in runs_by_poll {

@@ -134,6 +134,9 @@ pub struct Problem {
     /// The node of the last instance, if the service has none left but is still requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vanished_from: Option<String>,
+    /// Whether `node` only names the server that reports the problem.
+    #[serde(rename = "ClusterWide", skip_serializing_if = "std::ops::Not::not")]
+    pub is_cluster_wide: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -419,6 +422,7 @@ impl Problem {
             },
             subject: to_safe_line(&problem.subject),
             affected_service: problem.service.clone(),
+            is_cluster_wide: problem.is_cluster_wide,
             next_step: to_safe_line(&problem.next_step),
             since: (problem.since != Now(0)).then(|| problem.since.to_string()),
             ..Self::node_warning(node, &problem.cause)

@@ -125,6 +125,7 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
         node: NodeName::new(&it.node).ok(),
         id: it.subject + &it.check,
         action: it.output,
+        is_cluster_wide: it.is_cluster_wide,
         ..ServiceEvent::default()
     });
     // A problem without a subject is a placeholder for details that have not arrived.

@@ -35,6 +35,9 @@ pub struct ServiceEvent {
     pub by: Option<Attribution>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
+    /// Whether `node` only names the server that reports the problem.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cluster_wide: bool,
 }
 
 /// Orders the events of a service.
@@ -127,8 +130,15 @@ impl ServiceEvent {
     /// Identifies the problem that the event starts or ends, if there is one.
     #[must_use]
     pub fn problem_key(&self) -> Option<ProblemKey> {
-        matches!(self.kind, EventKind::Crashed | EventKind::Problem | EventKind::Resolved)
-            .then(|| (self.service.clone(), self.node.clone(), self.id.clone()))
+        matches!(self.kind, EventKind::Crashed | EventKind::Problem | EventKind::Resolved).then(
+            || {
+                (
+                    self.service.clone(),
+                    self.node.clone().filter(|_| !self.is_cluster_wide),
+                    self.id.clone(),
+                )
+            },
+        )
     }
 }
 
