@@ -130,7 +130,11 @@ fn summarize(availability: &Availability, span: Duration) -> String {
     let is_down = periods
         .last()
         .is_some_and(|it| it.counts.in_dns == 0 && it.state != AvailabilityState::Unknown);
+    let is_gone = periods.last().is_some_and(|it| it.counts.instances == 0);
     let outage = match (0.0 < *down_seconds, is_down) {
+        (true, true) if is_gone => format!(
+            "{service} was down for {down} of {span}, including the time since it was deregistered."
+        ),
         (true, true) => format!("{service} was down for {down} of {span}, and still is."),
         (true, false) => format!("{service} was down for {down} of {span}."),
         (false, _) => format!("{service} has no recorded outage in {span}."),
