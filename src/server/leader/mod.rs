@@ -84,8 +84,12 @@ pub(crate) fn spawn_tasks(
     spawn(tasks, term, Arc::new(deadlines::Deadlines));
     spawn(tasks, term, Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
     spawn(tasks, term, Arc::new(KubernetesSync::new(cluster)));
-    let (problems, wan_pool) = (catalog.problems.clone(), cluster.wan_pool.clone());
-    spawn(tasks, term, Arc::new(problems::ClusterMonitor { problems, wan_pool }));
+    let wan = cluster.wan_pool.clone().zip(catalog.datacenters.clone());
+    spawn(
+        tasks,
+        term,
+        Arc::new(problems::ClusterMonitor { problems: catalog.problems.clone(), wan }),
+    );
     if let Some(replicator) = acl_replication::AclReplicator::new(config, catalog) {
         spawn(tasks, term, Arc::new(replicator));
     }

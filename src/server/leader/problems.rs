@@ -4,21 +4,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::kv::BACKUP_DEADLINE_KEY;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_cluster::leader::alive_servers;
 use tokio::time::sleep;
 
 use crate::clock;
+use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::pool::PoolHandle;
 use crate::leader::{LeaderTask, LeaderTerm};
 
 pub(super) struct ClusterMonitor {
     pub(super) problems: ProblemList,
-    pub(super) wan_pool: Option<PoolHandle>,
+    pub(super) wan: Option<(PoolHandle, DatacenterRouter)>,
 }
 
 impl LeaderTask for ClusterMonitor {
@@ -26,13 +29,19 @@ impl LeaderTask for ClusterMonitor {
 
     async fn run(&self, term: &LeaderTerm) {
         loop {
-            if let Some(pool) = &self.wan_pool {
-                let unreachable = describe_unreachable_datacenters(&pool.members());
-                self.problems.set(ProblemSource::Datacenters, unreachable);
-            }
             let deadline = term.reader.load().kv_pair(BACKUP_DEADLINE_KEY).cloned();
             let overdue = deadline.and_then(|it| describe_overdue_backup(&it.value, clock::now()));
             self.problems.set(ProblemSource::Backups, overdue);
+            if let Some((pool, router)) = &self.wan {
+                let (servers, names) = (pool.members(), router.remote_datacenters());
+                let blocked =
+                    join_all(names.iter().map(|it| probe_rpc_ports(router, it, &servers))).await;
+                let unreachable = describe_unreachable_datacenters(&servers);
+                self.problems.set(
+                    ProblemSource::Datacenters,
+                    blocked.into_iter().flatten().chain(unreachable),
+                );
+            }
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -59,6 +68,29 @@ fn describe_unreachable_datacenters(servers: &[Member]) -> Vec<AgentProblem> {
     problems.collect()
 }
 
+/// Reports a datacenter whose live servers take part in gossip, but fail two calls each.
+async fn probe_rpc_ports(
+    router: &DatacenterRouter,
+    name: &Datacenter,
+    servers: &[Member],
+) -> Option<AgentProblem> {
+    let mut servers = servers.to_vec();
+    servers
+        .retain(|it| it.tags.datacenter().is_some_and(|dc| dc.eq_ignore_ascii_case(name.as_str())));
+    let peers = alive_servers(&servers);
+    let port = peers.first()?.address.port();
+    for delay in [Duration::ZERO, RETRY_DELAY] {
+        sleep(delay).await;
+        if join_all(peers.iter().map(|it| router.is_reachable(it.address))).await.contains(&true) {
+            return None;
+        }
+    }
+    let cause = format!("no server of the datacenter {name} responds on its RPC port");
+    let next_step =
+        format!("open TCP port {port} between the servers, and compare their TLS settings");
+    Some(AgentProblem::warning(&format!("datacenter {name}"), &cause, &next_step))
+}
+
 fn describe_overdue_backup(value: &[u8], now: Now) -> Option<AgentProblem> {
     let deadline = Now(str::from_utf8(value).ok()?.parse().ok()?);
     (deadline < now).then(|| {
@@ -70,6 +102,7 @@ fn describe_overdue_backup(value: &[u8], now: Now) -> Option<AgentProblem> {
     })
 }
 
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

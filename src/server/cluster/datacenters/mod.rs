@@ -1,6 +1,7 @@
 //! Routes requests to other datacenters, and sorts the datacenters by round-trip time.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use lictor_cluster::leader::alive_servers;
 use lictor_cluster::remote::{RemoteQueryError, ResolveRequest, ServerRoute};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
-use lictor_state::cluster::{RpcError, RpcTransport};
+use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
@@ -133,6 +134,18 @@ impl DatacenterRouter {
         route.forward_dns_query(&*self.0.transport, request, timeout).await
     }
 
+    /// Returns whether a server of another datacenter responds on its RPC port.
+    pub(crate) async fn is_reachable(&self, server: SocketAddr) -> bool {
+        let call = RpcCall {
+            method: RpcMethod::Resolve,
+            body: Bytes::new(),
+            timeout: PROBE_TIMEOUT,
+            connect_timeout: PROBE_TIMEOUT,
+        };
+        // Every version refuses this empty query without any other effect.
+        matches!(self.0.transport.call(server, call).await, Ok(_) | Err(RpcError::Refused(_)))
+    }
+
     /// Keeps each datacenter's server list in sync with the WAN gossip pool.
     pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle) {
         let mut ticker = tokio::time::interval(SORT_INTERVAL);
@@ -243,6 +256,8 @@ impl DatacenterDirectory for DatacenterRouter {
         entry.route.current().map(|_| Arc::clone(&entry.relay))
     }
 }
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often the datacenters are re-sorted by round-trip time.
 const SORT_INTERVAL: Duration = Duration::from_secs(5);
