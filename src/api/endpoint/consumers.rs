@@ -18,6 +18,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
+use crate::request::params::parse_service_name;
 use crate::response::json_response_without_index;
 use crate::router::{Routes, get};
 
@@ -86,8 +87,7 @@ async fn list_consumers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let mut services = BTreeSet::new();
     for text in call.params.all_values("service") {
-        let name = ServiceName::new(text)
-            .map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))?;
+        let name = parse_service_name(text)?;
         call.acl.can_read_service(&name).or_deny("service:read", text)?;
         services.insert(name);
     }

@@ -14,6 +14,7 @@ use crate::read::scan::SharedCall;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::request::inputs::ReadInputs;
+use crate::request::params::parse_service_name;
 use crate::response::json;
 use crate::router::{Routes, get, put};
 
@@ -58,6 +59,5 @@ async fn confirm_primary(api: Api, call: ApiCall) -> Result<Response, ApiError> 
 
 fn parse_name(api: &Api, call: &ReadInputs) -> Result<Option<ServiceName>, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    let name = call.params.first_value("name").map(ServiceName::new).transpose();
-    name.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))
+    call.params.first_value("name").map(parse_service_name).transpose()
 }

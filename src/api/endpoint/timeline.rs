@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::report::history::Attribution;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineQuery, TimelineReport};
 use lictor_base::model::time::parse_duration;
 use lictor_state::acl::NamedResource;
@@ -14,6 +15,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
+use crate::request::params::parse_service_name;
 use crate::response::json_response_without_index;
 use crate::router::{Routes, get, put};
 
@@ -69,9 +71,7 @@ async fn dismiss(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Removes the parts of an event that the caller may not read. Returns whether the rest is visible.
 fn redact_event(call: &ApiCall, event: &mut ServiceEvent) -> bool {
-    if let Some(by) = event.by.as_mut().filter(|_| !call.acl.can_read_acl()) {
-        by.description.clear();
-    }
+    redact_source(call, event.by.as_mut());
     let Some(node) = &event.node else { return true };
     // A problem quotes paths and errors, like the agent's log, and may name any service.
     let is_readable = event.problem_key().is_none()
@@ -85,10 +85,16 @@ fn redact_event(call: &ApiCall, event: &mut ServiceEvent) -> bool {
 }
 
 fn parse_service(call: &ApiCall) -> Result<Option<ServiceName>, ApiError> {
-    let name = call.params.non_empty_value("service").map(ServiceName::new).transpose();
-    name.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))
+    call.params.non_empty_value("service").map(parse_service_name).transpose()
 }
 
-fn list_visible(call: &ApiCall, servers: &[NodeName]) -> Vec<String> {
+/// A token's description needs `acl:read`.
+pub(super) fn redact_source(call: &ApiCall, source: Option<&mut Attribution>) {
+    if let Some(source) = source.filter(|_| !call.acl.can_read_acl()) {
+        source.description.clear();
+    }
+}
+
+pub(super) fn list_visible(call: &ApiCall, servers: &[NodeName]) -> Vec<String> {
     servers.iter().filter(|name| call.can_see_node(name)).map(ToString::to_string).collect()
 }

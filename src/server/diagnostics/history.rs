@@ -206,7 +206,8 @@ fn merge_histories(
     // An older server records the same entry with fewer fields.
     let mut catalog_entries = Vec::from_iter(catalog_entries);
     catalog_entries.dedup_by(|next, kept| {
-        let is_same = *kept == HistoryEntry { is_in_maintenance: false, by: None, ..next.clone() };
+        let is_same = kept.time == next.time
+            && *kept == HistoryEntry { is_in_maintenance: false, by: None, ..next.clone() };
         if is_same {
             std::mem::swap(kept, next);
         }

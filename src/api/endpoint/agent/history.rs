@@ -8,7 +8,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::report::history::{HistoryEntry, summarize_history};
 use serde_json::{Value, json};
 
-use crate::endpoint::timeline::parse_period;
+use crate::endpoint::timeline::{list_visible, parse_period, redact_source};
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::{Api, response};
@@ -29,12 +29,12 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
             && call.can_see_node(&entry.node)
             && entry.service.as_ref().is_none_or(|name| call.can_see_service(name))
     });
-    if !call.acl.can_read_acl() {
-        entries.iter_mut().flat_map(|it| &mut it.by).for_each(|by| by.description.clear());
+    for entry in &mut entries {
+        redact_source(&call, entry.by.as_mut());
     }
     let report = json!({
         "KnownSince": (now.since(history.since) < period).then(|| history.since.to_string()),
-        "Unanswered": unreachable.iter().filter(|name| call.can_see_node(name)).collect::<Vec<_>>(),
+        "Unanswered": list_visible(&call, &unreachable),
         "Summary": summarize_history(&entries),
         "Changes": entries.iter().map(history_entry_json).collect::<Vec<_>>(),
     });

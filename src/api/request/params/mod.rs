@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use lictor_base::model::name::ServiceName;
 use percent_encoding::percent_decode_str;
 
 use crate::error::ApiError;
@@ -129,6 +130,10 @@ pub(crate) fn parse_number(text: &str) -> Result<u64, ApiError> {
         Ok(number) if is_number => Ok(number),
         Ok(_) | Err(_) => Err(ApiError::invalid_number_error(text)),
     }
+}
+
+pub(crate) fn parse_service_name(text: &str) -> Result<ServiceName, ApiError> {
+    ServiceName::new(text).map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))
 }
 
 /// Encodes a string like Go's `url.QueryEscape`.
