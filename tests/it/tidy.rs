@@ -39,7 +39,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("gossip", &["model", "supervise", "durable", "accept", "outbound"]),
     ("signer", &["model", "zone", "catalog"]),
     ("responder", &["model", "acl", "zone", "catalog"]),
-    ("forward", &["model", "supervise", "problems", "zone", "responder"]),
+    ("forward", &["model", "platform", "supervise", "problems", "zone", "responder"]),
     ("raft", &["model", "supervise", "platform", "acl", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),

@@ -57,10 +57,8 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     check_request_rate(&api, kind, call.route.path, call.peer)?;
     if is_local && operations.iter().any(is_futile) {
         // Catch up with the leader, so that a new session does not count as ended.
-        let options = ReadOptions {
-            freshness: ReadFreshness::Mode(ReadConsistency::Consistent),
-            blocking: None,
-        };
+        let options =
+            ReadOptions { freshness: ReadFreshness::Mode(ReadConsistency::Lease), blocking: None };
         read_view(&api, options, Vec::new(), View::revision).await?;
     }
     if is_local || !failures.is_empty() {

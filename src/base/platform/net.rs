@@ -1,4 +1,4 @@
-//! Finds the default route, sets platform-specific TCP options, and sends Unix datagrams.
+//! Finds the default route, sets platform-specific socket options, and sends Unix datagrams.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSlice};
@@ -34,6 +34,15 @@ pub fn set_tcp_user_timeout(socket: &Socket, timeout: Duration) -> io::Result<()
     #[cfg(not(target_os = "linux"))]
     let _ = (socket, timeout);
     Ok(())
+}
+
+/// Disconnects a UDP socket, and returns whether that has released its ephemeral port. The next
+/// `connect` then binds a new random one. Other systems than Linux keep the port.
+#[must_use]
+pub fn release_udp_port(socket: &Socket) -> bool {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::net::connect_unspec(socket);
+    socket.local_addr().ok().and_then(|it| it.as_socket()).is_some_and(|it| it.port() == 0)
 }
 
 /// Sends one datagram, and any file descriptors, to a Unix socket. On Linux, an address that begins

@@ -6,14 +6,16 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use lictor_base::model::address::wildcard_bind_address;
 use lictor_base::model::limits::{MISMATCHED_REPLIES_MAX, UDP_REPLY_BYTES_MAX};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use nix::sys::socket::{MsgFlags, recv};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
+use crate::forward::sockets::SocketPool;
 use crate::forward::telemetry;
 use crate::forward::wire::{EncodedQuery, QueryTransport, ReplyVerdict, classify_reply};
 
@@ -23,58 +25,46 @@ use crate::forward::wire::{EncodedQuery, QueryTransport, ReplyVerdict, classify_
 /// # Errors
 /// Returns an error if the recursor is unreachable or does not reply within `time_limit`.
 pub(in crate::forward) async fn exchange_with_recursor(
+    sockets: &SocketPool,
     recursor: SocketAddr,
     sent_query: &EncodedQuery,
     transport: QueryTransport,
     time_limit: Duration,
 ) -> io::Result<ReplyVerdict> {
-    let deadline = Instant::now() + time_limit;
-    let verdict = match transport {
-        QueryTransport::Udp => {
-            timeout_at(deadline, exchange_udp(recursor, sent_query, time_limit / 2)).await
-        }
-        QueryTransport::Tcp => timeout_at(deadline, exchange_tcp(recursor, sent_query)).await,
-    };
-    verdict.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-}
-
-/// Exchanges a query over a new UDP socket. The kernel picks a random port, and connecting the
-/// socket filters out other senders (RFC 5452 §9.2).
-async fn exchange_udp(
-    recursor: SocketAddr,
-    sent_query: &EncodedQuery,
-    resend_after: Duration,
-) -> io::Result<ReplyVerdict> {
-    let socket = UdpSocket::bind(wildcard_bind_address(recursor)).await?;
-    socket.connect(recursor).await?;
-    socket.send(&sent_query.bytes).await?;
+    if transport == QueryTransport::Tcp {
+        // Boxed, so that this rare case does not enlarge every query in flight.
+        return Box::pin(timeout(time_limit, exchange_tcp(recursor, sent_query))).await?;
+    }
+    let (socket, mut wrong_replies) = (sockets.connect(recursor)?, 0);
     // Retransmit the query once in case of packet loss. The ID, letter case and source port stay
     // the same, so an attacker who forges replies gets no second set of values to hit.
-    let mut wrong_replies = 0;
-    match timeout(resend_after, receive_matching_udp_reply(&socket, sent_query, &mut wrong_replies))
-        .await
-    {
-        Ok(verdict) => verdict,
-        Err(_) => {
-            socket.send(&sent_query.bytes).await?;
-            receive_matching_udp_reply(&socket, sent_query, &mut wrong_replies).await
+    for _ in 0..2 {
+        let attempt = exchange_udp(&socket, sent_query, &mut wrong_replies);
+        if let Ok(verdict) = timeout(time_limit / 2, attempt).await {
+            return verdict.inspect(|_| sockets.recycle(recursor, socket));
         }
     }
+    Err(io::ErrorKind::TimedOut.into())
 }
 
-async fn receive_matching_udp_reply(
+async fn exchange_udp(
     socket: &UdpSocket,
     sent_query: &EncodedQuery,
     wrong_replies: &mut usize,
 ) -> io::Result<ReplyVerdict> {
-    let mut buffer = vec![0; UDP_REPLY_BYTES_MAX];
-    loop {
-        let length = socket.recv(&mut buffer).await?;
-        let verdict = classify_reply(
+    socket.send(&sent_query.bytes).await?;
+    // The buffer is on the stack, so that a waiting query has none.
+    let receive = || {
+        let mut buffer = [0; UDP_REPLY_BYTES_MAX];
+        let length = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+        Ok(classify_reply(
             sent_query,
             QueryTransport::Udp,
             buffer.get(..length).unwrap_or_default(),
-        );
+        ))
+    };
+    loop {
+        let verdict = socket.async_io(Interest::READABLE | Interest::ERROR, receive).await?;
         if !tolerate_mismatched_reply(&verdict, wrong_replies) {
             return Ok(verdict);
         }

@@ -49,6 +49,8 @@ mod upstreams;
 
 mod exchange;
 
+mod sockets;
+
 mod wire;
 
 mod cache;

@@ -67,6 +67,7 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     let Ok(sent_query) = sent_query else { return };
     lock(&shared.probes).record_sent(nonce, recursor, shared.clock.now());
     let result = exchange_with_recursor(
+        &upstreams.sockets,
         recursor,
         &sent_query,
         INITIAL_FORMAT.transport,
@@ -139,6 +140,7 @@ async fn is_responding(upstreams: &Upstreams, recursor: SocketAddr) -> bool {
     });
     let Ok(sent_query) = sent_query.map(EncodedQuery::without_recursion) else { return false };
     let reply = exchange_with_recursor(
+        &upstreams.sockets,
         recursor,
         &sent_query,
         INITIAL_FORMAT.transport,

@@ -21,6 +21,7 @@ use crate::forward::health::RecursorHealth;
 use crate::forward::hosts::HostAddresses;
 use crate::forward::prober::confirm_failure;
 use crate::forward::selector::{RecursorCandidate, RecursorSelector};
+use crate::forward::sockets::SocketPool;
 use crate::forward::system::RecursorAddresses;
 use crate::forward::telemetry;
 use crate::forward::wire::{
@@ -39,6 +40,7 @@ pub(in crate::forward) struct Upstreams {
     addresses: Vec<SocketAddr>,
     pub(in crate::forward) selector: Mutex<RecursorSelector>,
     pub(in crate::forward) cache: Arc<ForwardCache>,
+    pub(in crate::forward) sockets: SocketPool,
     in_flight: Mutex<HashMap<UpstreamQuery, PendingFetch>>,
 }
 
@@ -62,7 +64,16 @@ impl Upstreams {
         cache: Arc<ForwardCache>,
     ) -> Self {
         let selector = Mutex::new(RecursorSelector::new(&addresses, config.strategy));
-        Self { config, hosts, system, addresses, selector, cache, in_flight: Mutex::default() }
+        Self {
+            config,
+            hosts,
+            system,
+            addresses,
+            selector,
+            cache,
+            sockets: SocketPool::default(),
+            in_flight: Mutex::default(),
+        }
     }
 
     /// Returns the recursor addresses in configured order.
@@ -312,9 +323,14 @@ async fn exchange_with_tcp_edns_fallback(
         let time_limit =
             upstreams.config.timeout.min(deadline.saturating_duration_since(Instant::now()));
         telemetry::count_sent_query(format.transport);
-        let verdict =
-            exchange_with_recursor(candidate.address, &sent_query, format.transport, time_limit)
-                .await?;
+        let verdict = exchange_with_recursor(
+            &upstreams.sockets,
+            candidate.address,
+            &sent_query,
+            format.transport,
+            time_limit,
+        )
+        .await?;
         if verdict == ReplyVerdict::OtherCase {
             telemetry::count_case_mismatch();
         }

@@ -1,7 +1,7 @@
 //! Encodes queries for recursors, and validates and classifies their replies.
 //!
 //! An off-path attacker cannot see the query, and must guess its source port (each query uses a new
-//! socket), its ID, and the case of each letter in the name (RFC 5452 §4 and §9). A reply that does
+//! one), its ID, and the case of each letter in the name (RFC 5452 §4 and §9). A reply that does
 //! not match is not accepted, and the caller keeps waiting.
 
 use hickory_proto::ProtoError;
