@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use foldhash::fast::RandomState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::FORWARD_TIME_MAX;
@@ -41,7 +42,7 @@ pub(in crate::forward) struct Upstreams {
     pub(in crate::forward) selector: Mutex<RecursorSelector>,
     pub(in crate::forward) cache: Arc<ForwardCache>,
     pub(in crate::forward) sockets: SocketPool,
-    in_flight: Mutex<HashMap<UpstreamQuery, PendingFetch>>,
+    in_flight: Mutex<HashMap<UpstreamQuery, PendingFetch, RandomState>>,
 }
 
 /// A handle for awaiting the recursors' answer to a query. All clients that send the same query at
@@ -103,9 +104,11 @@ impl Upstreams {
 
     /// Returns whether a query with the same name and type is in flight, ignoring its flags.
     pub(in crate::forward) fn is_in_flight(&self, query: &UpstreamQuery) -> bool {
-        lock(&self.in_flight)
-            .keys()
-            .any(|other| other.qtype == query.qtype && other.name == query.name)
+        let (in_flight, mut query) = (lock(&self.in_flight), query.clone());
+        [(false, false), (false, true), (true, false), (true, true)].into_iter().any(|flags| {
+            (query.dnssec_ok, query.checking_disabled) = flags;
+            in_flight.contains_key(&query)
+        })
     }
 
     pub(in crate::forward) fn in_flight_count(&self) -> usize {

@@ -4,6 +4,7 @@
 //! responder again.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::{PreparedQuery, QueryFailover};
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::prepared::ResolvedQuery;
+use smallvec::SmallVec;
 
 /// A class IN query for a recursor or server. Names compare case-insensitively.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub struct UpstreamQuery {
     pub name: Name,
     pub qtype: RecordType,
@@ -24,6 +26,34 @@ pub struct UpstreamQuery {
     pub dnssec_ok: bool,
     /// The CD flag, which requests data even if it fails DNSSEC validation (RFC 4035 §3.2.2).
     pub checking_disabled: bool,
+}
+
+// `Name` compares and hashes one byte at a time, which dominates the cost of a cache lookup.
+impl PartialEq for UpstreamQuery {
+    fn eq(&self, other: &Self) -> bool {
+        (self.qtype, self.dnssec_ok, self.checking_disabled)
+            == (other.qtype, other.dnssec_ok, other.checking_disabled)
+            && has_same_labels(&self.name, other.name.iter())
+    }
+}
+
+impl Hash for UpstreamQuery {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let mut folded = SmallVec::<[u8; 128]>::new();
+        for label in &self.name {
+            folded.extend_from_slice(label);
+            folded.push(b'.');
+        }
+        folded.make_ascii_lowercase();
+        folded.extend_from_slice(&u16::from(self.qtype).to_ne_bytes());
+        hasher.write(&folded);
+    }
+}
+
+/// Compares labels without regard to their case.
+pub(crate) fn has_same_labels<'a>(name: &Name, mut labels: impl Iterator<Item = &'a [u8]>) -> bool {
+    name.iter().all(|own| labels.next().is_some_and(|it| it.eq_ignore_ascii_case(own)))
+        && labels.next().is_none()
 }
 
 /// A lookup that the caller must perform before a query can be answered.

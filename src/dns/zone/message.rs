@@ -22,18 +22,24 @@ pub fn decode_message(bytes: &[u8]) -> Option<Message> {
         message.queries.push(Query::read(&mut decoder).ok()?);
     }
     let mut section = |count: u16| -> Option<Vec<Record>> {
-        (0..count).map(|_| decode_record(bytes, &mut decoder)).collect()
+        // A record takes about 300 bytes in memory, so avoid a vector's minimum capacity of four.
+        let mut records = Vec::with_capacity(count.min(8).into());
+        for _ in 0..count {
+            records.push(decode_record(bytes, &mut decoder)?);
+        }
+        Some(records)
     };
     let is_opt = |record: &Record| record.record_type() == RecordType::OPT;
     message.answers = section(counts.answers)?;
     message.authorities = section(counts.authorities)?;
-    let options: Vec<Record>;
-    (options, message.additionals) = section(counts.additionals)?.into_iter().partition(is_opt);
+    message.additionals = section(counts.additionals)?;
+    let mut options: Vec<_> =
+        message.additionals.extract_if(.., |it| is_opt(it)).map(|it| Edns::from(&it)).collect();
     // RFC 6891 §6.1.1: at most one OPT record, in the additional section.
     if 1 < options.len() || message.answers.iter().chain(&message.authorities).any(is_opt) {
         return None;
     }
-    message.edns = options.first().map(Edns::from);
+    message.edns = options.pop();
     if let Some(edns) = &message.edns {
         message.metadata.merge_response_code(edns.rcode_high());
     }

@@ -276,7 +276,12 @@ fn for_each_record(answer: &mut UpstreamAnswer, change: impl Fn(&mut Record)) {
 fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
     let sections = [&answer.answers, &answer.authorities, &answer.additionals];
     let record = |record: &Record| {
-        size_of::<Record>() + record.name.len() + record.to_bytes().map_or(0, |bytes| bytes.len())
+        let data = if record.record_type().is_ip_addr() {
+            0
+        } else {
+            record.to_bytes().map_or(0, |bytes| bytes.len())
+        };
+        size_of::<Record>() + record.name.len() + data
     };
     let records: usize = sections.into_iter().flatten().map(record).sum();
     u64::try_from(size_of::<UpstreamAnswer>() + records).unwrap_or(u64::MAX)

@@ -31,11 +31,11 @@ pub(in crate::forward) fn count_cache_miss(fetched: &UpstreamResult) {
 
 /// Counts a query sent to a recursor.
 pub(in crate::forward) fn count_sent_query(transport: QueryTransport) {
-    let label = match transport {
-        QueryTransport::Udp => "udp",
-        QueryTransport::Tcp => "tcp",
-    };
-    metrics::counter!("lictor.forward.asked", "transport" => label).increment(1);
+    match transport {
+        QueryTransport::Udp => metrics::counter!("lictor.forward.asked", "transport" => "udp"),
+        QueryTransport::Tcp => metrics::counter!("lictor.forward.asked", "transport" => "tcp"),
+    }
+    .increment(1);
 }
 
 /// Counts a reply that does not echo the case of the query name.
@@ -54,7 +54,12 @@ pub(in crate::forward) fn record_fetch_time(elapsed: Duration) {
 }
 
 fn count_outcome(outcome: &'static str) {
-    metrics::counter!("lictor.forward.queries", "outcome" => outcome).increment(1);
+    // A literal label makes the key a constant, which needs no allocation.
+    match outcome {
+        "cached" => metrics::counter!("lictor.forward.queries", "outcome" => "cached"),
+        _ => metrics::counter!("lictor.forward.queries", "outcome" => outcome),
+    }
+    .increment(1);
 }
 
 fn upstream_error_metric_label(failure: UpstreamError) -> &'static str {

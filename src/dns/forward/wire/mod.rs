@@ -5,12 +5,12 @@
 //! not match is not accepted, and the caller keeps waiting.
 
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable};
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use lictor_base::model::limits::EDNS_UDP_SIZE;
 
-use crate::responder::upstream::{UpstreamAnswer, UpstreamQuery};
+use crate::responder::upstream::{UpstreamAnswer, UpstreamQuery, has_same_labels};
 use crate::zone::decode_message;
 
 /// The random values that protect a query against spoofed replies.
@@ -138,20 +138,34 @@ pub(in crate::forward) fn encode_query(
     format: QueryFormat,
     entropy: QueryEntropy,
 ) -> Result<EncodedQuery, ProtoError> {
-    let name = match format.case {
-        QnameCase::Randomized => randomize_case(&query.name, entropy.case_bits)?,
-        QnameCase::Lowercase => query.name.to_lowercase(),
-    };
-    let mut message = Message::new(entropy.id, MessageType::Query, OpCode::Query);
-    message.metadata.recursion_desired = true;
-    message.metadata.checking_disabled = query.checking_disabled;
-    message.add_query(Query::query(name.clone(), query.qtype));
-    if format.edns == EdnsMode::Edns {
-        let mut edns = Edns::new();
-        edns.set_max_payload(EDNS_UDP_SIZE).set_dnssec_ok(query.dnssec_ok);
-        message.set_edns(edns);
+    // hickory's encoder would cost several allocations for this fixed layout (RFC 1035 §4.1).
+    let has_edns = format.edns == EdnsMode::Edns;
+    let flags = RD_FLAG | if query.checking_disabled { CD_FLAG } else { 0 };
+    let mut bytes = Vec::with_capacity(QUERY_BYTES_TYPICAL);
+    bytes
+        .extend([entropy.id, flags, 1, 0, 0, has_edns.into()].map(u16::to_be_bytes).as_flattened());
+    let mut flips =
+        entropy.case_bits.into_iter().flat_map(|word| (0..64).map(move |at| word >> at & 1 == 1));
+    for label in &query.name {
+        bytes.push(u8::try_from(label.len()).unwrap_or(u8::MAX));
+        bytes.extend(label.iter().zip(&mut flips).map(|(octet, is_flipped)| match format.case {
+            QnameCase::Randomized if is_flipped && octet.is_ascii_alphabetic() => octet ^ 0x20,
+            QnameCase::Randomized => *octet,
+            QnameCase::Lowercase => octet.to_ascii_lowercase(),
+        }));
     }
-    let bytes = message.to_bytes()?;
+    bytes.push(0);
+    let name = Name::from_bytes(bytes.get(HEADER_BYTES..).unwrap_or_default())?;
+    bytes.extend([query.qtype.into(), DNSClass::IN.into()].map(u16::to_be_bytes).as_flattened());
+    if has_edns {
+        let flags = if query.dnssec_ok { DO_FLAG } else { 0 };
+        bytes.push(0);
+        bytes.extend(
+            [RecordType::OPT.into(), EDNS_UDP_SIZE, 0, flags, 0]
+                .map(u16::to_be_bytes)
+                .as_flattened(),
+        );
+    }
     Ok(EncodedQuery { bytes, id: entropy.id, name, qtype: query.qtype, dnssec_ok: query.dnssec_ok })
 }
 
@@ -180,14 +194,17 @@ pub(in crate::forward) fn classify_reply(
     let is_same = |question: &Query| {
         question.query_class() == DNSClass::IN
             && question.query_type() == sent_query.qtype
-            && *question.name() == sent_query.name
+            && has_same_labels(question.name(), sent_query.name.iter())
     };
     let Some(question) = question.ok().filter(is_same) else {
         return ReplyVerdict::Wrong(ReplyMismatch::Question);
     };
     let question_end = decoder.index();
-    let echo =
-        if question.name().eq_case(&sent_query.name) { CaseEcho::Exact } else { CaseEcho::Folded };
+    let echo = if question.name().iter().eq(&sent_query.name) {
+        CaseEcho::Exact
+    } else {
+        CaseEcho::Folded
+    };
     if (transport, echo) == (QueryTransport::Udp, CaseEcho::Folded) {
         return ReplyVerdict::OtherCase;
     }
@@ -297,7 +314,10 @@ fn sanitize_answer(message: Message, sent_query: &EncodedQuery) -> UpstreamAnswe
         message.maybe_strip_dnssec_records(sent_query.dnssec_ok || sent_query.qtype.is_any());
     let data_records = |records: Vec<Record>| -> Vec<Record> {
         let is_data = |record: &Record| record.dns_class == DNSClass::IN && !is_meta_record(record);
-        records.into_iter().filter(is_data).collect()
+        let mut records: Vec<_> = records.into_iter().filter(is_data).collect();
+        // The cache may hold them for a day.
+        records.shrink_to_fit();
+        records
     };
     UpstreamAnswer {
         rcode: message.metadata.response_code,
@@ -341,21 +361,10 @@ pub(in crate::forward) fn query_format_for_retry(
     }
 }
 
-/// Flips the case of each letter whose bit is set (draft-vixie-dnsext-dns0x20).
-fn randomize_case(name: &Name, bits: [u64; 4]) -> Result<Name, ProtoError> {
-    let mut index = 0_usize;
-    let mut flip = |octet: u8| {
-        let word = bits.get(index / 64).copied().unwrap_or_default();
-        let is_set = word >> (index % 64) & 1 == 1;
-        index += 1;
-        if is_set && octet.is_ascii_alphabetic() { octet ^ 0x20 } else { octet }
-    };
-    let labels: Vec<Vec<u8>> =
-        name.iter().map(|label| label.iter().map(|octet| flip(*octet)).collect()).collect();
-    let mut randomized = Name::from_labels(labels.iter().map(Vec::as_slice))?;
-    randomized.set_fqdn(true);
-    Ok(randomized)
-}
+const RD_FLAG: u16 = 0x0100;
+const CD_FLAG: u16 = 0x0010;
+const DO_FLAG: u16 = 0x8000;
+const QUERY_BYTES_TYPICAL: usize = 96;
 
 /// Size of a DNS message header (RFC 1035 §4.1.1).
 const HEADER_BYTES: usize = 12;

@@ -9,7 +9,7 @@ use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AdditionalSet, AnswerRecord, OwnerName, ResourceRecord};
 use crate::responder::target::MatchedZone;
-use crate::responder::upstream::{UpstreamAnswer, UpstreamResult};
+use crate::responder::upstream::{UpstreamAnswer, UpstreamResult, has_same_labels};
 use crate::responder::wire::name::WireName;
 use crate::responder::wire::qname::QName;
 use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
@@ -88,7 +88,7 @@ impl AnswerContext<'_> {
 
     /// Converts a name to an owner name. The query name keeps the letter case that the client used.
     fn owner_name(&self, name: &Name) -> OwnerName {
-        if *name == self.question.name.to_name() {
+        if has_same_labels(name, self.question.name.labels()) {
             return OwnerName::Question;
         }
         OwnerName::Named(name.into())

@@ -4,6 +4,7 @@
 //! fits into a 255-byte array.
 
 use hickory_proto::rr::Name;
+use hickory_proto::serialize::binary::BinDecodable as _;
 
 /// The name of a question (RFC 1035 §3.1).
 #[derive(Clone, Copy, Debug)]
@@ -96,9 +97,7 @@ impl<'q> QName<'q> {
 
     /// Converts to hickory's `Name`, preserving the client's letter case.
     pub(in crate::responder) fn to_name(self) -> Name {
-        let mut name = Name::from_labels(LabelIter::new(self.original)).unwrap_or_default();
-        name.set_fqdn(true);
-        name
+        Name::from_bytes(self.original).unwrap_or_default()
     }
 }
 
