@@ -80,6 +80,11 @@ impl UpstreamFetcher {
         may_fetch: bool,
         results: &mut FetchResults,
     ) {
+        if may_fetch && let [PendingLookup::Recursor(query)] = &*lookups {
+            // The usual case avoids the large future that can perform any lookup.
+            let result = self.forwarder.answer_from_cache_or_recursors(query.clone()).await;
+            return results.from_recursors.push((query.clone(), result));
+        }
         let perform = |lookup| self.perform_lookup(lookup, &forwarded, may_fetch);
         results.extend(join_all(lookups.into_iter().map(perform)).await);
     }

@@ -5,6 +5,7 @@
 //! listeners, so queries for local names never wait for it.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
@@ -60,7 +61,7 @@ impl PendingResolver {
     ) -> Option<Vec<u8>> {
         let wants_wan = self.responder.config.load().translate_wan_addrs;
         let caller = DnsCaller::new(query.source.ip(), wants_wan, None);
-        let resolving = self.resolve_for_caller(query, prerequisite, &caller);
+        let resolving = pin!(self.resolve_for_caller(query, prerequisite, &caller));
         catch_panic_async(resolving).await.unwrap_or_else(|panic| {
             let mut reply = Vec::new();
             let disposition = log_panic_and_write_servfail(&panic, query.bytes, &mut reply);

@@ -14,6 +14,7 @@ use lictor_base::supervise::TaskSupervisor;
 use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+use tokio_util::future::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -349,10 +350,7 @@ impl ForwarderInner {
 
     /// Spawns a task that is cancelled when the forwarder stops.
     pub(in crate::forward) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move {
-            stop.run_until_cancelled(task).await;
-        });
+        self.tasks.spawn(task.with_cancellation_token_owned(self.stop.clone()));
     }
 }
 
