@@ -49,6 +49,11 @@ impl LookupObserver for ConsumerObserver<'_> {
                         | NxDomainReason::Hidden
                 )
         );
+        if is_unknown
+            && self.recorder.as_ref().is_some_and(|it| it.is_flooded(answer_context.context.now))
+        {
+            return;
+        }
         let name = ServiceName::new(name).ok().map(|name| LookupName { name, is_query });
         self.record(name.as_ref(), !is_unknown);
         self.name = name;

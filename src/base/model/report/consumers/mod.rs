@@ -209,12 +209,20 @@ pub struct LookupRecorder {
     log: Arc<ConsumerLog>,
     /// A set-associative cache of fingerprints, the latest of each set first.
     recent: Vec<[u16; 4]>,
+    /// The last millisecond in which the queue of unknown names was full.
+    flooded_at: Option<Now>,
 }
 
 impl LookupRecorder {
     #[must_use]
     pub fn new(log: Arc<ConsumerLog>) -> Self {
-        Self { log, recent: vec![[0; 4]; RECENT_SETS] }
+        Self { log, recent: vec![[0; 4]; RECENT_SETS], flooded_at: None }
+    }
+
+    /// Returns whether an unknown name would be dropped, so that the caller need not parse it.
+    #[must_use]
+    pub fn is_flooded(&self, now: Now) -> bool {
+        self.flooded_at == Some(now)
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "any bits of a hash will do")]
@@ -234,6 +242,7 @@ impl LookupRecorder {
             }
         } else {
             partition.mark_truncated();
+            self.flooded_at = (!is_known).then_some(now);
         }
     }
 }
