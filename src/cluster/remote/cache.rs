@@ -29,6 +29,7 @@ use tokio::sync::{Notify, OnceCell, SetOnce};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::remote::ServerRoute;
+use crate::remote::absence::AbsenceWatches;
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
@@ -90,7 +91,7 @@ pub(super) struct CatalogCacheInner {
     /// Wakes the task that writes the cache file.
     pub(super) needs_save: Notify,
     pub(super) method: RpcMethod,
-    reader: ViewReader,
+    pub(super) reader: ViewReader,
     pub(super) state: Mutex<CatalogCacheState>,
     /// Notified to cancel and restart the long-polling subscription call, for example because a
     /// newly cached service must be added to it.
@@ -136,6 +137,7 @@ impl CatalogCache {
             publisher,
             contact,
             outage: OutageTracker::default(),
+            absences: AbsenceWatches::default(),
             command_level: CommandLevel::CURRENT,
             prefetcher,
             cluster,

@@ -18,6 +18,8 @@ mod subscription;
 
 mod excerpts;
 
+mod absence;
+
 mod contact;
 
 mod outage;
@@ -42,6 +44,7 @@ mod resolve;
 
 mod proposer;
 
+pub use self::absence::AbsentName;
 pub use self::cache::{CatalogCache, CatalogCacheOptions, RemoteQueryError, SubscribeOutcome};
 #[doc(hidden)]
 pub use self::excerpts::ExcerptStore;

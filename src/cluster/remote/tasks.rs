@@ -33,6 +33,7 @@ impl CatalogCache {
         let mut is_resubscribing = false;
         loop {
             if self.is_switching_cluster() {
+                lock(&self.shared.state).absences.end_all();
                 self.finish_switch_after_grace_period().await;
                 behind = 0;
             }
@@ -50,6 +51,7 @@ impl CatalogCache {
                 // every key.
                 request.known.iter_mut().for_each(|(_, known)| *known = Revision(0));
             }
+            let server = self.shared.route.current();
             let result = if std::mem::take(&mut is_resubscribing) {
                 // The previous call was cancelled to add new keys. Make this one non-blocking and
                 // let it finish, so that updates still arrive if new keys are added constantly.
@@ -77,6 +79,11 @@ impl CatalogCache {
                     let is_current = response.age.is_none();
                     let (allows_burst, has_changes) =
                         (response.allows_burst, !response.changed.is_empty());
+                    lock(&self.shared.state).absences.apply_response(
+                        server,
+                        &request.absent,
+                        &response.still_absent,
+                    );
                     self.apply_subscription_response(&request, response);
                     // A response has a size limit, so only an empty one proves that nothing is left.
                     if is_current && !has_changes {
@@ -103,6 +110,7 @@ impl CatalogCache {
                     delay = delay.max(backoff.next_delay());
                 }
             }
+            lock(&self.shared.state).absences.end_all();
             // The delay batches frequent changes into fewer responses.
             sleep(delay).await;
         }
@@ -129,7 +137,8 @@ impl CatalogCache {
             .as_ref()
             .map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
         let level = Some(state.command_level);
-        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level }
+        let absent = state.absences.names_to_request();
+        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level, absent }
     }
 
     fn restart_prefetch(&self) {
@@ -152,6 +161,7 @@ impl CatalogCache {
     fn evict_idle_entries(&self) {
         let now = self.now();
         let mut state = lock(&self.shared.state);
+        state.absences.expire();
         state.excerpts.update_last_access_times(now);
         while let Some((key, accessed_at)) =
             state.excerpts.least_recently_used(|key| !state.pinned.contains(key))

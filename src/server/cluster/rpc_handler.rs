@@ -80,6 +80,7 @@ impl ServerRpcHandler {
                 age: self.raft.leader_contact().last_contact,
                 level: Some(self.raft.command_level()),
                 wants_new_call,
+                has_reverse_zones: self.dns.responder.has_reverse_zones(),
             };
             let load = &self.subscription_load;
             remote::handle_subscription(&self.reader, load, subscriber, &body, status)

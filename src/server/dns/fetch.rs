@@ -1,11 +1,13 @@
 //! Performs the lookups that a DNS query needs from recursors, lictor servers and other datacenters.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::QueryFailover;
+use lictor_cluster::remote::AbsentName;
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, PendingLookup, RemoteCaller, UpstreamError, UpstreamQuery, UpstreamResult,
@@ -59,6 +61,10 @@ impl UpstreamFetcher {
     /// Returns the resolver that queries the servers, or `None` if this agent is a server.
     pub(crate) fn servers(&self) -> Option<&ServerResolver> {
         self.servers.as_ref()
+    }
+
+    fn is_confirmed_absent(&self, name: &AbsentName) -> bool {
+        self.servers.as_ref().is_some_and(|it| it.cache.is_confirmed_absent(name))
     }
 
     /// Wraps the lookup `results` as an `UpstreamSource`, from which the `dns` crate reads them. A
@@ -213,7 +219,16 @@ impl UpstreamSource for FetchedUpstream<'_> {
     }
 
     fn catalog_cache_fill_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
-        self.results.missing.iter().find(|(missing, _)| missing == key).map(|(_, reason)| *reason)
+        let fetched = self.results.missing.iter().find(|(missing, _)| missing == key);
+        fetched.map(|(_, reason)| *reason).or_else(|| {
+            self.fetcher
+                .is_confirmed_absent(&AbsentName::from_key(key)?)
+                .then_some(ExcerptMiss::NotFound)
+        })
+    }
+
+    fn is_address_confirmed_absent(&self, address: IpAddr) -> bool {
+        self.fetcher.is_confirmed_absent(&AbsentName::Address(address))
     }
 
     fn server_result(&self, upstream_query: &UpstreamQuery) -> Option<UpstreamResult> {

@@ -6,6 +6,9 @@ use std::time::Duration;
 /// server. Beyond it, the least recently used are evicted.
 pub const EXCERPTS_MAX: usize = 1_024;
 
+/// Maximum number of absent names that a client agent denies without asking a server.
+pub const ABSENT_NAMES_MAX: usize = 256;
+
 /// Maximum number of other nodes that a client agent pins in its cache for alias checks. It leaves
 /// half of the cache for queried services.
 pub const ALIASED_NODES_MAX: usize = EXCERPTS_MAX / 2;

@@ -204,7 +204,7 @@ impl RpcTransport for FakeTransport {
         let status = || PublisherStatus {
             age: *self.0.age.lock().unwrap(),
             level: *self.0.level.lock().unwrap(),
-            wants_new_call: false,
+            ..PublisherStatus::default()
         };
         let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));

@@ -13,7 +13,9 @@ use hickory_proto::rr::Record;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_cluster::remote::{CatalogCache, ResolveRequest, SubscribeOutcome, encode_message};
+use lictor_cluster::remote::{
+    AbsentName, CatalogCache, ResolveRequest, SubscribeOutcome, encode_message,
+};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
@@ -65,7 +67,12 @@ impl ServerResolver {
     ) -> Option<ExcerptMiss> {
         match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
-            Ok(SubscribeOutcome::Absent) => Some(ExcerptMiss::NotFound),
+            Ok(SubscribeOutcome::Absent) => {
+                if let Some(name) = AbsentName::from_key(key) {
+                    self.cache.record_denial(name);
+                }
+                Some(ExcerptMiss::NotFound)
+            }
             Ok(SubscribeOutcome::TooLarge) => Some(ExcerptMiss::TooLarge),
             Err(error) => {
                 tracing::debug!(?key, error = %error, "a DNS question cannot be answered");
@@ -149,6 +156,11 @@ impl ServerResolver {
                 // before they use the A record, so both are needed during an outage.
                 if answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty() {
                     self.replies.remove(upstream_query);
+                    if let Ok(network) = upstream_query.name.parse_arpa_name()
+                        && network.prefix_len() == network.max_prefix_len()
+                    {
+                        self.cache.record_denial(AbsentName::Address(network.addr()));
+                    }
                 } else {
                     self.replies.insert(
                         upstream_query.clone(),

@@ -246,7 +246,7 @@ async fn only_first_query_contacts_a_server() {
         )
         .await;
     // Node `n1` was cached as part of the service's data, but the agent has not subscribed to the
-    // node itself. A name that does not exist needs a server lookup every time.
+    // node itself. A name that does not exist needs a server until it is frequent.
     let questions = "n1.node.consul A, none.service.consul A, none.service.consul A";
     agent
         .check(
@@ -371,4 +371,33 @@ async fn oversized_service_is_always_resolved_by_a_server() {
         )
         .await;
     agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_absent_name_is_denied_locally_only_while_a_server_confirms_it() {
+    let questions =
+        [("new.service.consul", "A"), ("n9.node.consul", "A"), ("9.0.0.10.in-addr.arpa", "PTR")];
+    for (is_server_up, expected) in [(true, "NOERROR"), (false, "SERVFAIL")] {
+        let server = TestServer::new();
+        let agent = TestAgent::start(&server);
+        let expect_status = async |status: &str| {
+            sleep(Duration::from_millis(1)).await;
+            for (name, qtype) in questions {
+                let reply = text::format_message(&agent.query(name, qtype).await.1);
+                assert!(reply.contains(status), "{name}: {reply}");
+            }
+        };
+        sleep(Duration::from_secs(1)).await;
+        for _ in 0..5 {
+            expect_status("NXDOMAIN").await;
+        }
+        let calls = server.calls.load(Ordering::Relaxed);
+        expect_status("NXDOMAIN").await;
+        assert_eq!(server.calls.load(Ordering::Relaxed), calls);
+
+        server.is_up.send_replace(is_server_up);
+        server.register("n9", "10.0.0.9", "new");
+        expect_status(expected).await;
+        agent.stop().await;
+    }
 }
