@@ -86,7 +86,9 @@ impl<J: LogBackend> LogWriter<J> {
     /// Executes operations until the log is closed.
     pub(in crate::raft) fn run(mut self) {
         let mut number = 0;
-        while let Some(operation) = self.wait_for_next_operation() {
+        let mut is_busy = false;
+        while let Some(operation) = self.wait_for_next_operation(is_busy) {
+            is_busy = matches!(&operation, LogOperation::Commit(group) if 1 < group.rows.len());
             number += 1;
             self.shared.current_operation.store(number, Ordering::Release);
             let result = self.execute_if_disk_healthy(operation);
@@ -123,15 +125,17 @@ impl<J: LogBackend> LogWriter<J> {
 
     /// Waits for the log thread's next operation. Queued jobs take priority over cleanup such as
     /// compaction. Returns `None` once the log is closed.
-    fn wait_for_next_operation(&self) -> Option<LogOperation> {
+    fn wait_for_next_operation(&self, is_busy: bool) -> Option<LogOperation> {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
         loop {
             if !state.jobs.is_empty() {
                 drop(state);
                 // Let other threads add jobs first, because a larger group still needs only one
-                // sync.
-                thread::yield_now();
+                // sync. With a single writer, that would only delay the sync.
+                if is_busy {
+                    thread::yield_now();
+                }
                 return Some(shared.lock().dequeue_next_operation());
             }
             if state.is_closed {
