@@ -1,5 +1,6 @@
 //! Sends openraft's messages to other servers over an [`RpcTransport`].
 
+mod coalesce;
 pub(in crate::raft) mod message;
 
 use std::collections::BTreeMap;
@@ -10,15 +11,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption};
+use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::{Catalog, CommandLevel};
 use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use serde::Serialize;
@@ -28,6 +31,7 @@ use tokio::sync::watch;
 use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::config::RaftTiming;
 use crate::raft::log::LogStore;
+use crate::raft::network::coalesce::CommitCoalescer;
 use crate::raft::network::message::{
     AppendMessage, RaftEnvelope, SnapshotChunk, VoteReply, decode, encode,
 };
@@ -35,6 +39,8 @@ use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::retention::SnapshotTransfers;
 use crate::raft::state_machine::CatalogSnapshot;
 use crate::raft::types::{PeerNode, TypeConfig, Vote};
+
+type PeerResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// The RPC client for calls to other servers.
 #[derive(Clone)]
@@ -52,6 +58,7 @@ pub(in crate::raft) struct PeerNetwork {
     pub(in crate::raft) addresses: Arc<watch::Sender<BTreeMap<u64, SocketAddr>>>,
     /// The snapshots that are being sent to other servers.
     pub(in crate::raft) transfers: Arc<SnapshotTransfers>,
+    pub(in crate::raft) coalescer: CommitCoalescer,
     announced_commit_index: Arc<AtomicU64>,
 }
 
@@ -71,6 +78,7 @@ impl PeerNetwork {
             is_removed,
             addresses: Arc::default(),
             transfers: Arc::default(),
+            coalescer: CommitCoalescer::default(),
             announced_commit_index: Arc::default(),
         }
     }
@@ -174,7 +182,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> PeerResult<AppendEntriesResponse<TypeConfig>> {
         // Do not send entries for a term that has ended (workaround for openraft#2245). A
         // replication task left over from an earlier term can send its uncommitted entries with the
         // commit index of a later term, and the follower would commit them. Such a request is
@@ -192,11 +200,23 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             .map_err(|error| to_rpc_error(&error))
     }
 
+    fn stream_append<S>(
+        &mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, PeerResult<BoxStream<'_, PeerResult<StreamAppendResult<TypeConfig>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        let requests = Box::pin(self.network.coalescer.clone().coalesce(input));
+        stream_append_sequential(self, requests, option)
+    }
+
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> PeerResult<VoteResponse<TypeConfig>> {
         self.request_vote((RpcMethod::Vote, option.hard_ttl()), request).await
     }
 
@@ -206,7 +226,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> PeerResult<VoteResponse<TypeConfig>> {
         self.request_vote((RpcMethod::PreVote, option.hard_ttl()), request).await
     }
 
@@ -229,7 +249,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> PeerResult<TransferLeaderResponse<TypeConfig>> {
         let call = (RpcMethod::TransferLeadership, option.hard_ttl());
         self.network.call(self.target, call, request).await.map_err(|error| to_rpc_error(&error))
     }
@@ -247,7 +267,7 @@ impl PeerConnection {
         &self,
         call: (RpcMethod, Duration),
         request: VoteRequest<TypeConfig>,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> PeerResult<VoteResponse<TypeConfig>> {
         match self.network.call(self.target, call, request).await {
             Ok(VoteReply::Counted(response)) => Ok(response),
             Ok(VoteReply::Removed) => {

@@ -30,6 +30,9 @@ impl RpcHandler for RaftNode {
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         Box::pin(async move {
             self.inner.network.ensure_permitted(method)?;
+            if matches!(method, RpcMethod::Propose | RpcMethod::Barrier | RpcMethod::RenewSession) {
+                self.inner.network.coalescer.record_forwarded_request();
+            }
             let consensus = self.inner.consensus.load_full();
             let raft = &consensus.raft;
             match method {
