@@ -51,7 +51,12 @@ impl QueryMeta {
         let has_leader = if self.has_leader { "true" } else { "false" };
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(has_leader));
         let last_contact_ms = u64::try_from(self.last_contact_ms).unwrap_or(u64::MAX);
-        headers.insert(LAST_CONTACT, HeaderValue::from(last_contact_ms));
+        let last_contact = if last_contact_ms == 0 {
+            HeaderValue::from_static("0")
+        } else {
+            last_contact_ms.into()
+        };
+        headers.insert(LAST_CONTACT, last_contact);
         headers.insert(QUERY_BACKEND, HeaderValue::from_static("blocking-query"));
         headers
     }

@@ -274,6 +274,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // For a small response, a copy costs less than the file system layer that `writev` passes.
+        if slices.iter().map(|it| it.len()).sum::<usize>() <= JOINED_BYTES_MAX {
+            let mut joined = [0; JOINED_BYTES_MAX];
+            let length = io::Write::write_vectored(&mut joined.as_mut_slice(), slices)?;
+            return self.poll_write(context, joined.get(..length).unwrap_or_default());
+        }
         let polled = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         self.poll_write_timeout(context, polled)
     }
@@ -292,6 +298,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
+
+const JOINED_BYTES_MAX: usize = 1_024;
 
 /// No bytes of the next request have arrived.
 const IDLE: u64 = 0;
