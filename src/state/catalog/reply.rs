@@ -307,11 +307,19 @@ impl Changes {
 
     /// Merges in the changes of a later command.
     pub fn merge(&mut self, later: Self) {
-        self.rows.extend(later.rows);
+        merge_sets(&mut self.rows, later.rows);
         self.deleted_trees.extend(later.deleted_trees);
-        self.topics.extend(later.topics);
+        merge_sets(&mut self.topics, later.topics);
         self.is_full_reset |= later.is_full_reset;
         self.invalidated_sessions.extend(later.invalidated_sessions);
         self.history.extend(later.history);
     }
+}
+
+/// Adds `more` to `set`, in a time that depends on the smaller of them.
+pub fn merge_sets<T: Ord>(set: &mut BTreeSet<T>, mut more: BTreeSet<T>) {
+    if set.len() < more.len() {
+        std::mem::swap(set, &mut more);
+    }
+    set.extend(more);
 }

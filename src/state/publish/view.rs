@@ -9,6 +9,7 @@ use crate::catalog::timeline::CatalogVersion;
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
+use lictor_base::model::limits::HISTORY_ENTRIES_MAX;
 use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
@@ -73,7 +74,9 @@ impl ViewPublisher {
             let capacity = ENDED_SESSIONS_QUEUED_MAX.saturating_sub(ended.len());
             ended.extend(changes.invalidated_sessions.iter().take(capacity).cloned());
         }
-        self.shared.history.extend(changes.history.iter().cloned());
+        // One entry more than fits makes the history record that it is incomplete.
+        let excess = changes.history.len().saturating_sub(HISTORY_ENTRIES_MAX + 1);
+        self.shared.history.extend(changes.history.iter().skip(excess).cloned());
         if changes.is_full_reset {
             self.publish_and_wake_all(view);
         } else {

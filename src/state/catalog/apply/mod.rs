@@ -81,7 +81,7 @@ pub fn apply(
     let before = DnsTables::from_catalog(catalog);
     let (reply, mut changes) = apply_own_effects(catalog, revision, now, command);
     // In the same step as the command, so that no `View` has an instance without its maintenance.
-    maintenance::update_checks_of_changed_rows(catalog, revision, &mut changes);
+    maintenance::update_checks_of_changed_rows(catalog, revision, Some(command), &mut changes);
     failover::review_changed_services(catalog, revision, &mut changes);
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_catalog_zone_serial(catalog);

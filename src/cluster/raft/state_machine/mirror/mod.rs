@@ -13,7 +13,7 @@ use std::path::Path;
 
 use fjall::PersistMode;
 use lictor_base::model::name::KvPrefix;
-use lictor_state::catalog::reply::Changes;
+use lictor_state::catalog::reply::{Changes, merge_sets};
 use lictor_state::catalog::row::{RowKey, kv_and_tombstone_row_prefixes};
 
 use crate::raft::error::{CorruptionError, RaftNodeError, catch_open_panic};
@@ -45,7 +45,7 @@ impl DirtyRows {
         health: &DiskHealth,
     ) {
         self.is_all_dirty |= changes.is_full_reset;
-        self.rows.extend(changes.rows);
+        merge_sets(&mut self.rows, changes.rows);
         self.deleted_prefixes.extend(changes.deleted_trees);
         if self.is_all_dirty || should_rewrite_database(self.rows.len(), state, health) {
             *self = Self { is_all_dirty: true, ..Self::default() };

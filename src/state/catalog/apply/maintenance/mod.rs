@@ -17,7 +17,7 @@ use lictor_base::model::number::Revision;
 
 use crate::catalog::apply::failover;
 use crate::catalog::apply::registration::{register_check, remove_check};
-use crate::catalog::command::{CheckRegistration, MaintenanceEnd, MaintenanceStart};
+use crate::catalog::command::{CheckRegistration, Command, MaintenanceEnd, MaintenanceStart};
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
@@ -152,16 +152,19 @@ pub(super) fn update_checks(
 pub(super) fn update_checks_of_changed_rows(
     catalog: &mut Catalog,
     revision: Revision,
+    only_command: Option<&Command>,
     changes: &mut Changes,
 ) {
     if catalog.maintenance.is_empty() && catalog.failovers.is_empty() {
         return;
     }
+    // This command has just updated each check that it has written, and there may be very many.
+    let has_current_checks = matches!(only_command, Some(Command::MaintenanceStart(_)));
     let subjects = changes.rows.iter().filter_map(|row| match row {
         // A node's row also changes with each of its checks.
         RowKey::Node(node) => Some((node.clone(), None)),
         RowKey::Service(node, id) => Some((node.clone(), Some(id.clone()))),
-        RowKey::Check(node, id) => {
+        RowKey::Check(node, id) if !has_current_checks => {
             let id = ServiceId::new(id.folded().strip_prefix(SERVICE_MAINTENANCE_PREFIX)?).ok()?;
             Some((node.clone(), Some(id)))
         }
