@@ -153,7 +153,7 @@ class Production(ClusterTest):
             until(lambda h=host: h.dig("consul.service.consul") == servers, f"the servers in DNS at {host.name}")
             self.assertIn("Permission denied", host.run("lictor kv put anonymous 1").stderr)
             self.assertEqual((host.data / "identity.json").stat().st_mode & 0o777, 0o600)
-        created = self.first.output(from_page("acl policy create"), self.token)
+        created = self.first.output(from_page("create -name monitoring"), self.token)
         monitoring = re.search(r"SecretID: +(\S+)", created)[1]
         until(lambda: self.first.run(from_page("status -check"), monitoring).returncode == 0, "a healthy status")
 

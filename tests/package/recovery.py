@@ -1,4 +1,4 @@
-"""Runs the drills of the page `production` on three servers and a client agent, with only the page's commands."""
+"""Runs the drills of the pages `production` and `recovery`, with only their commands, on four machines."""
 
 import re
 from pathlib import Path
@@ -13,16 +13,16 @@ CLIENT_SETTINGS = 'addresses { dns = "0.0.0.0" }\nservice { name = "web" }'
 class Site:
     def __init__(self, servers, client, from_page):
         self.servers, self.client, self.from_page = servers, client, from_page
-        self.token, self.command_count = "", 0
+        self.token, self.backup_token, self.command_count = "", "", 0
 
     def run_drills(self):
         first, second, third = self.servers
         self.create()
         self.drill("replace the first server", lambda: self.replace(first, second))
+        second.sh("systemctl start lictor-snapshot")
         self.drill("replace another server", lambda: self.replace(third, first))
-        # The replaced server lacks the token that `init` wrote.
-        first.sh(f"echo {self.token} >/var/lib/lictor/management.token")
-        first.sh(self.from_page("lictor-snapshot.timer"))
+        self.drill("recover from losing a majority", self.recover_from_survivor)
+        self.enable_backups(first)
         backup = self.rotate_keys()
         self.drill("recover from losing all servers", lambda: self.recover(backup))
 
@@ -49,6 +49,21 @@ class Site:
         self.join(self.client, client_token)
         self.wait_until_whole()
         self.admin(first, "lictor kv put colour green")
+        self.backup_token = self.create_token("create -name backup")
+        for server in self.servers:
+            self.enable_backups(server)
+        self.client.sh(f"""
+            export CONSUL_HTTP_TOKEN={self.create_token("-service-identity web")}
+            lictor maint -enable -drain -force -grace 0s -service web
+            lictor maint -disable -wait -service web
+        """)
+        wait_until("web is in DNS again", lambda: self.client.dig("web.service.consul"))
+
+    def create_token(self, part):
+        return re.search(r"SecretID: +(\S+)", self.admin(self.servers[0], self.from_page(part)))[1]
+
+    def enable_backups(self, server):
+        server.sh(self.from_page("lictor-snapshot.timer").replace("SECRET_ID", self.backup_token))
 
     def wait_until_whole(self):
         def is_whole():
@@ -72,6 +87,7 @@ class Site:
 
     def lose(self, server):
         server.sh("systemctl kill --signal KILL lictor; systemctl stop lictor")
+        server.sh("systemctl disable --now lictor-snapshot.timer; systemctl stop lictor-snapshot")
         server.sh("rm -rf /var/lib/lictor/* /etc/lictor.d/*")
 
     def replace(self, lost, member):
@@ -79,6 +95,17 @@ class Site:
         command = f"lictor members -status failed -filter 'Name == \"{lost.name}\"'"
         wait_until("the server has failed", lambda: lost.address in self.admin(member, command, fails=None))
         self.join(lost, self.type(member, self.from_page("-replace NODE").replace("NODE", lost.name)))
+
+    def recover_from_survivor(self):
+        survivor, *lost = self.servers
+        for server in lost:
+            self.lose(server)
+        self.type(survivor, self.from_page("runuser").replace("recover", "recover -yes"))
+        wait_until("the survivor leads", lambda: self.admin(survivor, "lictor kv get colour", fails=None) == "green")
+        for server in lost:
+            command = f"lictor members -status alive -filter 'Name == \"{server.name}\"'"
+            wait_until("the server has failed", lambda: server.address not in self.admin(survivor, command, fails=None))
+            self.join(server, self.type(survivor, self.from_page("-replace NODE").replace("NODE", server.name)))
 
     def rotate_keys(self):
         """Returns the backup that the package saves by itself after both rotations."""
@@ -101,7 +128,7 @@ class Site:
         first = self.servers[0]
         for server in self.servers:
             self.lose(server)
-        steps = self.type(first, self.from_page("operator recover").replace("BACKUP", str(backup)))
+        steps = self.type(first, self.from_page("recover -snapshot").replace("BACKUP", str(backup)))
         for invite in re.findall("lictor invite .*", steps):
             (server,) = [server for server in self.servers if f"-replace {server.name} " in invite]
             self.join(server, self.type(first, invite))
