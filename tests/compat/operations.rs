@@ -19,9 +19,12 @@ fn documented_operations_keep_cluster_available() {
     let page = fs::read_to_string(repository_root().join("src/manual/operations.md")).unwrap();
     let blocks: Vec<&str> = page.split("```sh\n").skip(1).collect();
     let blocks = blocks.into_iter().map(|block| block.split("```").next().unwrap());
-    let [restart, save, restore, replace] = blocks.collect::<Vec<_>>()[..] else {
-        panic!("the manual page does not have the four scripts that this test expects")
+    let [restart, save, restore] = blocks.collect::<Vec<_>>()[..] else {
+        panic!("the manual page does not have the three scripts that this test expects")
     };
+    let recovery = fs::read_to_string(repository_root().join("src/manual/recovery.md")).unwrap();
+    let mut scripts = recovery.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    let replace = scripts.find(|script| script.contains("rm -rf")).unwrap();
     let run = |server: &DevAgent, script: &str| {
         let data_dir = cluster.dir.path().join(&server.name);
         let script = script.replace("/var/lib/lictor", &data_dir.display().to_string());

@@ -42,7 +42,7 @@ settings! {
         "bootstrap": Bool, "`false`", Restart;
         /// number of servers to wait for before bootstrapping a cluster
         "bootstrap_expect": Integer, "0", Restart;
-        /// how long new servers wait for [a previous cluster](clusters.md#start-over) to return
+        /// how long new servers wait for [a previous cluster](recovery.md#start-over) to return
         "bootstrap_wait": Duration, "`15m`", Restart => bootstrap_wait: Duration, "BootstrapWait";
         /// directory for persistent state
         "data_dir": Text, "required, except with `-dev`", Restart;
@@ -67,9 +67,10 @@ settings! {
         "node_failure_timeout": Duration, "`3s`", Restart => node_failure_timeout: Duration, "NodeFailureTimeout";
         /// how long servers keep the nodes' health if they lose all client agents together; 0 disables this
         "mass_failure_grace": Duration, "`2m`", Restart => mass_failure_grace: Duration, "MassFailureGrace";
-        /// if its product with `suspicion_mult` exceeds 4 s, that is the default of `node_failure_timeout`
+        /// if this value multiplied by `suspicion_mult` exceeds 4 s, the result becomes the default
+        /// of `node_failure_timeout`
         "gossip_lan.probe_interval": Duration, "`1s`", Restart;
-        /// twice this value replaces a shorter `probe_interval` in that product
+        /// in that calculation, `probe_interval` counts as at least twice this value
         "gossip_lan.probe_timeout": Duration, "`500ms`", Restart;
         /// see `gossip_lan.probe_interval`
         "gossip_lan.suspicion_mult": Integer, "4", Restart;
@@ -148,8 +149,7 @@ settings! {
         "unix_sockets.mode": Text, "from the umask", Restart;
         /// bind address for traffic between agents
         "bind_addr": Text, "`0.0.0.0`", Restart;
-        /// address that other agents use to reach this node; of several, the previous one, else the
-        /// one that routes to the servers, else the only one outside container bridges
+        /// address that other agents use to reach this node
         "advertise_addr": Text, "`bind_addr`, or a private address", Restart;
         /// advertised IPv4 address of this node
         "advertise_addr_ipv4": Text, "none", Restart;
@@ -351,7 +351,10 @@ settings! {
         /// prefixes of the labels that become `key=value` tags
         "containers.label_tags": Texts, "none", Restart;
         /// ACL token that registers the services
-        "containers.token": Text, "as for services in files", Reload;
+        "containers.token": Text, "the token for services in files", Reload;
+    }
+
+    "External services and Kubernetes" {
         /// networks in which servers run the checks of [external services](external-services.md)
         "external_checks.allowed_networks": Texts, "none", Reload;
         /// consecutive successes until an external check passes again

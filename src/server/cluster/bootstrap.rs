@@ -130,7 +130,7 @@ impl BootstrapCoordinator {
         }
         let names: Vec<&str> = foreign.iter().map(|server| server.name.as_str()).collect();
         let cause = format!("Servers of another cluster are running: {}", names.join(", "));
-        let next_step = "stop the servers of the unwanted cluster; see `lictor help clusters`";
+        let next_step = "stop the servers of the unwanted cluster; see `lictor help recovery`";
         Some(AgentProblem::critical("cluster", &cause, next_step))
     }
 

@@ -107,6 +107,6 @@ fn select_server(servers: &[Machine], requested: Option<&NodeName>) -> Result<us
 }
 
 const NO_GOSSIP_KEYS: &str = "it lacks the gossip keys, which only `lictor snapshot backup` saves; \
-    `lictor help enrolment` describes how to recover without them";
+    `lictor help recovery` describes how to recover without them";
 
 const NO_AGENT_TOKEN: &str = "this server's agent token was deleted; choose another with `-node`";

@@ -24,11 +24,11 @@ const GROUPS: &[(&str, &[Page])] = &[
     ("Start", pages!["tutorial" "concepts"]),
     (
         "Guides",
-        pages!["checks" "containers" "external-services" "kubernetes" "resolvers" "kv" "queries" "watches" "selection" "deploys" "zones" "dnssec" "encrypted-dns" "page" "moving"],
+        pages!["checks" "containers" "external-services" "kubernetes" "resolvers" "integrations" "kv" "queries" "watches" "selection" "deploys" "zones" "dnssec" "encrypted-dns" "page" "moving"],
     ),
     (
         "Operations",
-        pages!["production" "clusters" "operations" "upgrades" "security" "acls" "encryption" "enrolment" "monitoring" "log" "systemd" "troubleshooting"],
+        pages!["production" "sizing" "clusters" "operations" "recovery" "upgrades" "security" "acls" "encryption" "enrolment" "monitoring" "log" "systemd" "troubleshooting"],
     ),
     (
         "Reference",
