@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::arguments::unknown_command_error;
+use crate::arguments::{ArgumentError, unknown_command_error};
 use crate::client::CONNECTION_HEADING;
 use crate::error::CliError;
 use crate::output::Output;
@@ -40,6 +40,13 @@ pub(super) fn run(
             )
         });
         return manual::show_page(&format!("{page}{}", usage.unwrap_or_default()), output);
+    }
+    if let Some(first) = flags.words.first().filter(|it| tree.find_subcommand(it).is_none()) {
+        let mut error = unknown_command_error(tree, 0, Some(first.as_ref()));
+        if let ArgumentError::UnknownCommand { usage, .. } = &mut error {
+            usage.insert_str(0, &manual::suggest_pages(&flags.words.join(" ")).unwrap_or_default());
+        }
+        return Err(error.into());
     }
     output.print_text(render_command_help(resolve_command(tree, &flags.words)?).trim_end())
 }

@@ -40,11 +40,20 @@ const GROUPS: &[(&str, &[Page])] = &[
 /// Other names that `lictor help` accepts, each with the name of its page. An alias must not be the
 /// name of a page or a command, because it would hide that help.
 const ALIASES: &[(&str, &str)] = &[
+    ("api", "http-api"),
     ("backup", "operations"),
+    ("config", "configuration"),
+    ("dns", "dns-names"),
     ("docker", "containers"),
+    ("drain", "deploys"),
+    ("k8s", "kubernetes"),
     ("libraries", "clients"),
+    ("maintenance", "deploys"),
+    ("metrics", "monitoring"),
     ("migration", "moving"),
+    ("quorum", "recovery"),
     ("ui", "page"),
+    ("upgrade", "upgrades"),
 ];
 
 fn all_pages() -> impl Iterator<Item = Page> {
@@ -57,8 +66,32 @@ pub(crate) fn topics<'a>() -> impl Iterator<Item = &'a str> {
 
 /// Returns the Markdown source of a page, given its name or an alias.
 pub(crate) fn find_page(topic: &str) -> Option<&'static str> {
-    let topic = ALIASES.iter().find(|(alias, _)| *alias == topic).map_or(topic, |(_, name)| *name);
-    all_pages().find(|(name, _)| *name == topic).map(|(_, page)| page)
+    let topic = ALIASES
+        .iter()
+        .find(|(alias, _)| alias.eq_ignore_ascii_case(topic))
+        .map_or(topic, |(_, name)| *name);
+    all_pages().find(|(name, _)| name.eq_ignore_ascii_case(topic)).map(|(_, page)| page)
+}
+
+/// Lists the pages with a heading in which each of `words` begins a word, if there are any.
+pub(crate) fn suggest_pages(words: &str) -> Option<String> {
+    let split = |text: &str| -> Vec<String> {
+        text.split(|it: char| !it.is_alphanumeric())
+            .filter(|it| !it.is_empty())
+            .map(str::to_lowercase)
+            .collect()
+    };
+    let wanted = Some(split(words)).filter(|it| !it.is_empty())?;
+    let is_match = |heading: &&str| {
+        wanted.iter().all(|word| split(heading).iter().any(|it| it.starts_with(word)))
+    };
+    let found = all_pages().filter_map(|(topic, page)| {
+        let prose = page.split("```").step_by(2).flat_map(str::lines);
+        let heading = prose.filter(|line| line.starts_with('#')).find(is_match)?;
+        Some(format!("  lictor help {topic:17} {}\n", heading.trim_start_matches('#')))
+    });
+    let lines: String = found.collect();
+    (!lines.is_empty()).then(|| format!("Manual pages with a matching heading:\n{lines}\n"))
 }
 
 pub(crate) fn show_page(page: &str, output: &mut Output) -> Result<(), CliError> {
