@@ -117,6 +117,8 @@ fn recover_from_data_dirs(flags: &RecoverFlags, output: &mut Output) -> Result<(
     output.print_lines(&[
         format!("The next start of {} makes it a cluster of its own.", member.node),
         "Then start the other servers with empty data dirs, and let them join it.".to_owned(),
+        "In a cluster with join tokens, each needs one from `lictor invite -server -replace`."
+            .to_owned(),
     ])
 }
 

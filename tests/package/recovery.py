@@ -100,11 +100,12 @@ class Site:
         survivor, *lost = self.servers
         for server in lost:
             self.lose(server)
-        self.type(survivor, self.from_page("runuser").replace("recover", "recover -yes"))
+        self.type(survivor, self.from_page("recover /var").replace("recover", "recover -yes"))
         wait_until("the survivor leads", lambda: self.admin(survivor, "lictor kv get colour", fails=None) == "green")
         for server in lost:
             command = f"lictor members -status alive -filter 'Name == \"{server.name}\"'"
-            wait_until("the server has failed", lambda: server.address not in self.admin(survivor, command, fails=None))
+            wait_until("the server has failed",
+                       lambda it=server, line=command: it.address not in self.admin(survivor, line, fails=None))
             self.join(server, self.type(survivor, self.from_page("-replace NODE").replace("NODE", server.name)))
 
     def rotate_keys(self):

@@ -5,6 +5,7 @@ use std::fs::DirBuilder;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
@@ -181,7 +182,13 @@ impl StoppedServer {
     pub fn write_single_server_peers_file(&self) -> io::Result<()> {
         let address = self.local_peer().map(|peer| peer.address);
         let text = json!([{ "id": self.id.to_string(), "address": address, "non_voter": false }]);
-        write_file_atomic(&self.data_dir.join("raft"), PEERS_FILE, &text.to_string())
+        let dir = self.data_dir.join("raft");
+        write_file_atomic(&dir, PEERS_FILE, &text.to_string())?;
+        // If root runs the recovery, the server's user must still be able to read the file. Only root
+        // may change the owner, so errors are ignored.
+        let owner = fs_err::metadata(&dir)?;
+        let _ = lchown(dir.join(PEERS_FILE), Some(owner.uid()), Some(owner.gid()));
+        Ok(())
     }
 
     /// Returns the index of the first entry that has not been purged.

@@ -61,7 +61,7 @@ pub fn overlay_own_commands(view: &mut View, commands: &[Command], now: Now) {
             changes.merge(apply_own_effects(&mut view.catalog, revision, now, command).1);
         }
     }
-    maintenance::update_checks_of_changed_rows(&mut view.catalog, revision, &mut changes);
+    maintenance::update_checks_of_changed_rows(&mut view.catalog, revision, None, &mut changes);
     // The SOA serial must remain the cluster's.
     view.catalog.tables = before.tables;
     revert_services_if(view, &before, &changes, |before, after| {
