@@ -21,6 +21,8 @@ import subprocess
 import sys
 import time
 
+from report import show
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 
@@ -119,9 +121,10 @@ def measure(binary, writes):
         time.sleep(3)
         idle = agent.rss_mib()
         return {
-            "ready (ms)": agent.ready_ms,
+            "time until ready (ms)": agent.ready_ms,
             "idle memory (MiB)": idle,
-            "register to DNS (ms)": agent.register_to_dns_ms(writes),
+            "time from registration to DNS answer (ms)": agent.register_to_dns_ms(writes),
+            "binary size (MiB)": os.path.getsize(binary) / 1024 / 1024,
         }
     finally:
         agent.stop()
@@ -138,21 +141,12 @@ def main():
         sys.exit("build it first: cargo build --release")
     binaries = {"lictor": options.lictor}
     if options.consul:
-        binaries["consul"] = options.consul
+        binaries["Consul"] = options.consul
     rounds = {name: [] for name in binaries}
     for _ in range(options.rounds):
         for name, binary in binaries.items():
             rounds[name].append(measure(binary, options.writes))
-    print(f"{'median of ' + str(options.rounds):24}", *(f"{name:>10}" for name in binaries), "     ratio")
-    for row in rounds["lictor"][0]:
-        medians = [statistics.median(r[row] for r in rounds[name]) for name in binaries]
-        show_row(row, medians)
-    show_row("binary (MiB)", [os.path.getsize(binary) / 1024 / 1024 for binary in binaries.values()])
-
-
-def show_row(row, values):
-    ratio = f"{values[0] / values[1]:10.2f}" if len(values) == 2 else ""
-    print(f"{row:24}", *(f"{value:10.2f}" for value in values), ratio)
+    show(rounds)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,8 @@ import sys
 import tempfile
 import time
 
+from report import show
+
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
 from servers import LICTOR, ROOT, Cluster, wait_until  # noqa: E402: from the folder above
 
@@ -61,7 +63,7 @@ def rates(cluster, options):
         table = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
         for line in table.splitlines()[2:]:
             _, count, *found = (cell.strip() for cell in line.strip("|").split("|"))
-            rows[f"{title}, {count} connections (/s)"] = statistics.mean(map(float, found))
+            rows[f"{title}, {count} connection{'s' * (count != '1')} (/s)"] = statistics.mean(map(float, found))
     return rows
 
 
@@ -123,18 +125,6 @@ def build_generator(bench):
     return built[-1]["executable"]
 
 
-def show(rounds):
-    """Prints each row with the median of each program; `rounds` has a list of rows for each."""
-    print(f"{'':50}", *(f"{name:>10}" for name in rounds), *(["     ratio"] if len(rounds) == 2 else []))
-    titles = dict.fromkeys(title for rows in next(iter(rounds.values())) for title in rows)
-    for title in titles:
-        # The worst of all rounds is the worst.
-        pick = max if "worst" in title else statistics.median
-        values = [pick([row[title] for row in rows if title in row]) for rows in rounds.values()]
-        ratio = [f"{values[0] / values[1]:10.2f}"] if len(values) == 2 and values[1] else []
-        print(f"{title:50}", *(f"{value:10.0f}" for value in values), *ratio)
-
-
 def compare(parser, parts, measure, loaded):
     """Measures parts of lictor and Consul in turn, and prints medians. Adds the flags that all such benches have.
 
@@ -150,7 +140,7 @@ def compare(parser, parts, measure, loaded):
     chosen = options.only.split(",")
     if unknown := [part for part in chosen if part not in parts]:
         parser.error(f"--only: there is no part {unknown[0]}, but {', '.join(parts)}")
-    binaries = {name: path for name, path in [("lictor", options.lictor), ("consul", options.consul)]
+    binaries = {name: path for name, path in [("lictor", options.lictor), ("Consul", options.consul)]
                 if path and path != "none"}
     if missing := [path for path in binaries.values() if not os.path.exists(path)]:
         sys.exit(f"{missing[0]} is not there; `cargo build --release` builds lictor")

@@ -25,6 +25,7 @@ from pathlib import Path
 
 import dns.message
 import dns.query
+from report import show
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "containers"))
 import engines  # noqa: E402, I001
@@ -37,7 +38,7 @@ TIMEOUT_S = 900
 
 class Bench:
     def __init__(self, engine, agent):
-        self.engine, self.agent = engine, agent
+        self.engine, self.agent, self.rows = engine, agent, {}
         # Podman picks a random port when it creates a container, and another socket may take it before the start.
         self.host_ports = itertools.count(20000)
         # The time of each event, by action and container ID.
@@ -94,7 +95,7 @@ class Bench:
             name = f"single-{number}"
             delay_s = self.delay_s("start", [self.create(name)], lambda name=name: self.resolve(name), 0.005)
             delays_ms.append(delay_s * 1000)
-        print(f"start to DNS: median {statistics.median(delays_ms):.0f} ms, maximum {max(delays_ms):.0f} ms")
+        self.rows["one container started, until it is in DNS (ms)"] = statistics.median(delays_ms)
         self.engine.remove_containers()
 
     def measure_burst(self, action, containers):
@@ -108,14 +109,15 @@ class Bench:
         total_s = time.monotonic() - started
         if expected:
             assert sorted(self.resolve("many")) == sorted(map(self.engine.published_port, containers)), "wrong ports"
-        print(f"{action} {len(containers)}: took {total_s:.0f} s, correct {delay_s:.2f} s after the last event")
+        self.rows[f"{action} of {len(containers)} at once: duration (s)"] = total_s
+        self.rows[f"{action} of {len(containers)} at once: delay until DNS is correct (s)"] = delay_s
 
     def measure_rest(self, seconds, baseline):
         processes = {"agent": self.agent, "agent without containers": baseline, self.engine.name: self.engine}
         before = {name: cpu_s(owner.process) for name, owner in processes.items()}
         time.sleep(seconds)
-        shares = (f"{name} {(cpu_s(owner.process) - before[name]) / seconds:.2%}" for name, owner in processes.items())
-        print(f"CPU at rest, of one core: {', '.join(shares)}")
+        for name, owner in processes.items():
+            self.rows[f"CPU at rest: {name} (% of a core)"] = (cpu_s(owner.process) - before[name]) / seconds * 100
 
     def measure_rolling_replacement(self, drain_s):
         def add():
@@ -147,7 +149,9 @@ class Bench:
                 is_done.set()
         outcomes = client.result()
         failures = {outcome: count for outcome, count in outcomes.items() if outcome != 200}
-        print(f"rolling replacement: {sum(failures.values())} of {outcomes.total()} requests failed", failures or "")
+        self.rows[f"failed requests of {outcomes.total():,} in a rolling replacement"] = sum(failures.values())
+        if failures:
+            print("failed requests:", failures, file=sys.stderr)
 
     def request_page(self, service):
         """Resolves the service and sends one request without retries. Returns the HTTP status or the error."""
@@ -198,6 +202,7 @@ def main():
         bench.measure_rest(options.rest, baseline)
         bench.measure_burst("stop", containers)
         bench.measure_rolling_replacement(options.drain)
+        show({engine.name.title(): [bench.rows]})
 
 
 if __name__ == "__main__":

@@ -23,7 +23,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from cluster import LICTOR, Cluster, show, wait_until
+from cluster import LICTOR, Cluster, wait_until
+from report import show
 
 VALUE = b"x" * 100
 WATCHERS = 150
@@ -127,7 +128,8 @@ def measure(cluster, seconds):
     leader, rows = cluster.wait_for_leader(), {}
     for name, request in cluster.REQUESTS.items():
         for connections in (1, 16, 128) if name == "writes" else (16,):
-            rows[f"{name}, {connections} connections (/s)"] = measure_rate(leader, request, connections, seconds)
+            title = f"{name}, {connections} connection{'s' * (connections > 1)} (/s)"
+            rows[title] = measure_rate(leader, request, connections, seconds)
     wakeups = [measure_wakeup(cluster, leader) for _ in range(3)]
     rows[f"write seen by {WATCHERS} watches (ms)"] = statistics.median(wakeups)
     survivor = next(server for server in cluster.servers if server is not leader)

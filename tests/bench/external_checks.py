@@ -15,6 +15,8 @@ import time
 import unittest
 from pathlib import Path
 
+from report import show
+
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from support import LICTOR, Place, address, until  # noqa: E402
 
@@ -54,7 +56,9 @@ class ExternalChecks(Place):
             time.sleep(INTERVAL_SECONDS)
             rounds.append([(cpu_seconds(agent) - before[agent]) / INTERVAL_SECONDS for agent in agents])
         external, own = map(statistics.median, zip(*rounds, strict=True))
-        print(f"external checks: {external:.1%} of a core, {last_index(server) - index} writes; own checks: {own:.1%}")
+        show({"lictor": [{"CPU with external checks (% of a core)": external * 100,
+                          "Raft writes with external checks": last_index(server) - index,
+                          "CPU with the agent's own checks (% of a core)": own * 100}]})
 
 
 if __name__ == "__main__":

@@ -11,12 +11,10 @@ lictor and Consul run at the same time, and the table has the medians. Needs ipr
 import argparse
 import contextlib
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -24,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cluster"))
 
 from agents import ask, start
 from isolation import Network, isolate
+from report import show
 from servers import LICTOR, Cluster, Server, wait_until
 
 SERVERS, CLIENTS = 3, 20
@@ -94,7 +93,7 @@ def measure(binary, hosts, options):
             agent.extra_flags.append('-hcl=service { name = "web" }')
             stack.callback(agent.kill)
         cluster.form()
-        site, results = Site(cluster, clients), defaultdict(list)
+        site, results = Site(cluster, clients), []
         events = {
             "seconds until a dead machine leaves DNS": lambda: site.power_off(1),
             "seconds until a killed agent leaves DNS": site.kill_agent,
@@ -104,7 +103,7 @@ def measure(binary, hosts, options):
         for name, event in events.items():
             for _ in range(options.rounds):
                 site.repair()
-                results[name].append(event())
+                results.append({name: event()})
         return results
 
 
@@ -122,11 +121,7 @@ def main():
     hosts = list(zip(network.addresses, network.inside, strict=True))
     with ThreadPoolExecutor() as pool:
         runs = [pool.submit(measure, it, hosts[n::len(binaries)], options) for n, it in enumerate(binaries.values())]
-    results = [run.result() for run in runs]
-    print("", *binaries, sep=" | ")
-    for name in results[0]:
-        cells = (f"{statistics.median(it[name]):.1f} ({min(it[name]):.1f} to {max(it[name]):.1f})" for it in results)
-        print(name, *cells, sep=" | ")
+    show({name: run.result() for name, run in zip(binaries, runs, strict=True)}, has_ratios=False)
 
 
 if __name__ == "__main__":

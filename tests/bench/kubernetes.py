@@ -17,6 +17,8 @@ import unittest
 from http.client import HTTPSConnection
 from pathlib import Path
 
+from report import show
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kubernetes"))
 from control_plane import ControlPlane, Place  # noqa: E402
 from support import LICTOR, wait_until  # noqa: E402
@@ -55,13 +57,11 @@ class Benchmark(Place):
             server = self.server(LICTOR, number, block, "disable_coordinates = true")
             wait_for(lambda it=server: len(it.get("catalog/service/s99-default")) == 100)
             syncs.append(time.monotonic() - started)
-        print(f"start until all are registered: {statistics.median(syncs):.2f} s")
         for count in range(99, 78, -1):
             started = time.monotonic()
             send("PUT", f"{SLICES}/s0", build_slice(0, count))
             wait_for(lambda expected=count: len(server.dig("s0-default.service.consul")) == expected)
             changes.append(time.monotonic() - started)
-        print(f"change of a slice until `dig` shows it: {statistics.median(changes):.3f} s")
 
         def read_counters():
             ticks = sum(map(int, Path(f"/proc/{server.process.pid}/stat").read_text().split()[13:15]))
@@ -70,7 +70,10 @@ class Benchmark(Place):
         before, seconds = read_counters(), int(os.environ.get("REST", 310))
         time.sleep(seconds)
         writes, cpu = (new - old for new, old in zip(read_counters(), before, strict=True))
-        print(f"{seconds} s at rest: {writes} Raft writes, {cpu:.2f} s of CPU time")
+        show({"lictor": [{"time from the start until all are registered (s)": statistics.median(syncs),
+                          "time from a change until `dig` shows it (ms)": statistics.median(changes) * 1_000,
+                          f"Raft writes in {seconds} idle seconds": writes,
+                          "idle CPU (% of a core)": cpu / seconds * 100}]})
 
 
 if __name__ == "__main__":

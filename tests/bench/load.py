@@ -21,7 +21,8 @@ import time
 from pathlib import Path
 
 from clients import ask
-from cluster import LICTOR, Cluster, show, transact, wait_until
+from cluster import LICTOR, Cluster, transact, wait_until
+from report import show
 
 # The arguments of `wrk.format`, in Lua. `n` counts the requests.
 FLOODS = {
@@ -148,11 +149,11 @@ def main():
     parser.add_argument("--seconds", type=int, default=10, help="time of one flood")
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
-    rounds = {name: [] for name in ("lictor", "consul") if getattr(options, name)}
+    rounds = {name: [] for name in ("lictor", "Consul") if getattr(options, name.lower())}
     for _ in range(options.rounds):
         for name, results in rounds.items():
             with (tempfile.TemporaryDirectory(prefix="load-") as directory,
-                  Cluster(getattr(options, name), directory, options.servers) as cluster):
+                  Cluster(getattr(options, name.lower()), directory, options.servers) as cluster):
                 for server in cluster.servers:
                     server.extra_flags = ["-log-level=warn"]
                 cluster.form()

@@ -26,6 +26,7 @@ import time
 from random import Random
 
 from agent import ROOT, Agent
+from report import show
 
 KEYS, INSTANCES, BATCH = 10_000, 1_000, 64
 
@@ -112,11 +113,11 @@ def measure(binary, size, rest):
             rows["memory after a start (MiB)"] = server.agent.rss_mib()
             delete = lambda: server.request("DELETE", "/v1/kv/big/?recurse")
             saved, wait, took = server.longest_wait_ms(lambda: server.request("GET", "/v1/snapshot"))
-            rows["snapshot (s)"], rows["  longest write beside it (ms)"] = took, wait
+            rows["snapshot (s)"], rows["snapshot: longest write (ms)"] = took, wait
             _, wait, took = server.longest_wait_ms(delete)
-            rows["deletion of all keys (s)"], rows["  longest write beside it (ms) "] = took, wait
+            rows["deletion of all keys (s)"], rows["deletion of all keys: longest write (ms)"] = took, wait
             _, wait, took = server.longest_wait_ms(lambda: server.request("PUT", "/v1/snapshot", saved))
-            rows["restore (s)"], rows["  longest write beside it (ms)  "] = took, wait
+            rows["restore (s)"], rows["restore: longest write (ms)"] = took, wait
             delete()
             time.sleep(rest)
             rows["memory without the keys (MiB)"] = server.agent.rss_mib()
@@ -124,7 +125,7 @@ def measure(binary, size, rest):
             server.agent.shut_down()
             server.start()
             time.sleep(3)
-            rows["memory after a start (MiB) "] = server.agent.rss_mib()
+            rows["memory after a start without the keys (MiB)"] = server.agent.rss_mib()
         finally:
             server.agent.stop()
     return rows
@@ -189,15 +190,13 @@ def main():
     options = parser.parse_args()
     if not os.path.exists(options.lictor):
         sys.exit("build it first: cargo build --release")
-    binaries = {"lictor": options.lictor} | ({"consul": options.consul} if options.consul else {})
+    binaries = {"lictor": options.lictor} | ({"Consul": options.consul} if options.consul else {})
     if options.soak:
         columns = {name: soak(binary, options.soak, options.rest) for name, binary in binaries.items()}
     else:
-        columns = {f"{name} {size}x": measure(binary, size, options.rest)
+        columns = {f"{name} {size}x" if options.sizes[1:] else name: measure(binary, size, options.rest)
                    for size in options.sizes for name, binary in binaries.items()}
-    print(f"{'':42}", *(f"{name:>12}" for name in columns))
-    for row in next(iter(columns.values())):
-        print(f"{row:42}", *(f"{column[row]:12.1f}" for column in columns.values()))
+    show({name: [rows] for name, rows in columns.items()}, has_ratios=False)
 
 
 if __name__ == "__main__":

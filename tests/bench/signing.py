@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from agent import ROOT, Agent
+from report import show
 
 
 def zone_text(serial, options):
@@ -37,9 +38,10 @@ def query_until(agent, is_done):
     return latencies
 
 
-def describe(latencies):
+def describe(state, latencies):
     cuts = statistics.quantiles(latencies, n=100, method="inclusive")
-    return f"median {cuts[49]:.2f} ms, 99th percentile {cuts[98]:.2f} ms, maximum {max(latencies):.2f} ms"
+    figures = {"median": cuts[49], "99th percentile": cuts[98], "maximum": max(latencies)}
+    return {f"latency while {state}, {name} (ms)": value for name, value in figures.items()}
 
 
 def main():
@@ -59,15 +61,16 @@ def main():
         agent = Agent(options.lictor, ("-dev", "-log-level", "warn", "-hcl", config), patience=600)
         try:
             deadline = time.perf_counter() + 2
-            print("idle:", describe(query_until(agent, lambda: deadline < time.perf_counter())))
-            print(f"memory: {agent.rss_mib():.0f} MiB")
+            idle = describe("idle", query_until(agent, lambda: deadline < time.perf_counter()))
+            rounds = [{"memory (MiB)": agent.rss_mib()} | idle]
             for serial in range(1, options.rounds + 1):
                 zone.write_text(zone_text(serial, options))
                 started = time.perf_counter()
                 reload = pool.submit(agent.request, "PUT", "/v1/agent/reload", timeout=600)
                 latencies = query_until(agent, reload.done)
                 assert reload.result()[0] == 200, reload.result()
-                print(f"loaded and signed in {time.perf_counter() - started:.1f} s:", describe(latencies))
+                rounds.append({"reload (s)": time.perf_counter() - started} | describe("signing", latencies))
+            show({"lictor": rounds})
         finally:
             agent.stop()
 

@@ -15,7 +15,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster import LICTOR, Cluster, show
+from cluster import LICTOR, Cluster
+from report import show
 
 MANAGEMENT = "11111111-1111-1111-1111-111111111111"
 SECRET = "22222222-2222-2222-2222-222222222222"
@@ -63,18 +64,18 @@ def measure(binary, seconds):
             loads = [("leader", leader, 1), ("leader", leader, 128), ("follower", follower, 128)]
             for role, server, connections in loads:
                 rate = write_rate(server, script, connections, seconds)
-                rows[f"{kind} at the {role}, {connections} connections"] = rate
+                rows[f"{kind} at the {role}, {connections} connection{'s' * (connections > 1)} (/s)"] = rate
     return rows
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--lictor", metavar="PATH", default=LICTOR)
-    parser.add_argument("--baseline", metavar="PATH", required=True, help="the build to compare with")
+    parser.add_argument("--baseline", metavar="PATH", help="the build to compare with")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2, help="time of one measurement")
     options = parser.parse_args()
-    rounds = {"lictor": [], "baseline": []}
+    rounds = {name: [] for name in ("lictor", "baseline") if getattr(options, name)}
     for _ in range(options.rounds):
         for name, results in rounds.items():
             results.append(measure(getattr(options, name), options.seconds))

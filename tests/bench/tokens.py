@@ -23,6 +23,7 @@ import tempfile
 import time
 
 from agent import ROOT, Agent, free_port
+from report import show
 
 MANAGEMENT = "11111111-1111-1111-1111-111111111111"
 SECRET = "22222222-2222-2222-2222-222222222222"
@@ -126,11 +127,7 @@ def main():
         for _ in range(options.rounds):
             for name, binary in binaries.items():
                 rounds[name].append(measure(binary, name == "lictor", folder, options.seconds, options.rounds))
-    print(f"{'':50}" + "".join(f"{name:>12}" for name in binaries))
-    for figure in rounds["lictor"][0]:
-        columns = [[measured[figure] for measured in rounds[name]] for name in binaries]
-        medians = ["–" if None in column else f"{statistics.median(column):,.0f}" for column in columns]
-        print(f"{figure:50}" + "".join(f"{median:>12}" for median in medians))
+    show(rounds)
 
 
 if __name__ == "__main__":
