@@ -79,7 +79,9 @@ class Server:
         def write():
             while not is_done.is_set():
                 begun = time.perf_counter()
-                self.request("PUT", "/v1/kv/other", str(begun))
+                # Consul fails a write that a restore interrupts, so the wait includes one retry.
+                if self.agent.request("PUT", "/v1/kv/other", str(begun), timeout=600)[0] != 200:
+                    self.request("PUT", "/v1/kv/other", str(begun))
                 waits.append((time.perf_counter() - begun) * 1000)
                 time.sleep(0.01)
 
