@@ -125,10 +125,11 @@ def build_generator(bench):
     return built[-1]["executable"]
 
 
-def compare(parser, parts, measure, loaded):
+def compare(parser, parts, measure, loaded, is_shared=False):
     """Measures parts of lictor and Consul in turn, and prints medians. Adds the flags that all such benches have.
 
-    `loaded` names the part that needs a load generator, and the bench that is one."""
+    `loaded` names the part that needs a load generator, and the bench that is one. With `is_shared`, `measure` receives
+    the list of all chosen parts, so that they can share a cluster."""
     parser.add_argument("--lictor", metavar="PATH", default=LICTOR, help="`none` measures Consul alone")
     parser.add_argument("--consul", metavar="PATH", default=shutil.which("consul"))
     parser.add_argument("--rounds", type=int, default=3)
@@ -149,7 +150,7 @@ def compare(parser, parts, measure, loaded):
         options.generator = options.generator or build_generator(bench)
     rounds = {name: [] for name in binaries}
     for number in range(options.rounds):
-        for part in chosen:
+        for part in [chosen] if is_shared else chosen:
             for name, binary in binaries.items():
                 rows = measure(binary, part, options)
                 print(f"round {number + 1}, {name}: {json.dumps(rows, ensure_ascii=False)}", file=sys.stderr)

@@ -9,6 +9,7 @@ Place           a test case whose processes and files end with it; see `cluster`
 Agent           one process of lictor or Consul; see `get`, `put`, `run` and `dig`
 until, found    wait for a condition or a value, for at most PATIENCE seconds
 meanwhile       samples a function while a block runs
+at_rate         calls a function at a fixed rate while a block runs
 dig, short      the output of dig, whole or as sorted lines
 manual          a code block of the manual
 isolation       network namespaces whose links can be cut
@@ -27,7 +28,10 @@ from machines import (ACL, CONSUL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, Agent
                       meanwhile, until)
 from servers import NotReady, wait_until
 
+from .pacing import at_rate
+
 __all__ = [
     "ACL", "CONSUL", "LICTOR", "MASTER", "PATIENCE", "ROOT", "SERVER", "Agent", "NotReady", "Place", "Site", "address",
-    "dig", "found", "isolation", "leader_of", "machines", "manual", "meanwhile", "short", "until", "wait_until",
+    "at_rate", "dig", "found", "isolation", "leader_of", "machines", "manual", "meanwhile", "short", "until",
+    "wait_until",
 ]
