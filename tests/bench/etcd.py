@@ -7,8 +7,10 @@
     tests/bench/etcd.py --etcd target/etcd/bin/etcd
 
 Both have default settings and take turns; the table shows medians. h2load measures the rates for one key at the leader,
-with one request at a time per connection: HTTP/1.1 for lictor, gRPC for etcd. Watches and failover use etcd's JSON
-gateway.
+with one request at a time per connection: HTTP/1.1 for lictor, gRPC for etcd. Failover uses etcd's JSON gateway.
+
+Watches also use each server's native protocol, with one connection per watch. The client does the same work for both:
+it sends an encoded write on an open connection, and reads each socket until the new value appears. It parses nothing.
 """
 
 import argparse
@@ -17,6 +19,9 @@ import contextlib
 import http.client
 import json
 import re
+import secrets
+import select
+import socket
 import statistics
 import subprocess
 import tempfile
@@ -28,6 +33,9 @@ from report import show
 
 VALUE = b"x" * 100
 WATCHERS = 150
+# The frame types and flags of HTTP/2.
+DATA, HEADERS, SETTINGS = 0, 1, 4
+END_STREAM, END_HEADERS = 1, 4
 
 
 class Lictor(Cluster):
@@ -37,14 +45,33 @@ class Lictor(Cluster):
         "linearizable reads": ("/v1/kv/k?consistent", None, ["--h1"]),
         "stale reads": ("/v1/kv/k?stale", None, ["--h1"]),
     }
+    PREFACE = b""
 
     def write(self, server, timeout=10):
         return server.takes_write("k", timeout)
 
-    def watch(self, server, connection):
-        """Starts a watch, and returns a function that waits for its event."""
-        connection.request("GET", f"/v1/kv/k?index={server.json('/v1/kv/k')[0]['ModifyIndex']}")
-        return lambda: b"Value" in connection.getresponse().read()
+    def encode_watch(self, server) -> bytes:
+        index = server.json("/v1/kv/k")[0]["ModifyIndex"]
+        return b"GET /v1/kv/k?index=%d HTTP/1.1\r\nHost: localhost\r\n\r\n" % index
+
+    def encode_write(self, value: bytes) -> tuple[bytes, bytes]:
+        """Returns the request, and the value in the encoding that a watch receives."""
+        request = b"PUT /v1/kv/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%b" % (len(value), value)
+        return request, base64.b64encode(value)
+
+
+def encode_frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
+    """Encodes an HTTP/2 frame (RFC 9113 §4.1)."""
+    return len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload
+
+
+def encode_call(method: str, message: bytes, flags: int) -> bytes:
+    """Encodes the first gRPC call of a connection, with literal headers (RFC 7541 §6.2.2)."""
+    headers = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}", ":authority": "localhost",
+               "content-type": "application/grpc", "te": "trailers"}
+    block = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in headers.items()).encode()
+    body = len(message).to_bytes(5) + message
+    return encode_frame(HEADERS, END_HEADERS, 1, block) + encode_frame(DATA, flags, 1, body)
 
 
 def grpc_request(method, message):
@@ -66,6 +93,7 @@ class Etcd(Cluster):
         "stale reads": grpc_request("Range", b"\x0a\x01k\x38\x01"),
     }
     KEY = base64.b64encode(b"k").decode()
+    PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + encode_frame(SETTINGS, 0, 0)
 
     def start(self, server):
         client, peer = (f"http://{server.address}:{port}" for port in (server.http, server.rpc))
@@ -90,11 +118,11 @@ class Etcd(Cluster):
     def write(self, server, timeout=10):
         return call_gateway(server, "kv/put", {"key": self.KEY, "value": self.KEY}, timeout)
 
-    def watch(self, _, connection):
-        connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": self.KEY}}))
-        response = connection.getresponse()
-        assert b"created" in response.readline()
-        return lambda: b"events" in response.readline()
+    def encode_watch(self, _) -> bytes:
+        return encode_call("Watch/Watch", b"\x0a\x03\x0a\x01k", 0)
+
+    def encode_write(self, value: bytes) -> tuple[bytes, bytes]:
+        return encode_call("KV/Put", b"\x0a\x01k\x12" + bytes([len(value)]) + value, END_STREAM), value
 
 
 def measure_rate(server, request, connections, seconds):
@@ -112,12 +140,26 @@ def measure_rate(server, request, connections, seconds):
 
 
 def measure_wakeup(cluster, leader):
+    watch = cluster.encode_watch(leader)
+    write, value = cluster.encode_write(secrets.token_hex(16).encode())
     with contextlib.ExitStack() as stack:
-        connections = [stack.enter_context(contextlib.closing(leader.connect(10))) for _ in range(WATCHERS)]
-        waits = [cluster.watch(leader, connection) for connection in connections]
-        time.sleep(0.1)
+        writer, *watchers = (stack.enter_context(socket.create_connection((leader.address, leader.http), 10))
+                             for _ in range(1 + WATCHERS))
+        writer.sendall(cluster.PREFACE)
+        for watcher in watchers:
+            watcher.sendall(cluster.PREFACE + watch)
+        time.sleep(0.2)
+        # etcd confirms each watch, and reading that is not part of the measurement.
+        for watcher in select.select(watchers, [], [], 0)[0]:
+            watcher.recv(4_096)
         started = time.perf_counter()
-        assert cluster.write(leader) and all(wait() for wait in waits)
+        writer.sendall(write)
+        for watcher in watchers:
+            received = b""
+            while value not in received:
+                chunk = watcher.recv(4_096)
+                assert chunk, "the server closed a watch"
+                received += chunk
         return (time.perf_counter() - started) * 1_000
 
 
@@ -130,7 +172,7 @@ def measure(cluster, seconds):
         for connections in (1, 16, 128) if name == "writes" else (16,):
             title = f"{name}, {connections} connection{'s' * (connections > 1)} (/s)"
             rows[title] = measure_rate(leader, request, connections, seconds)
-    wakeups = [measure_wakeup(cluster, leader) for _ in range(3)]
+    wakeups = [measure_wakeup(cluster, leader) for _ in range(7)]
     rows[f"write seen by {WATCHERS} watches (ms)"] = statistics.median(wakeups)
     survivor = next(server for server in cluster.servers if server is not leader)
     leader.kill()
