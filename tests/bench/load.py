@@ -5,6 +5,7 @@
     apt install wrk
     tests/bench/load.py flood [--servers 3] [--seconds 60] [--consul PATH]
     tests/bench/load.py large [--instances 1000000]
+    tests/bench/load.py maintenance [--instances 100000]
 
 A catalog has 10 instances per service and 100 per node. The other client has its own address, and writes a key and
 queries DNS every 20 ms.
@@ -22,7 +23,7 @@ from pathlib import Path
 
 from clients import ask
 from cluster import LICTOR, Cluster, transact, wait_until
-from report import show
+from report import Rows, show
 
 # The arguments of `wrk.format`, in Lua. `n` counts the requests.
 FLOODS = {
@@ -34,8 +35,8 @@ FLOODS = {
 PROBE_TIMEOUT = 20
 
 
-def register_instances(server, count):
-    nodes, services = count // 100, count // 10
+def register_instances(server, count, per_service=10):
+    nodes, services = count // 100, count // per_service
     transact(server, [{"Node": {"Verb": "set", "Node": {"Node": f"n{n}", "Address": f"10.{n >> 8}.{n & 255}.1"}}}
                       for n in range(nodes)])
     for first in range(0, count, 6_400):
@@ -53,11 +54,11 @@ def write_key(server):
 
 def resolves(server):
     with contextlib.suppress(OSError):
-        return ask(server, "svc5")
+        return ask(server, "svc0")
 
 
 @contextlib.contextmanager
-def probing(server):
+def probing(server, kinds=("write", "DNS")):
     """Yields the other client's latencies in ms, sorted on exit. A failure counts as the timeout."""
     latencies, stop = {"write": [], "DNS": []}, threading.Event()
 
@@ -70,7 +71,7 @@ def probing(server):
         results.sort()
 
     threads = [threading.Thread(target=repeat, args=(probe, latencies[name]))
-               for name, probe in [("write", write_key), ("DNS", resolves)]]
+               for name, probe in [("write", write_key), ("DNS", resolves)] if name in kinds]
     for thread in threads:
         thread.start()
     try:
@@ -138,9 +139,25 @@ def large(cluster, options):
     return rows
 
 
+def maintenance(cluster: Cluster, options: argparse.Namespace) -> Rows:
+    """Starts and ends the maintenance of one name that has all instances. Consul has no such request."""
+    leader, count, rows = cluster.wait_for_leader(), options.instances or 100_000, {}
+    register_instances(leader, count, per_service=count)
+    for name, method, is_in_dns in [("entering maintenance", "PUT", False), ("leaving maintenance", "DELETE", True)]:
+        with probing(leader, ["write"]) as latencies:
+            started = time.perf_counter()
+            assert leader.request(method, "/v1/catalog/maintenance?name=svc0", timeout=300)[0] == 200
+            rows[f"{name} (ms)"] = (time.perf_counter() - started) * 1_000
+            # The probe also covers any work that the server does after its response.
+            time.sleep(1)
+            wait_until(lambda it=is_in_dns: bool(ask(leader, "svc0")) == it, 60, f"the answer after {name}", pause=0.5)
+        rows[f"{name}: longest write (ms)"] = latencies["write"][-1]
+    return rows
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parts = {"flood": flood, "large": large}
+    parts = {"flood": flood, "large": large, "maintenance": maintenance}
     parser.add_argument("part", choices=parts)
     parser.add_argument("--lictor", metavar="PATH", default=LICTOR)
     parser.add_argument("--consul", metavar="PATH")
