@@ -1,0 +1,142 @@
+#!/usr/bin/env python3
+"""Measures DNS with dnsperf: the CPU time of forwarding, or the latency at a fixed rate while the catalog changes.
+
+    apt install dnsperf knot unbound
+    tests/bench/run resolver latency
+
+The measured server has core 0. dnsperf, the upstream server and this program share core 1.
+"""
+
+import argparse
+import os
+import random
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from clients import cpu_seconds
+from report import Rows, show
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from support import SERVER, Agent, Place, address, at_rate, short, until  # noqa: E402
+
+ON_SERVER_CORE = ["taskset", "-c", "0"]
+ZONE = "$TTL 1h\n@ SOA ns host 1 2h 10m 1w 5m\n@ NS ns\nns A 192.0.2.53\n* A 192.0.2.1\n"
+CACHED_NAMES, NEW_NAMES_PER_SECOND_MAX = 100, 100_000
+SERVICES, INSTANCES = 1_000, 10
+QUERIES_PER_SECOND, CHANGES_PER_SECOND = 2_000, 100
+TIMEOUT_SECONDS = 1
+
+
+def start_agents(place: Place, options: argparse.Namespace, *settings: str) -> dict[str, Agent]:
+    agents = {}
+    for number, (name, binary) in enumerate([("lictor", options.lictor), ("Consul", options.consul)], 1):
+        if binary:
+            agent = place.agent(binary, number, SERVER.format(1), *settings)
+            agent.under = ON_SERVER_CORE
+            agents[name] = agent.start().ready()
+    return agents
+
+
+def run_dnsperf(server: str, names: list[str], *flags: str) -> str:
+    """Queries the A records of the names, checks that every response is NOERROR, and returns dnsperf's output."""
+    ip, port = server.split(":")
+    # With a pipe for the output, this process would compete with dnsperf for its core.
+    with tempfile.NamedTemporaryFile() as queries, tempfile.NamedTemporaryFile() as log:
+        Path(queries.name).write_text("".join(f"{name} A\n" for name in names))
+        command = ["dnsperf", "-s", ip, "-p", port, "-d", queries.name, "-e", f"-t{TIMEOUT_SECONDS}", *flags]
+        subprocess.run(command, stdout=log, check=True)
+        output = Path(log.name).read_text()
+    assert re.search(r"Response codes: +NOERROR \d+ \(100.00%\)\n", output), output[-1_000:]
+    return output
+
+
+def resolver(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]:
+    upstream = address(9)
+    agents = start_agents(place, options, f'recursors = ["{upstream}:5300"]')
+    servers = {name: (agent.dns, agent.process) for name, agent in agents.items()}
+    place.spawn(agents["lictor"], "knotd", "-c", place.write("knot.conf", (
+        f"server:\n  listen: {upstream}@5300\n  rundir: {place.folder}\n  udp-workers: 1\n"
+        f"database:\n  storage: {place.folder}\n"
+        f"zone:\n  - domain: site.example\n    file: {place.write('zone', ZONE)}\n")))
+    until(lambda: short(f"{upstream}:5300", "ns.site.example"), "an answer from Knot")
+    if shutil.which("unbound"):
+        forward = f'forward-zone: name: "site.example" forward-addr: {upstream}@5300'
+        process = place.unbound(agents["lictor"], 3, forward)
+        os.sched_setaffinity(process.pid, {0})
+        servers["unbound"] = f"{address(3)}:5300", process
+        until(lambda: short(servers["unbound"][0], "ns.site.example"), "an answer from unbound")
+    rounds = {name: [] for name in servers}
+    for number in range(options.rounds):
+        for kind, count in [("new", int(NEW_NAMES_PER_SECOND_MAX * options.seconds)), ("cached", CACHED_NAMES)]:
+            names = [f"{kind}-{number}-{n}.site.example" for n in range(count)]
+            for name, (server, process) in servers.items():
+                if kind == "cached":
+                    run_dnsperf(server, names, "-n1")
+                before = cpu_seconds(process)
+                output = run_dnsperf(server, names, f"-l{options.seconds}", "-c4", *(["-n1"] if kind == "new" else []))
+                cost = (cpu_seconds(process) - before) / int(re.findall(r"Queries completed: +(\d+)", output)[0])
+                rounds[name].append({f"CPU time per forwarded {kind} name (µs)": cost * 1e6})
+    return rounds
+
+
+def latency(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]:
+    agents = start_agents(place, options)
+    for agent in agents.values():
+        for node in range(INSTANCES):
+            agent.put("catalog/register", {"Node": f"n{node}", "Address": f"192.0.2.{node + 1}"})
+        for service in range(SERVICES):
+            agent.put("txn", [set_instance(service, node) for node in range(INSTANCES)])
+    rounds = {name: [] for name in agents}
+    for _ in range(options.rounds):
+        for name, agent in agents.items():
+            rounds[name].append(measure_latency(agent, options.seconds))
+    return rounds
+
+
+def set_instance(service: int, node: int) -> dict[str, object]:
+    """Returns the transaction operation that gives an instance a random address."""
+    ip = "10.{}.{}.{}".format(*random.randbytes(3))
+    instance = {"ID": f"s{service}", "Service": f"s{service}", "Address": ip}
+    return {"Service": {"Verb": "set", "Node": f"n{node}", "Service": instance}}
+
+
+def measure_latency(agent: Agent, seconds: float) -> Rows:
+    names = [f"s{random.randrange(SERVICES)}.service.consul" for _ in range(int(QUERIES_PER_SECOND * seconds))]
+    started = time.monotonic()
+    with at_rate(CHANGES_PER_SECOND, lambda n: agent.put("txn", [set_instance(n % SERVICES, 0)])) as changes:
+        # The high limit of outstanding queries lets dnsperf keep its rate while the server stalls.
+        output = run_dnsperf(agent.dns, names, "-v", "-n1", f"-Q{QUERIES_PER_SECOND}", "-q10000")
+    elapsed = time.monotonic() - started
+    times = [float(it) for it in re.findall(r"^> NOERROR \S+ A (\S+)", output, re.MULTILINE)]
+    lost = len(names) - len(times)
+    cuts = statistics.quantiles(times + [TIMEOUT_SECONDS] * lost, n=1_000, method="inclusive")
+    return {"median (ms)": cuts[499] * 1_000, "99.9th percentile (ms)": cuts[998] * 1_000,
+            "lost queries in the worst round": lost, "achieved changes per second": len(changes) / elapsed}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parts = {"resolver": resolver, "latency": latency}
+    parser.add_argument("part", choices=parts)
+    parser.add_argument("--lictor", metavar="PATH", required=True)
+    parser.add_argument("--consul", metavar="PATH")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=2, help="time of one measurement")
+    options = parser.parse_args()
+    os.sched_setaffinity(0, {1})
+    place = Place()
+    try:
+        place.setUp()
+        show(parts[options.part](place, options))
+    finally:
+        place.doCleanups()
+
+
+if __name__ == "__main__":
+    main()
