@@ -10,9 +10,11 @@ speed drifts is fair to both. Medians are printed; a ratio below 1 is in lictor'
 """
 
 import argparse
+import contextlib
 import http.client
 import json
 import os
+import resource
 import shutil
 import socket
 import statistics
@@ -130,12 +132,33 @@ def measure(binary, writes):
         agent.stop()
 
 
+def measure_watches(binary: str, count: int) -> dict[str, float]:
+    resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    with contextlib.ExitStack() as stack:
+        agent = Agent(binary)
+        stack.callback(agent.stop)
+        agent.request("PUT", "/v1/kv/k", "value")
+        index = json.loads(agent.request("GET", "/v1/kv/k")[1])[0]["ModifyIndex"]
+        # An agent limits the connections per client address.
+        sources = [(f"127.0.1.{1 + number % 250}", 0) for number in range(count)]
+        watches = []
+        for source in sources:
+            watches.append(stack.enter_context(socket.create_connection(("127.0.0.1", agent.http), 10, source)))
+            watches[-1].sendall(b"GET /v1/kv/k?index=%d HTTP/1.1\r\nHost: localhost\r\n\r\n" % index)
+        time.sleep(2)
+        rows = {f"memory with {count:,} blocking queries (MiB)": agent.rss_mib()}
+        agent.request("PUT", "/v1/kv/k", "changed")
+        assert all(watch.recv(12) == b"HTTP/1.1 200" for watch in watches), "the agent rejected a blocking query"
+        return rows
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--lictor", default=os.path.join(ROOT, "target/release/lictor"))
     parser.add_argument("--consul", default=shutil.which("consul"))
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--writes", type=int, default=200)
+    parser.add_argument("--watches", type=int, help="measure only the memory with this many blocking queries")
     options = parser.parse_args()
     if not os.path.exists(options.lictor):
         sys.exit("build it first: cargo build --release")
@@ -145,7 +168,8 @@ def main():
     rounds = {name: [] for name in binaries}
     for _ in range(options.rounds):
         for name, binary in binaries.items():
-            rounds[name].append(measure(binary, options.writes))
+            rows = measure_watches(binary, options.watches) if options.watches else measure(binary, options.writes)
+            rounds[name].append(rows)
     show(rounds)
 
 
