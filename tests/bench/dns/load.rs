@@ -40,7 +40,8 @@ pub(crate) struct LoadStats {
 pub(crate) fn run(queries: &QuerySource, plan: &LoadPlan) -> io::Result<LoadStats> {
     let mut clients: Vec<_> =
         (0..plan.sockets).map(|_| UdpClient::open(plan)).collect::<Result<_, _>>()?;
-    let mut generator = QueryGenerator { queries, rng: fastrand::Rng::with_seed(1), position: 0 };
+    // A fixed seed would repeat the random names of the warm-up, which a server may have cached.
+    let mut generator = QueryGenerator { queries, rng: fastrand::Rng::new(), position: 0 };
     let mut buffers = BatchBuffers::new();
     let mut stats = LoadStats::default();
     let started = Instant::now();

@@ -75,14 +75,15 @@ fn measure_rate(
     Ok(stats.answers as f64 / stats.elapsed.as_secs_f64())
 }
 
-/// Returns the registration of one of 1,000 instances, with a tag that is unique to `run`.
+/// Returns the registration of one of 1,000 instances, with a tag that is unique to the request.
 fn instance_json(number: u64, run: u128) -> String {
+    let tag = format!("{run}-{number}");
     let number = number % 1_000;
     let id = format!("bench-{number}");
     json!({
         "Node": format!("bench-{}", number % 100),
         "Address": "10.0.0.1",
-        "Service": {"ID": id, "Service": format!("bench-{}", number % 10), "Port": 80, "Tags": [run.to_string()]},
+        "Service": {"ID": id, "Service": format!("bench-{}", number % 10), "Port": 80, "Tags": [tag]},
         "Check": {"CheckID": id, "Name": "Service check", "Status": "passing", "ServiceID": id},
     })
     .to_string()

@@ -105,6 +105,8 @@ fn server_arguments(
     }
     args.extend(["-config-file".to_owned(), config_file.display().to_string()]);
     if storage == StorageMode::Disk {
+        // By default, a single Consul server waits 5 to 10 s before it elects itself.
+        args.push("-hcl=performance { raft_multiplier = 1 }".to_owned());
         args.extend(["-data-dir".to_owned(), dir.display().to_string()]);
     }
     Ok(args)

@@ -39,6 +39,7 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<bool> {
             for server_kind in &server_kinds {
                 for metric in measure_scenario(*scenario, *server_kind, options)? {
                     let (name, value) = (metric.0.title(), metric.1);
+                    // `single_server.py` parses this line.
                     print_progress(&format!(
                         "{round}: {}, {}, {name}: {value:.1}",
                         scenario.title(),
@@ -79,11 +80,11 @@ fn measure_scenario(
             measure_throughput(&server, connections, options, |_| bytes.clone())
         }
         Scenario::Put => {
-            let put = |number| {
+            let put = |number: u64| {
                 encode_request(
                     "PUT",
                     &format!("/v1/kv/bench/{}", number % 1_000),
-                    "a value of some bytes",
+                    &format!("the value of write {number}"),
                 )
             };
             measure_throughput(&server, 64, options, put)
