@@ -374,6 +374,7 @@ fn median_measurement(measurements: &[Measurement]) -> Option<Measurement> {
     measurements.get(measurements.len() / 2).copied()
 }
 
+/// Formats one measurement. `single_server.py` parses this line.
 fn format_progress(round: usize, trial: Trial, measurement: &Measurement) -> String {
     let (scenario, server_kind, formatted) =
         (trial.scenario.title(), trial.server_kind.title(), measurement.format_value());
