@@ -4,12 +4,14 @@
 //! the entry against the current `View`, so catalog changes need no invalidation pass. Only names
 //! in the catalog and common query types get an entry, so a flood of random names cannot fill the
 //! cache. Eviction spares frequently used entries, and a periodic sweep removes outdated ones, such as
-//! those of deleted services.
+//! those of deleted services. An answer from the forwarder's cache also gets a short-lived entry,
+//! which saves encoding it again for a frequent name.
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hickory_proto::rr::RecordType;
@@ -28,9 +30,10 @@ use crate::responder::QueryContext;
 use crate::responder::answer::Answer;
 use crate::responder::config::ResponderConfig;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
-use crate::responder::resolve::LookupOutcome;
+use crate::responder::resolve::{DnsClient, LookupOutcome};
+use crate::responder::upstream::UpstreamAnswer;
 use crate::responder::wire::encoded_answer::EncodedAnswer;
-use crate::responder::wire::question::QuestionSection;
+use crate::responder::wire::question::{Question, QuestionSection};
 use crate::zone::ZoneSet;
 
 /// A cache of encoded answers. Each thread has its own, so it needs no lock.
@@ -80,7 +83,8 @@ impl Drop for BudgetShare {
 /// A pass that removed the outdated entries.
 #[derive(Default)]
 struct Sweep {
-    revision: Revision,
+    /// `None` if entries may expire without a change of the catalog.
+    revision: Option<Revision>,
     time: Now,
     /// The minimum time until the next pass.
     pause_ms: u64,
@@ -105,7 +109,12 @@ pub(super) enum CacheDependency {
     Node(NodeName, Revision),
     /// The whole catalog, for example because the answer contains the SOA serial.
     View(Revision),
+    /// A recursor's answer for clients with these flags. It is reused only for `REUSE_TIME`.
+    Recursor(RecursionFlags),
 }
+
+/// The flags RD, DO and CD.
+type RecursionFlags = [bool; 3];
 
 struct AnswerCacheEntry {
     encoded: EncodedAnswer,
@@ -118,11 +127,14 @@ struct AnswerCacheEntry {
 }
 
 impl AnswerCacheEntry {
-    /// Returns whether the entry holds only a subset of a large service's instances and is old
-    /// enough that a new subset must be chosen.
-    fn is_instance_sample_expired(&self, now: Now) -> bool {
-        self.encoded.is_sampled
-            && (now < self.created_at || DNS_SAMPLE_AGE_MAX <= now.since(self.created_at))
+    /// Returns whether the entry needs new TTLs, or a new subset of a large service's instances.
+    fn is_expired(&self, now: Now) -> bool {
+        let age_max = match self.dependency {
+            CacheDependency::Recursor(_) => REUSE_TIME,
+            _ if self.encoded.is_sampled => DNS_SAMPLE_AGE_MAX,
+            _ => return false,
+        };
+        now < self.created_at || age_max <= now.since(self.created_at)
     }
 }
 
@@ -151,20 +163,22 @@ impl AnswerCache {
     fn remove_outdated_entries(&mut self, view: &View, now: Now) {
         let revision = view.revision();
         self.answers.retain(|_, cached| {
-            cached.validated_at.get() == revision || cached.dependency.has_same_revision(view)
+            !cached.is_expired(now)
+                && (cached.validated_at.get() == revision
+                    || cached.dependency.has_same_revision(view))
         });
         self.share.update(self.answers.weight());
         let pause_ms = SWEEP_PAUSE_MS_MIN.max(self.answers.len() as u64 / ENTRIES_PER_PAUSE_MS);
-        self.last_sweep = Sweep { revision, time: now, pause_ms };
+        self.last_sweep = Sweep { revision: Some(revision), time: now, pause_ms };
     }
 
     /// Returns the cached answer for a question, if it is still valid.
     pub(super) fn get(
         &mut self,
-        question: &QuestionSection<'_>,
+        query: &Question<'_>,
         context: &QueryContext<'_>,
     ) -> Option<(&EncodedAnswer, Option<&LookupName>)> {
-        let view = context.view;
+        let (question, view) = (&query.section, context.view);
         let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
             Arc::ptr_eq(config, context.config)
                 && zones.as_ptr() == Arc::as_ptr(context.zones)
@@ -183,16 +197,18 @@ impl AnswerCache {
         }
         let sweep = &self.last_sweep;
         // The wall clock can also step back.
-        if sweep.revision != view.revision()
+        if sweep.revision != Some(view.revision())
             && sweep.pause_ms <= sweep.time.0.abs_diff(context.now.0)
         {
             self.remove_outdated_entries(view, context.now);
         }
         let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };
-        let cached = self
-            .answers
-            .get(&key)
-            .filter(|cached| !cached.is_instance_sample_expired(context.now))?;
+        let cached = self.answers.get(&key).filter(|cached| !cached.is_expired(context.now))?;
+        if let CacheDependency::Recursor(flags) = cached.dependency
+            && (flags != recursion_flags(query) || !context.upstream.reuse_recursor_answer())
+        {
+            return None;
+        }
         let revision = view.revision();
         if cached.validated_at.get() != revision {
             if !cached.dependency.is_valid_in(view) {
@@ -245,6 +261,9 @@ impl AnswerCache {
             qtype: question.qtype.into(),
         };
         let validated_at = Cell::new(context.view.revision());
+        if matches!(dependency, CacheDependency::Recursor(_)) {
+            self.last_sweep.revision = None;
+        }
         self.answers.insert(
             key,
             AnswerCacheEntry { encoded, name, dependency, validated_at, created_at: context.now },
@@ -307,6 +326,18 @@ impl CacheDependency {
         }
     }
 
+    /// Returns `None` if the answer may expire within `REUSE_TIME`, or has addresses to rotate.
+    pub(super) fn for_recursor_answer(
+        answer: &UpstreamAnswer,
+        query: &Question<'_>,
+    ) -> Option<Self> {
+        let records = answer.answers.iter().chain(&answer.authorities).chain(&answer.additionals);
+        let is_reusable = answer.stale_for.is_none()
+            && 1 < records.map(|it| it.ttl).min()?
+            && answer.answers.iter().filter(|it| it.record_type().is_ip_addr()).count() <= 1;
+        is_reusable.then(|| Self::Recursor(recursion_flags(query)))
+    }
+
     /// Returns whether the catalog data that the cached answer depends on is unchanged in `view`.
     fn is_valid_in(&self, view: &View) -> bool {
         // Comparing revisions is not enough on a client agent: it may have evicted this service
@@ -314,7 +345,7 @@ impl CacheDependency {
         let is_complete = match self {
             Self::Service(name, _) => view.can_answer_for_service(name.folded()),
             Self::Node(name, _) => view.can_answer_for_node(name.folded()),
-            Self::Prepared(..) | Self::View(_) => true,
+            Self::Prepared(..) | Self::View(_) | Self::Recursor(_) => true,
         };
         is_complete && self.has_same_revision(view)
     }
@@ -329,8 +360,14 @@ impl CacheDependency {
             }
             Self::Node(name, revision) => view.node_revision(name.folded()) == *revision,
             Self::View(revision) => view.revision() == *revision,
+            Self::Recursor(_) => true,
         }
     }
+}
+
+fn recursion_flags(query: &Question<'_>) -> RecursionFlags {
+    let client = DnsClient::from_question(query);
+    [client.recursion_desired, client.dnssec_ok, client.checking_disabled]
 }
 
 /// Returns whether a query type is common enough to cache. Otherwise one name could have up to
@@ -397,6 +434,9 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
 /// Maximum number of cached NXDOMAIN answers for one byte offset of the domain in the query name.
 /// One answer is needed for each length of the SOA owner, such as `consul` or `service.consul`.
 const DENIALS_PER_OFFSET_MAX: usize = 8;
+
+/// Below the resolution of a TTL.
+const REUSE_TIME: Duration = Duration::from_millis(500);
 
 const INITIAL_ENTRIES: usize = 1_024;
 

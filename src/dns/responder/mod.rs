@@ -89,7 +89,7 @@ pub mod query;
 pub mod text;
 
 use self::answer::{Answer, AnswerContext};
-use self::cache::{AnswerCache, DenialKey};
+use self::cache::{AnswerCache, CacheDependency, DenialKey};
 use self::chain::LookupObserver as _;
 pub use self::config::ResponderConfig;
 use self::consumers::ConsumerObserver;
@@ -97,7 +97,7 @@ pub use self::query::{BuildQueryError, QueryOptions, build_query};
 use self::reason::{ExtendedErrorKind, NxDomainReason};
 use self::resolve::{DnsClient, LookupOutcome};
 use self::target::{MatchedZone, Target};
-use self::upstream::{PendingLookup, UpstreamSource};
+use self::upstream::{PendingLookup, UpstreamResult, UpstreamSource};
 pub use self::wire::cookie::CookieSecret;
 use self::wire::message::{ResponseEnvelope, ScratchBuffers};
 use self::wire::question::{CLASS_CHAOS, QueryParseError, Question, QuestionSection};
@@ -291,7 +291,7 @@ fn respond_with_lookup(
     let (section, context) = (&question.section, envelope.context);
     let DnsWorker { rng, recorder, cache, scratch } = worker;
     let mut observer = ConsumerObserver { recorder: recorder.as_mut(), envelope, name: None };
-    if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(section, context)) {
+    if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(question, context)) {
         observer.record(name, true);
         let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
         let stats = envelope.stats(encoded, is_truncated);
@@ -326,6 +326,14 @@ fn respond_with_lookup(
     };
     let is_truncated = wire::message::write_message(envelope, &encoded, scratch, rng, out);
     let stats = envelope.stats(&encoded, is_truncated);
+    let dependency = match (target.zone, &outcome) {
+        (MatchedZone::Outside, LookupOutcome::FromRecursor(UpstreamResult::Answered(answer)))
+            if is_compressed =>
+        {
+            CacheDependency::for_recursor_answer(answer, question)
+        }
+        _ => dependency,
+    };
     match (cache, dependency, denial) {
         (Some(cache), Some(dependency), _) => {
             cache.insert(section, (encoded, observer.name), dependency, context);

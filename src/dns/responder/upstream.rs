@@ -87,6 +87,12 @@ pub trait UpstreamSource {
     /// Returns the result of a recursor query if it is already available. Does not block.
     fn recursor_result(&self, query: &UpstreamQuery) -> Option<UpstreamResult>;
 
+    /// Returns whether the responder may repeat a recent answer instead of calling
+    /// [`Self::recursor_result`]. If so, this counts as a hit in the cache of forwarded answers.
+    fn reuse_recursor_answer(&self) -> bool {
+        false
+    }
+
     /// Returns why a client agent could not cache the service or node with this key, or `None` if
     /// it has not tried to fetch it yet.
     fn catalog_cache_fill_failure(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {

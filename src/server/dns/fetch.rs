@@ -8,7 +8,7 @@ use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::QueryFailover;
 use lictor_cluster::remote::AbsentName;
-use lictor_dns::forward::Forwarder;
+use lictor_dns::forward::{Forwarder, count_cached_answer};
 use lictor_dns::responder::upstream::{
     ExcerptMiss, PendingLookup, RemoteCaller, UpstreamError, UpstreamQuery, UpstreamResult,
     UpstreamSource,
@@ -216,6 +216,11 @@ impl UpstreamSource for FetchedUpstream<'_> {
             return Some(UpstreamResult::Failed(UpstreamError::Loop));
         }
         forwarder.lookup_cached(upstream_query)
+    }
+
+    fn reuse_recursor_answer(&self) -> bool {
+        count_cached_answer();
+        true
     }
 
     fn catalog_cache_fill_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {

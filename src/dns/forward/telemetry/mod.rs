@@ -11,10 +11,15 @@ use crate::responder::upstream::{UpstreamError, UpstreamResult};
 pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
     let outcome = match fetched {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
-        UpstreamResult::Answered(_) => "cached",
+        UpstreamResult::Answered(_) => return count_cached_answer(),
         UpstreamResult::Failed(failure) => upstream_error_metric_label(*failure),
     };
     count_outcome(outcome);
+}
+
+/// Counts a fresh answer from the cache. The literal label saves an allocation.
+pub fn count_cached_answer() {
+    metrics::counter!("lictor.forward.queries", "outcome" => "cached").increment(1);
 }
 
 /// Counts a client query that the cache could not answer, labeled with the result of querying the
@@ -54,12 +59,7 @@ pub(in crate::forward) fn record_fetch_time(elapsed: Duration) {
 }
 
 fn count_outcome(outcome: &'static str) {
-    // A literal label makes the key a constant, which needs no allocation.
-    match outcome {
-        "cached" => metrics::counter!("lictor.forward.queries", "outcome" => "cached"),
-        _ => metrics::counter!("lictor.forward.queries", "outcome" => outcome),
-    }
-    .increment(1);
+    metrics::counter!("lictor.forward.queries", "outcome" => outcome).increment(1);
 }
 
 fn upstream_error_metric_label(failure: UpstreamError) -> &'static str {

@@ -186,7 +186,9 @@ pub(super) fn describe_caching(dependency: Option<&CacheDependency>, is_sampled:
         Some(CacheDependency::View(revision)) => {
             format!("cached while the catalog stays at revision {revision}")
         }
-        None => "not cached: rebuilt for each query".to_owned(),
+        Some(CacheDependency::Recursor(_)) | None => {
+            "not cached: rebuilt for each query".to_owned()
+        }
     }
 }
 
