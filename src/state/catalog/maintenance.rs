@@ -91,7 +91,9 @@ impl Catalog {
                 .until
                 .map_or_else(|| reason.to_owned(), |until| format!("{reason} (until {until})"))
         });
-        let failover = id.and_then(|id| self.describe_failover_exclusion(node, id));
+        let failover = id
+            .filter(|_| !self.failovers.is_empty())
+            .and_then(|id| self.describe_failover_exclusion(node, id));
         failover.into_iter().chain(maintenance).reduce(|first, second| format!("{first}; {second}"))
     }
 

@@ -1,10 +1,12 @@
 use std::net::{SocketAddr, UdpSocket};
 
+use hickory_proto::rr::rdata::A;
+use hickory_proto::rr::{RData, Record};
 use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::principal::Principal;
 use lictor_dns::responder::QueryOptions;
-use lictor_dns::responder::upstream::{UpstreamQuery, UpstreamResult};
+use lictor_dns::responder::upstream::{UpstreamAnswer, UpstreamQuery, UpstreamResult};
 use lictor_state::acl::{AclsDisabled, TokenError};
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
@@ -95,4 +97,62 @@ async fn panic_is_answered_with_servfail() {
     assert!(matches!(outgoing, QueryDisposition::Reply(_)));
     // ID 7, flags QR and RD, rcode SERVFAIL, and all sections empty.
     assert_eq!(reply, [0, 7, 0x81, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
+}
+
+/// A recursor whose answer has this TTL and this number of addresses.
+struct FixedRecursor(u32, u8);
+
+impl UpstreamSource for FixedRecursor {
+    fn recursor_result(&self, query: &UpstreamQuery) -> Option<UpstreamResult> {
+        let record = |host| {
+            Record::from_rdata(query.name.clone(), self.0, RData::A(A::new(192, 0, 2, host)))
+        };
+        Some(UpstreamResult::Answered(Arc::new(UpstreamAnswer {
+            rcode: ResponseCode::NoError,
+            answers: (0..self.1).map(record).collect(),
+            authorities: Vec::new(),
+            additionals: Vec::new(),
+            stale_for: None,
+        })))
+    }
+
+    fn reuse_recursor_answer(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn forwarded_answer_is_reused_only_briefly_and_for_the_same_flags() {
+    const RD: u8 = 1;
+    const CD: u8 = 0x10;
+    let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let responder =
+        new_responder(AclsDisabled, vec![Recursor::Address(recursor.local_addr().unwrap())]).await;
+    let source = SocketAddr::from(([127, 0, 0, 1], 53));
+    for (ttl, addresses, delay_ms, flags, is_reused) in [
+        (2, 1, 499, [RD, 0], true),
+        (2, 1, 500, [RD, 0], false),
+        (1, 1, 0, [RD, 0], false),
+        (9, 2, 0, [RD, 0], false),
+        (9, 1, 0, [0, 0], false),
+        (9, 1, 0, [RD, CD], false),
+    ] {
+        let mut worker = responder.new_worker();
+        let [_, second] = [(0, [RD, 0]), (delay_ms, flags)].map(|(ms, flags)| {
+            let mut bytes =
+                responder::build_query("example.com", "A", &QueryOptions::default(), 7).unwrap();
+            bytes[2..4].copy_from_slice(&flags);
+            let query = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
+            let snapshot = ResponderSnapshot { now: Now(ms), ..responder.snapshot() };
+            responder.respond(
+                &snapshot,
+                &FixedRecursor(ttl, addresses),
+                &query,
+                &mut worker,
+                &mut Vec::new(),
+            )
+        });
+        let QueryDisposition::Reply(stats) = second else { panic!("{second:?}") };
+        assert_eq!(stats.is_cached, is_reused, "{ttl} {addresses} {delay_ms} {flags:?}");
+    }
 }

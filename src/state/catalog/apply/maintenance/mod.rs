@@ -143,8 +143,13 @@ pub(super) fn update_checks(
             instances.map(|it| (it.node.name.clone(), Some(it.service.id.clone()))).collect()
         }
     };
-    for subject in &subjects {
-        update_check(catalog, revision, subject, changes);
+    // The instances of a node repeat most rows and topics, which are cheaper to find in small sets.
+    for on_node in subjects.chunk_by(|one, next| one.0 == next.0) {
+        let mut of_node = Changes::default();
+        for subject in on_node {
+            update_check(catalog, revision, subject, &mut of_node);
+        }
+        changes.merge(of_node);
     }
 }
 
