@@ -1,8 +1,9 @@
 //! Lets a client agent deny the absent names that its clients keep asking for, without an RPC.
 //!
-//! The subscription lists these names, and the server responds as soon as one exists. An absence is
-//! therefore as current as a cached service. Unlike one, it is never stored, and is forgotten
-//! whenever the subscription fails, pauses or moves to another server.
+//! The subscription lists these names, and the server responds as soon as one exists. A waiting call
+//! does not prove that the server is reachable, so each denial by a server is repeated only for
+//! `LEASE`. An absence is never stored, and is forgotten whenever the subscription fails, pauses or
+//! moves to another server.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -69,6 +70,7 @@ impl CatalogCache {
         let server = self.shared.route.current();
         let state = lock(&self.shared.state);
         matches!(state.absences.watched.get(name), Some((WatchState::Confirmed, _)))
+&& state.absences.denials.get(name).is_some_and(|(_, time)| time.elapsed() < LEASE)
 && state.absences.server == server
 && state.contact.is_connected()
 && state.switch == ClusterSwitch::None
@@ -86,8 +88,8 @@ impl CatalogCache {
 
 #[derive(Default)]
 pub(super) struct AbsenceWatches {
-    /// The number of denials of each name since the last call of `expire`.
-    denials: BTreeMap<AbsentName, u8>,
+    /// The number of each name's denials in quick succession, and the time of the last one.
+    denials: BTreeMap<AbsentName, (u8, Instant)>,
     /// Each name's state, and the time at which it expires.
     watched: BTreeMap<AbsentName, (WatchState, Instant)>,
     /// The server that has sent the last response.
@@ -105,15 +107,15 @@ enum WatchState {
 impl AbsenceWatches {
     /// Returns whether the name must be added to the subscription.
     fn count_denial(&mut self, name: AbsentName) -> bool {
-        if self.watched.contains_key(&name) || ABSENT_NAMES_MAX <= self.watched.len() {
-            return false;
-        }
         if COUNTED_NAMES_MAX <= self.denials.len() {
             self.denials.clear();
         }
-        let count = self.denials.entry(name.clone()).or_default();
-        *count += 1;
-        let is_frequent = DENIALS_MIN <= *count;
+        let recent = self.denials.get(&name).filter(|(_, time)| time.elapsed() < LEASE);
+        let count = recent.map_or(1, |(count, _)| count.saturating_add(1));
+        self.denials.insert(name.clone(), (count, Instant::now()));
+        let is_frequent = DENIALS_MIN <= count
+            && !self.watched.contains_key(&name)
+            && self.watched.len() < ABSENT_NAMES_MAX;
         if is_frequent {
             self.watched.insert(name, (WatchState::Requested, Instant::now() + WATCH_TIME));
         }
@@ -157,5 +159,6 @@ impl AbsenceWatches {
 /// More than one lookup causes, with its queries for A, AAAA and HTTPS records.
 const DENIALS_MIN: u8 = 4;
 const COUNTED_NAMES_MAX: usize = 1_024;
+const LEASE: Duration = Duration::from_millis(100);
 const WATCH_TIME: Duration = Duration::from_secs(300);
 const RETRY_DELAY: Duration = Duration::from_secs(10);

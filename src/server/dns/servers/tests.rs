@@ -395,6 +395,10 @@ async fn frequent_absent_name_is_denied_locally_only_while_a_server_confirms_it(
         expect_status("NXDOMAIN").await;
         assert_eq!(server.calls.load(Ordering::Relaxed), calls);
 
+        sleep(Duration::from_millis(100)).await;
+        expect_status("NXDOMAIN").await;
+        assert_eq!(server.calls.load(Ordering::Relaxed), calls + questions.len());
+
         server.is_up.send_replace(is_server_up);
         server.register("n9", "10.0.0.9", "new");
         expect_status(expected).await;
