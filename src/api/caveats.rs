@@ -104,8 +104,7 @@ impl<'a> CaveatFinder<'a> {
                     "A answers leave out its host name; see `dns_config.resolve_host_names`"
                         .to_owned(),
                 )
-            } else if has_addresses
-                && verdict == Verdict::Preferred
+            } else if verdict == Verdict::Preferred
                 && self.unresolvable.contains(instance.address())
             {
                 (
