@@ -23,7 +23,7 @@ use lictor_base::util::lock::lock;
 use lictor_config::Config;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
-use tokio::sync::OnceCell;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +39,9 @@ pub(crate) struct TimelineRecorder {
     retention: Duration,
     /// Set once the file has been read.
     state: OnceCell<Mutex<RecorderState>>,
+    /// Withdraws a dismissed alarm at once, so that a server that has missed the dismissal does not
+    /// receive it.
+    dismissed: Notify,
     member_history: ChangeHistory,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
@@ -61,6 +64,7 @@ impl TimelineRecorder {
                 .saturating_mul(1 << 20),
             retention: config.settings.history_retention,
             state: OnceCell::new(),
+            dismissed: Notify::new(),
             member_history,
             reader,
             proposer,
@@ -125,6 +129,7 @@ impl TimelineRecorder {
                 event.service.as_ref().is_some_and(|it| state.store.find_vanishing(it).is_some());
             if has_vanished {
                 state.record(event);
+                self.dismissed.notify_one();
             }
             has_vanished
         })

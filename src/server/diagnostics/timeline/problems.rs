@@ -19,7 +19,7 @@ use lictor_base::supervise::block_in_place;
 use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use crate::api_backend::RunningAgentHandle;
 use crate::clock;
@@ -29,7 +29,7 @@ use crate::diagnostics::timeline::TimelineRecorder;
 impl TimelineRecorder {
     pub(super) async fn track_problems(&self, handle: &RunningAgentHandle) {
         loop {
-            sleep(POLL_INTERVAL).await;
+            let _ = timeout(POLL_INTERVAL, self.dismissed.notified()).await;
             let (view, now) = (self.reader.load_full(), clock::now());
             let is_missing =
                 |it: &LookupName| !it.is_query && view.service(it.name.folded()).is_none();
