@@ -46,6 +46,7 @@ pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
 /// Probes all recursors once, concurrently.
 pub(in crate::forward) async fn probe_all_recursors(shared: Arc<ForwarderInner>) {
     let upstreams = shared.upstreams.load_full();
+    upstreams.sockets.close_idle();
     join_all(
         upstreams.addresses().iter().map(|recursor| probe_recursor(&shared, &upstreams, *recursor)),
     )

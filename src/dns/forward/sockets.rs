@@ -33,6 +33,11 @@ impl SocketPool {
         Ok(socket)
     }
 
+    /// Closes the idle sockets, of which a burst leaves many.
+    pub(in crate::forward) fn close_idle(&self) {
+        lock(&self.0).clear();
+    }
+
     /// Takes back a socket that has just received a datagram. It is closed if it has another one,
     /// which must not reach the next query.
     pub(in crate::forward) fn recycle(&self, recursor: SocketAddr, socket: UdpSocket) {
