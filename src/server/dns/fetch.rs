@@ -17,7 +17,7 @@ use lictor_state::catalog::ExcerptKey;
 
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::dns::caller::{DnsCaller, ForwardedCaller};
-use crate::dns::datacenters;
+use crate::dns::datacenters::{query_datacenter, query_with_failover};
 use crate::dns::servers::ServerResolver;
 
 /// The upstreams of this agent.
@@ -101,66 +101,40 @@ impl UpstreamFetcher {
         forwarded: &impl Fn() -> ForwardedCaller,
         may_fetch: bool,
     ) -> FetchOutcome {
+        use PendingLookup::{Datacenter, Excerpt, Failover, Recursor, Server};
+
         let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
         let servers = self.servers.as_ref().filter(|_| may_fetch);
-        match (lookup, servers) {
-            (PendingLookup::Recursor(upstream_query), _) if may_fetch => {
-                let result =
-                    self.forwarder.answer_from_cache_or_recursors(upstream_query.clone()).await;
-                FetchOutcome::FromRecursor(upstream_query, result)
+        let overloaded = UpstreamResult::Failed(UpstreamError::Overloaded);
+        match (lookup, servers, datacenters) {
+            (Recursor(query), ..) if may_fetch => {
+                let result = self.forwarder.answer_from_cache_or_recursors(query.clone()).await;
+                FetchOutcome::FromRecursor(query, result)
             }
-            (PendingLookup::Recursor(upstream_query), _) => FetchOutcome::FromRecursor(
-                upstream_query,
-                UpstreamResult::Failed(UpstreamError::Overloaded),
-            ),
-            (PendingLookup::Excerpt(key), Some(servers)) => {
-                match servers.fetch_and_subscribe(&key).await {
-                    None => FetchOutcome::Cached,
-                    Some(reason) => FetchOutcome::Missing(key, reason),
-                }
-            }
-            (PendingLookup::Excerpt(key), None) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
+            (Recursor(query), ..) => FetchOutcome::FromRecursor(query, overloaded),
+            (Excerpt(key), Some(servers), _) => match servers.fetch_and_subscribe(&key).await {
+                None => FetchOutcome::Cached,
+                Some(reason) => FetchOutcome::Missing(key, reason),
+            },
+            (Excerpt(key), None, _) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
             // A client agent forwards the question to a server of its own datacenter, even if it is
             // about another datacenter or a prepared query's failover. Only servers can reach other
             // datacenters.
-            (
-                PendingLookup::Server(upstream_query)
-                | PendingLookup::Datacenter(_, upstream_query)
-                | PendingLookup::Failover(.., upstream_query),
-                Some(servers),
-            ) => {
-                let result = servers.resolve_through_server(&upstream_query, &forwarded()).await;
-                FetchOutcome::FromServer(upstream_query, result)
+            (Server(query) | Datacenter(_, query) | Failover(.., query), Some(servers), _) => {
+                let result = servers.resolve_through_server(&query, &forwarded()).await;
+                FetchOutcome::FromServer(query, result)
             }
-            (PendingLookup::Server(upstream_query), None) => FetchOutcome::FromServer(
-                upstream_query,
-                UpstreamResult::Failed(UpstreamError::Overloaded),
-            ),
-            (PendingLookup::Datacenter(name, upstream_query), None) => {
-                let result = match datacenters {
-                    Some(context) => {
-                        datacenters::query_datacenter(context, &name, &upstream_query, &forwarded())
-                            .await
-                    }
-                    None => UpstreamResult::Failed(UpstreamError::Overloaded),
-                };
-                FetchOutcome::FromServer(upstream_query, result)
+            (Datacenter(name, query), None, Some(router)) => {
+                let result = query_datacenter(router, &name, &query, &forwarded()).await;
+                FetchOutcome::FromServer(query, result)
             }
-            (PendingLookup::Failover(query, candidates, upstream_query), None) => {
-                let result = match datacenters {
-                    Some(context) => {
-                        datacenters::query_with_failover(
-                            context,
-                            &query,
-                            &candidates,
-                            &upstream_query,
-                            &forwarded(),
-                        )
-                        .await
-                    }
-                    None => UpstreamResult::Failed(UpstreamError::Overloaded),
-                };
-                FetchOutcome::FromServer(upstream_query, result)
+            (Failover(prepared, candidates, query), None, Some(router)) => {
+                let result =
+                    query_with_failover(router, &prepared, &candidates, &query, &forwarded()).await;
+                FetchOutcome::FromServer(query, result)
+            }
+            (Server(query) | Datacenter(_, query) | Failover(.., query), None, _) => {
+                FetchOutcome::FromServer(query, overloaded)
             }
         }
     }
