@@ -142,9 +142,11 @@ impl ServerRpcHandler {
         body: Bytes,
         prompt: Arc<Notify>,
     ) -> RpcFuture<'_> {
+        // The leader of another datacenter tests this port with an empty query, which is refused.
+        let is_probe = method == RpcMethod::Resolve && body.is_empty();
         let response = self.dispatch(method, body, prompt);
         // As in Consul, Raft's elections and replication are not counted as requests.
-        if method.traffic_class() != RpcLane::Requests {
+        if is_probe || method.traffic_class() != RpcLane::Requests {
             return response;
         }
         metrics::counter!("consul.rpc.request").increment(1);
