@@ -177,7 +177,7 @@ fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
         return match parse_duration(text) {
             Ok(lock_delay) => Ok(duration_to_nanos_saturating(lock_delay)),
             Err(DurationError::Negative) => Ok(0),
-            Err(error) => Err(ApiError::Decode(go_duration_error_message(text, &error))),
+            Err(error) => Err(ApiError::Decode(error.to_go_message(text))),
         };
     }
     let number = value.as_u64().or_else(|| value.as_f64().and_then(truncate_to_u64)).unwrap_or(0);
@@ -214,23 +214,9 @@ fn validate_ttl(text: &str, ttl_min: Duration) -> Result<&str, ApiError> {
             refuse(&format!("-{}", positive.as_nanos()))
         }
         Err(error) => {
-            let reason = go_duration_error_message(text, &error);
+            let reason = error.to_go_message(text);
             Err(ApiError::Refused(format!("Session TTL '{text}' invalid: {reason}")))
         }
-    }
-}
-
-/// Returns Go's error message for an invalid duration string.
-fn go_duration_error_message(text: &str, error: &DurationError) -> String {
-    match error {
-        DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
-        DurationError::UnknownUnit(unit) => {
-            format!("time: unknown unit {unit:?} in duration {text:?}")
-        }
-        DurationError::Empty
-        | DurationError::InvalidNumber(_)
-        | DurationError::Negative
-        | DurationError::TooLong => format!("time: invalid duration {text:?}"),
     }
 }
 

@@ -20,7 +20,7 @@ use crate::error::ApiError;
 use crate::relay::RelayingAgent;
 use crate::request::cache_control::CacheControl;
 use crate::request::inputs::ReadInputs;
-use crate::request::params::QueryParams;
+use crate::request::params::{QueryParams, parse_number};
 use crate::request::principal::{path_ignores_invalid_token, principal_from_params};
 use crate::response::gzip;
 use crate::router::RouteInfo;
@@ -301,9 +301,7 @@ impl ApiCall {
     ) -> Result<Option<BlockingOptions>, ApiError> {
         let wait = self.parse_wait_time(options)?.unwrap_or(options.wait_default);
         let Some(index) = self.unshared_params.non_empty_value("index") else { return Ok(None) };
-        // Rust's parser accepts a leading plus sign, but Go's does not.
-        let index = if index.starts_with('+') { None } else { index.parse().ok() };
-        let index = index.ok_or_else(|| ApiError::invalid("Invalid index"))?;
+        let index = parse_number(index).map_err(|_| ApiError::invalid("Invalid index"))?;
         let wait = wait.min(options.wait_max);
         Ok((0 < index).then_some(BlockingOptions {
             index: Revision(index),

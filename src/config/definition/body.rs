@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::limits::KEY_PRINTED_CHARS_MAX;
-use lictor_base::model::time::DurationError;
 
 use crate::definition::check::{self, CheckContext};
 use crate::definition::probe::CHECK_SCHEMA;
@@ -135,16 +134,7 @@ fn go_schema_error_message(violation: &SchemaError) -> String {
                 "json: cannot unmarshal {found_go} into Go struct field .{field} of type {expected_go}"
             )
         }
-        SchemaErrorKind::InvalidDuration { text, error } => match error {
-            DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
-            DurationError::UnknownUnit(unit) => {
-                format!("time: unknown unit {unit:?} in duration {text:?}")
-            }
-            DurationError::Empty
-            | DurationError::InvalidNumber(_)
-            | DurationError::Negative
-            | DurationError::TooLong => format!("time: invalid duration {text:?}"),
-        },
+        SchemaErrorKind::InvalidDuration { text, error } => error.to_go_message(text),
     }
 }
 

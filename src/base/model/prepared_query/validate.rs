@@ -50,19 +50,7 @@ impl fmt::Display for PreparedQueryError {
             }
             Self::NodeMeta(error) => error.fmt(out),
             Self::InvalidTtl(text, error) => {
-                write!(out, "Bad DNS TTL '{text}': ")?;
-                match error {
-                    DurationError::MissingUnit(_) => {
-                        write!(out, "time: missing unit in duration {text:?}")
-                    }
-                    DurationError::UnknownUnit(unit) => {
-                        write!(out, "time: unknown unit {unit:?} in duration {text:?}")
-                    }
-                    DurationError::Empty
-                    | DurationError::Negative
-                    | DurationError::InvalidNumber(_)
-                    | DurationError::TooLong => write!(out, "time: invalid duration {text:?}"),
-                }
+                write!(out, "Bad DNS TTL '{text}': {}", error.to_go_message(text))
             }
             Self::NegativeTtl(nanos) => write!(out, "DNS TTL '-{nanos}', must be >=0"),
             Self::TooLong { field, bytes_max } => {

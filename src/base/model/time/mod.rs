@@ -67,6 +67,20 @@ pub enum DurationError {
     TooLong,
 }
 
+impl DurationError {
+    /// Returns Go's error message for the invalid duration `text`, as Consul's API reports it.
+    #[must_use]
+    pub fn to_go_message(&self, text: &str) -> String {
+        match self {
+            Self::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
+            Self::UnknownUnit(unit) => format!("time: unknown unit {unit:?} in duration {text:?}"),
+            Self::Empty | Self::InvalidNumber(_) | Self::Negative | Self::TooLong => {
+                format!("time: invalid duration {text:?}")
+            }
+        }
+    }
+}
+
 impl fmt::Display for DurationError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
