@@ -296,7 +296,7 @@ fn spawn_catalog_tasks(
             return;
         }
     };
-    let (zones, age) = (Arc::clone(&responder.zones), Arc::clone(&responder.age));
+    let zones = Arc::clone(&responder.zones);
     tasks.spawn("dynamic zones", || zones.keep_updated());
     let sources: Vec<_> = config
         .dns_addrs()
@@ -305,7 +305,6 @@ fn spawn_catalog_tasks(
         .collect();
     let notifier = SecondaryNotifier::new(&dns.handler, sources);
     tasks.spawn("secondaries", || notifier.run());
-    tasks.spawn("age of the catalog", || age.track_time_since_leader_contact());
     let log = raft.clone();
     tasks.spawn("Raft log age", || gauges::sample_log_age(log));
     crate::leader::spawn_tasks(context, cluster, raft, tasks);

@@ -22,6 +22,9 @@ pub(super) async fn track_leadership(inner: Weak<RaftNodeInner>) {
         let mut remaining = node.report_leader_loss();
         if current.is_some_and(|it| it.is_own) {
             remaining = remaining.min(QUORUM_CHECK_INTERVAL);
+            let age =
+                node.inner.time_since_last_contact(&node.consensus().metrics_rx.borrow_watched());
+            metrics::histogram!("consul.raft.leader.lastContact").record(age.as_secs_f64() * 1e3);
         }
         drop(node);
         // No event reports the first contact with a leader, which follows the election.

@@ -54,7 +54,7 @@ pub(crate) struct DnsResponder {
     /// `None` on a client agent.
     pub(in crate::dns) proposer: Option<Arc<dyn Proposer>>,
     /// Time since the last contact with the Raft leader. Only updated on servers.
-    pub(crate) age: Arc<CatalogAge>,
+    pub(in crate::dns) age: CatalogAge,
     cookie_secret: CookieSecret,
     /// Seeds the random number generator of each listener's worker.
     seed: u64,
@@ -107,7 +107,7 @@ impl DnsResponder {
             token: DnsToken::new(tokens),
             reconfigured: Notify::new(),
             zones: Arc::new(ZoneState::new(&reader, &config, zones)),
-            age: Arc::new(CatalogAge::new(&reader, proposer.clone())),
+            age: CatalogAge::new(&reader, proposer.clone()),
             fetcher: UpstreamFetcher::new(forwarder, servers, datacenters),
             reader,
             config,
@@ -127,10 +127,10 @@ impl DnsResponder {
         let is_awaiting_refresh =
             self.fetcher.servers().is_some_and(|it| it.cache.is_awaiting_first_refresh());
         let local = self.overlay.unsynced_local_view();
-        let mut view = self.reader.load();
+        let (mut view, now) = (self.reader.load(), clock::now());
         let (age, baseline) = match self.fetcher.servers() {
             Some(servers) => servers.cache.age_and_outage_baseline(),
-            None => (self.age.get(), None),
+            None => (self.age.get(now), None),
         };
         if local.is_some() || baseline.is_some() {
             let inputs = OverlayInputs { view: Guard::into_inner(view), local, baseline };
@@ -144,7 +144,7 @@ impl DnsResponder {
             acl: acl.unwrap_or_else(Authorizer::deny_all),
             config: self.config.load(),
             zones: self.zones.published.load(),
-            now: clock::now(),
+            now,
             age,
         }
     }
@@ -187,7 +187,7 @@ impl DnsResponder {
     }
 
     pub(in crate::dns) fn age(&self) -> Duration {
-        self.fetcher.servers().map_or_else(|| self.age.get(), ServerResolver::age)
+        self.fetcher.servers().map_or_else(|| self.age.get(clock::now()), ServerResolver::age)
     }
 
     pub(crate) fn has_reverse_zones(&self) -> bool {
