@@ -329,6 +329,7 @@ impl RemoteCatalog {
             let (list, now) = (members.members(), clock::now());
             binding.update_from_members(&list, now);
             self.update_server_list(&binding, &list);
+            members.needs_diagnosis.notify_one();
             members
                 .set_tags([(ClusterTag::KEY, binding.cluster_gossip_tag().to_tag_value())])
                 .await;

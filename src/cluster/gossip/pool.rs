@@ -195,6 +195,11 @@ impl GossipPool {
         addresses.into_iter().filter_map(|to| Some((find(to)?.name.clone(), to))).collect()
     }
 
+    /// Waits until there is an unreachable member. Returns false if the pool has stopped.
+    pub async fn wait_for_unreachable_member(&self) -> bool {
+        self.unreachable.clone().wait_for(|it| !it.is_empty()).await.is_ok()
+    }
+
     /// Tests over TCP whether the agent `name` runs at `to`. It need not be a member, and no member
     /// list changes.
     pub async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {

@@ -157,6 +157,14 @@ impl DiskHealth {
         let _ = self.failure.subscribe().wait_for(Option::is_some).await;
     }
 
+    pub(in crate::raft) async fn wait_for_failure_or_stall(&self) {
+        tokio::select! {
+            biased;
+            () = self.wait_for_failure() => {}
+            () = self.stalls.wait_for_stall() => {}
+        }
+    }
+
     /// Returns the condition for resuming writes, or `None` if the disk has not failed.
     pub(in crate::raft) fn required_recovery(&self) -> Option<DiskRecovery> {
         self.failure.borrow().as_ref().map(|failure| failure.recovery)

@@ -43,7 +43,7 @@ pub(crate) struct BootstrapCoordinator {
     /// The `retry_join` addresses. Unreachable ones may be the servers of an earlier cluster.
     seeds: Vec<SeedAddress>,
     pool: PoolHandle,
-    raft: RaftNode,
+    pub(super) raft: RaftNode,
     responder: Arc<DnsResponder>,
     state: Mutex<BootstrapState>,
 }
@@ -236,6 +236,7 @@ impl BootstrapCoordinator {
             {
                 tracing::warn!(reason, "cannot start over");
             }
+            self.pool.needs_diagnosis.notify_one();
             tokio::select! {
                 biased;
                 () = members.changed() => last_event = Instant::now(),

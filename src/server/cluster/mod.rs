@@ -197,6 +197,14 @@ impl ClusterRole {
         }
     }
 
+    /// Waits until a server's disk is impaired, or a client agent's call has failed.
+    pub(crate) async fn wait_for_failure(&self) {
+        match self {
+            Self::Server(bootstrap) => bootstrap.raft.wait_for_impaired_disk().await,
+            Self::Client(remote) => remote.route.wait_for_failed_call().await,
+        }
+    }
+
     /// Returns the connection to the servers, if this is a client agent.
     pub(crate) fn remote_catalog(&self) -> Option<&RemoteCatalog> {
         match self {

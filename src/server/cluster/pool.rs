@@ -21,7 +21,7 @@ use lictor_cluster::gossip::{
     PoolSockets,
 };
 use lictor_config::{Config, GossipEncryption, SeedAddress};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -50,6 +50,8 @@ pub(crate) struct PoolHandle {
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<JoinError>>>,
     rejection: Arc<Mutex<Option<MachineRejection>>>,
+    /// Is notified when this agent may have a new problem with its cluster membership.
+    pub(crate) needs_diagnosis: Arc<Notify>,
     /// This agent's latest tags. `members` lags behind, so concurrent changes that were based on it
     /// would overwrite each other.
     own_tags: Arc<tokio::sync::Mutex<MemberTags>>,
@@ -65,22 +67,18 @@ impl PoolHandle {
         seed: u64,
         stop: &CancellationToken,
     ) -> Result<Self, ServerError> {
-        let (join_error, seed_ports) = (Arc::default(), kind.seed_ports(config));
-        let own_tags = Arc::new(tokio::sync::Mutex::new((*own.tags).clone()));
-        let Some(sockets) = sockets else {
-            let members = watch::channel(Arc::new(vec![own])).1;
-            let started = clock::monotonic();
-            return Ok(Self {
-                kind,
-                pool: None,
-                members,
-                started,
-                seed_ports,
-                join_error,
-                rejection: Arc::default(),
-                own_tags,
-            });
+        let alone = Self {
+            kind,
+            pool: None,
+            members: watch::channel(Arc::new(vec![own.clone()])).1,
+            started: clock::monotonic(),
+            seed_ports: kind.seed_ports(config),
+            join_error: Arc::default(),
+            rejection: Arc::default(),
+            needs_diagnosis: Arc::default(),
+            own_tags: Arc::new(tokio::sync::Mutex::new((*own.tags).clone())),
         };
+        let Some(sockets) = sockets else { return Ok(alone) };
         let (join, timing, datacenter, file) = match kind {
             PoolKind::Lan => {
                 let suspicion_timeout = config.settings.node_failure_timeout;
@@ -109,16 +107,7 @@ impl PoolHandle {
         };
         let pool =
             GossipPool::start(&options, sockets, stop.clone()).map_err(ServerError::Gossip)?;
-        Ok(Self {
-            kind,
-            members: pool.members(),
-            pool: Some(pool),
-            started: clock::monotonic(),
-            seed_ports,
-            join_error,
-            rejection: Arc::default(),
-            own_tags,
-        })
+        Ok(Self { members: pool.members(), pool: Some(pool), ..alone })
     }
 
     pub(super) fn kind(&self) -> PoolKind {
@@ -138,6 +127,12 @@ impl PoolHandle {
     /// Returns members that are alive, but that this agent reaches over neither UDP nor TCP.
     pub(crate) fn unreachable_members(&self) -> Vec<(NodeName, SocketAddr)> {
         self.pool.as_ref().map(GossipPool::unreachable_members).unwrap_or_default()
+    }
+
+    /// Waits until there is an unreachable member. Returns false without gossip.
+    pub(crate) async fn wait_for_unreachable_member(&self) -> bool {
+        let Some(pool) = &self.pool else { return false };
+        pool.wait_for_unreachable_member().await
     }
 
     /// Returns a watch on the sorted names of the suspected members. Without gossip, it is closed.
@@ -229,6 +224,7 @@ impl PoolHandle {
     /// [`Self::join_error`].
     pub(super) fn set_join_error(&self, error: Option<JoinError>) {
         *lock(&self.join_error) = error;
+        self.needs_diagnosis.notify_one();
     }
 
     /// Returns why the latest attempt to join the `retry_join` addresses failed.
@@ -238,7 +234,9 @@ impl PoolHandle {
 
     /// Records why the servers refuse this machine's key. Returns whether that has changed.
     pub(crate) fn set_rejection(&self, rejection: Option<MachineRejection>) -> bool {
-        std::mem::replace(&mut *lock(&self.rejection), rejection) != rejection
+        let previous = std::mem::replace(&mut *lock(&self.rejection), rejection);
+        self.needs_diagnosis.notify_one();
+        previous != rejection
     }
 
     pub(super) fn rejection(&self) -> Option<MachineRejection> {

@@ -52,7 +52,7 @@ impl ProblemExchange {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(biased; self.poll_cluster_state(), self.publish(), self.fetch_reports());
+        tokio::join!(biased; self.track_cluster_state(), self.publish(), self.fetch_reports());
     }
 
     /// Returns the report of each live agent that has problems or is too old to report them.
@@ -91,7 +91,8 @@ impl ProblemExchange {
     }
 
     /// Raises a problem once two successive polls have found it, so that a failover is none.
-    async fn poll_cluster_state(&self) {
+    /// Polling starts with an event, and lasts only while something is wrong.
+    async fn track_cluster_state(&self) {
         let (mut were_found, mut polls_without_leader) = ([false; 2], 0);
         loop {
             for ((source, problem), was_found) in
@@ -107,7 +108,19 @@ impl ProblemExchange {
             let mut unreachable = self.members.unreachable_members();
             unreachable.extend(leader.filter(|_| POLLS_WITHOUT_LEADER_MAX < polls_without_leader));
             self.own.set(ProblemSource::Gossip, describe_unreachable_members(&unreachable));
+            let is_unsettled = were_found.contains(&true)
+                || 0 < polls_without_leader
+                || !unreachable.is_empty()
+                || self.proposer.is_view_from_previous_cluster();
             sleep(POLL_INTERVAL).await;
+            tokio::select! {
+                biased;
+                // Both roles send this after each change of the members, and a server after elections.
+                () = self.members.needs_diagnosis.notified() => {}
+                () = self.role.wait_for_failure() => {}
+                true = self.members.wait_for_unreachable_member() => {}
+                () = async {}, if is_unsettled => {}
+            }
         }
     }
 

@@ -193,6 +193,11 @@ impl RaftNode {
         self.inner.health.write_rejection_error()
     }
 
+    /// Waits until the disk has failed or is stalled, which precedes every storage error.
+    pub async fn wait_for_impaired_disk(&self) {
+        self.inner.health.wait_for_failure_or_stall().await;
+    }
+
     /// Returns whether the disk has enough free space to accept writes.
     #[must_use]
     pub fn has_free_space(&self) -> bool {

@@ -62,11 +62,7 @@ impl LoadShedding {
 pub(super) async fn shed_load_while_disk_unhealthy(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
-        tokio::select! {
-            biased;
-            () = health.wait_for_failure() => {}
-            () = health.stalls.wait_for_stall() => {}
-        }
+        health.wait_for_failure_or_stall().await;
         let mut transfer_at = Instant::now() + TRANSFER_DELAY;
         loop {
             let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::remote::cache::RemoteQueryError;
@@ -26,6 +26,8 @@ pub struct ServerRoute {
 struct ServerRouteInner {
     state: Mutex<RouteState>,
     current: watch::Sender<Option<SocketAddr>>,
+    /// Is notified of each failed call.
+    failures: Notify,
 }
 
 /// The servers in failover order. The first one is the current server.
@@ -63,8 +65,8 @@ impl ServerRoute {
             last_error: None,
             rng: fastrand::Rng::with_seed(seed),
         };
-        let shared = ServerRouteInner { state: Mutex::new(state), current: watch::channel(None).0 };
-        Self { shared: Arc::new(shared) }
+        let (state, current) = (Mutex::new(state), watch::channel(None).0);
+        Self { shared: Arc::new(ServerRouteInner { state, current, failures: Notify::new() }) }
     }
 
     /// Replaces the server list. The current server stays selected if it is in the new list.
@@ -116,6 +118,7 @@ impl ServerRoute {
         if let Err(error) = &result {
             metrics::counter!("consul.client.rpc.failed").increment(1);
             self.update_state(|state| state.last_error = Some(error.to_string()));
+            self.shared.failures.notify_one();
         }
         result.inspect_err(|_| self.fail_over(server))
     }
@@ -124,6 +127,11 @@ impl ServerRoute {
     #[must_use]
     pub fn outage_reason(&self) -> Option<String> {
         lock(&self.shared.state).last_error.clone()
+    }
+
+    /// Waits until a call has failed since the last wait. Only one task may wait.
+    pub async fn wait_for_failed_call(&self) {
+        self.shared.failures.notified().await;
     }
 
     fn mark_reachable(&self, server: SocketAddr) {
