@@ -11,7 +11,6 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
 
-use crate::Api;
 use crate::caveats::CaveatFinder;
 use crate::endpoint::{drain, fail_open};
 use crate::error::ApiError;
@@ -20,6 +19,7 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::json;
 use crate::router::{Routes, get};
+use crate::{AgentReport, Api};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -50,8 +50,9 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
         (mut explanation, _) => {
             if let Some(explanation) = &mut explanation {
                 annotate_check_failure_counts(&api, explanation).await;
-                annotate_mass_failure(&api, explanation);
-                annotate_unconfirmed_instances(&api, explanation);
+                let reports = api.services.backend.agent_reports();
+                annotate_mass_failure(&reports, explanation);
+                annotate_unconfirmed(&api, &reports, explanation);
             }
             json(call.pretty, &explanation)
         }
@@ -59,8 +60,7 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
 }
 
 /// Points out that the health of the instances is unknown during `mass_failure_grace`.
-fn annotate_mass_failure(api: &Api, explanation: &mut DnsExplanation) {
-    let reports = api.services.backend.agent_reports();
+fn annotate_mass_failure(reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let mut problems = reports.iter().flat_map(|it| &it.report.problems);
     if problems.any(|problem| problem.subject == AgentProblem::MASS_FAILURE) {
         for name in explanation.names.iter_mut().filter(|name| !name.instances.is_empty()) {
@@ -71,10 +71,10 @@ fn annotate_mass_failure(api: &Api, explanation: &mut DnsExplanation) {
 }
 
 /// Points out the instances that their Kubernetes cluster does not confirm. Only servers know them.
-fn annotate_unconfirmed_instances(api: &Api, explanation: &mut DnsExplanation) {
+fn annotate_unconfirmed(api: &Api, reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let (backend, view) = (&api.services.backend, api.services.reader.load());
-    let (settings, reports) = (backend.dns_settings(), backend.agent_reports());
-    let finder = CaveatFinder::new(&view, &settings, &reports, backend.now());
+    let settings = backend.dns_settings();
+    let finder = CaveatFinder::new(&view, &settings, reports, backend.now());
     for instance in explanation.names.iter_mut().flat_map(|name| &mut name.instances) {
         if let (Ok(node), Ok(id)) =
             (NodeName::new(&instance.node), ServiceId::new(&instance.service_id))
