@@ -2,8 +2,8 @@
 //!
 //! The subscription lists these names, and the server responds as soon as one exists. A waiting call
 //! does not prove that the server is reachable, so each denial by a server is repeated only for
-//! `LEASE`. An absence is never stored, and is forgotten whenever the subscription fails, pauses or
-//! moves to another server.
+//! `LEASE`, and not after a write through this agent. An absence is never stored, and is forgotten
+//! whenever the subscription fails, pauses or moves to another server.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -67,20 +67,23 @@ impl CatalogCache {
     /// Returns whether a server is confirming right now that `name` does not exist.
     #[must_use]
     pub fn is_confirmed_absent(&self, name: &AbsentName) -> bool {
-        let server = self.shared.route.current();
+        let (server, last_write) = (self.shared.route.current(), self.shared.route.last_write());
+        let is_valid =
+            |asked_at: Instant| asked_at.elapsed() < LEASE && last_write < Some(asked_at);
         let state = lock(&self.shared.state);
+        // The view can have the agent's own registration before the subscription reports it.
         matches!(state.absences.watched.get(name), Some((WatchState::Confirmed, _)))
-&& state.absences.denials.get(name).is_some_and(|(_, time)| time.elapsed() < LEASE)
-&& state.absences.server == server
-&& state.contact.is_connected()
-&& state.switch == ClusterSwitch::None
-// The agent can learn of its own registration before the subscription reports it.
-&& !name.exists_in(&self.shared.reader.load())
+            && state.absences.denials.get(name).is_some_and(|(_, asked_at)| is_valid(*asked_at))
+            && state.absences.server == server
+            && state.contact.is_connected()
+            && state.switch == ClusterSwitch::None
+            && !name.exists_in(&self.shared.reader.load())
     }
 
     /// Records that a server has denied `name`, and starts to watch it if that happens often.
-    pub fn record_denial(&self, name: AbsentName) {
-        if lock(&self.shared.state).absences.count_denial(name) {
+    /// The lease begins at `asked_at`, because the response may have been delayed.
+    pub fn record_denial(&self, name: AbsentName, asked_at: Instant) {
+        if lock(&self.shared.state).absences.count_denial(name, asked_at) {
             self.shared.resubscribe.notify_one();
         }
     }
@@ -88,7 +91,7 @@ impl CatalogCache {
 
 #[derive(Default)]
 pub(super) struct AbsenceWatches {
-    /// The number of each name's denials in quick succession, and the time of the last one.
+    /// The number of each name's denials in quick succession, and when the last one was requested.
     denials: BTreeMap<AbsentName, (u8, Instant)>,
     /// Each name's state, and the time at which it expires.
     watched: BTreeMap<AbsentName, (WatchState, Instant)>,
@@ -106,13 +109,13 @@ enum WatchState {
 
 impl AbsenceWatches {
     /// Returns whether the name must be added to the subscription.
-    fn count_denial(&mut self, name: AbsentName) -> bool {
+    fn count_denial(&mut self, name: AbsentName, asked_at: Instant) -> bool {
         if COUNTED_NAMES_MAX <= self.denials.len() {
             self.denials.clear();
         }
         let recent = self.denials.get(&name).filter(|(_, time)| time.elapsed() < LEASE);
         let count = recent.map_or(1, |(count, _)| count.saturating_add(1));
-        self.denials.insert(name.clone(), (count, Instant::now()));
+        self.denials.insert(name.clone(), (count, asked_at));
         let is_frequent = DENIALS_MIN <= count
             && !self.watched.contains_key(&name)
             && self.watched.len() < ABSENT_NAMES_MAX;

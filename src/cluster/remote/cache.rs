@@ -29,7 +29,7 @@ use tokio::sync::{Notify, OnceCell, SetOnce};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::remote::ServerRoute;
-use crate::remote::absence::AbsenceWatches;
+use crate::remote::absence::{AbsenceWatches, AbsentName};
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
@@ -275,7 +275,14 @@ impl CatalogCache {
         };
         let guard = InFlightFetchGuard { cache: self, key, answer };
         // If the caller that runs the fetch is cancelled, the next waiting caller takes over.
-        let first = guard.answer.get_or_init(|| self.fetch_or_use_prefetched(key));
+        let first = guard.answer.get_or_init(|| async {
+            let asked_at = Instant::now();
+            let outcome = self.fetch_or_use_prefetched(key).await?;
+            if let (SubscribeOutcome::Absent, Some(name)) = (&outcome, AbsentName::from_key(key)) {
+                self.record_denial(name, asked_at);
+            }
+            Ok(outcome)
+        });
         first.await.clone()
     }
 

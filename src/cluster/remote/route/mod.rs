@@ -41,6 +41,7 @@ struct RouteState {
     all_lost_since: Option<Instant>,
     /// The error of the latest failed call. `None` while a server is reachable.
     last_error: Option<String>,
+    last_write: Option<Instant>,
     rng: fastrand::Rng,
 }
 
@@ -63,6 +64,7 @@ impl ServerRoute {
             last_failure: now,
             all_lost_since: Some(now),
             last_error: None,
+            last_write: None,
             rng: fastrand::Rng::with_seed(seed),
         };
         let (state, current) = (Mutex::new(state), watch::channel(None).0);
@@ -132,6 +134,15 @@ impl ServerRoute {
     /// Waits until a call has failed since the last wait. Only one task may wait.
     pub async fn wait_for_failed_call(&self) {
         self.shared.failures.notified().await;
+    }
+
+    /// Records that this agent has finished forwarding a write, which may have added any name.
+    pub fn record_write(&self) {
+        lock(&self.shared.state).last_write = Some(Instant::now());
+    }
+
+    pub(super) fn last_write(&self) -> Option<Instant> {
+        lock(&self.shared.state).last_write
     }
 
     fn mark_reachable(&self, server: SocketAddr) {

@@ -67,12 +67,7 @@ impl ServerResolver {
     ) -> Option<ExcerptMiss> {
         match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
-            Ok(SubscribeOutcome::Absent) => {
-                if let Some(name) = AbsentName::from_key(key) {
-                    self.cache.record_denial(name);
-                }
-                Some(ExcerptMiss::NotFound)
-            }
+            Ok(SubscribeOutcome::Absent) => Some(ExcerptMiss::NotFound),
             Ok(SubscribeOutcome::TooLarge) => Some(ExcerptMiss::TooLarge),
             Err(error) => {
                 tracing::debug!(?key, error = %error, "a DNS question cannot be answered");
@@ -146,6 +141,7 @@ impl ServerResolver {
         let is_outage =
             STALE_AGE_MIN <= self.cache.time_since_last_confirmation() && cached().is_some();
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
+        let asked_at = Instant::now();
         match self.cache.forward_dns_query(&request, time_limit).await {
             Ok(bytes) => {
                 let Some(answer) = query.parse_reply(&bytes) else {
@@ -159,7 +155,7 @@ impl ServerResolver {
                     if let Ok(network) = upstream_query.name.parse_arpa_name()
                         && network.prefix_len() == network.max_prefix_len()
                     {
-                        self.cache.record_denial(AbsentName::Address(network.addr()));
+                        self.cache.record_denial(AbsentName::Address(network.addr()), asked_at);
                     }
                 } else {
                     self.replies.insert(

@@ -137,6 +137,7 @@ impl Calls for LoopbackTransport {
 /// A client agent with a DNS responder.
 pub(in crate::dns) struct TestAgent {
     handler: DnsHandler,
+    route: ServerRoute,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -159,12 +160,15 @@ impl TestAgent {
             method: RpcMethod::Subscribe,
             now: Now(0),
         };
-        let cache =
-            CatalogCache::new(Arc::new(LoopbackTransport(Arc::clone(server))), route, options);
+        let cache = CatalogCache::new(
+            Arc::new(LoopbackTransport(Arc::clone(server))),
+            route.clone(),
+            options,
+        );
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
         tasks.spawn(cache.clone().run(stop.clone()));
         let handler = new_handler(DnsCatalog::Cached(cache), config);
-        Self { handler, stop, tasks }
+        Self { handler, route, stop, tasks }
     }
 
     /// Sends the comma-separated `questions` and compares a transcript of the answers, which also
@@ -398,6 +402,10 @@ async fn frequent_absent_name_is_denied_locally_only_while_a_server_confirms_it(
         sleep(Duration::from_millis(100)).await;
         expect_status("NXDOMAIN").await;
         assert_eq!(server.calls.load(Ordering::Relaxed), calls + questions.len());
+
+        agent.route.record_write();
+        expect_status("NXDOMAIN").await;
+        assert_eq!(server.calls.load(Ordering::Relaxed), calls + 2 * questions.len());
 
         server.is_up.send_replace(is_server_up);
         server.register("n9", "10.0.0.9", "new");
