@@ -50,6 +50,8 @@ const FAILURES: &[(&str, &str)] = &[
         "Down db a1",
     ),
     (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
+    (r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}"#, "Down job a1"),
+    (r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}; wait 25"#, "Degraded api a1"),
     ("a1 flaps web1", "Flapping web a1"),
     (
         r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a2 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5; a2 agent/service/deregister/db"#,
@@ -86,6 +88,7 @@ const HARMLESS: &[&str] = &[
     "a1 agent/check/fail/service:web1; a1 agent/check/pass/service:web1",
     r#"a1 registers {"Name":"slow","Check":{"TCP":"192.0.2.9:1","Interval":"2m","Timeout":"1m"}}"#,
     r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
+    r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}"#,
     "a4 agent/leave; wait 15",
     "a1 agent/service/deregister/web1; wait 3; n1 dies; wait 5; n2 catalog/history/dismiss?service=web; n1 starts; wait 5; n1 asks web",
     "n1 restarts; n2 restarts; n3 restarts",
