@@ -190,8 +190,10 @@ impl GossipPool {
     pub fn unreachable_members(&self) -> Vec<(NodeName, SocketAddr)> {
         let addresses = self.unreachable.borrow().clone();
         let members = self.members.borrow();
-        let alive = || members.iter().filter(|member| member.status == MemberStatus::Alive);
-        let find = |address| alive().find(|member| member.gossip_address() == address);
+        let find = |address| {
+            let candidates = members.iter().filter(|member| member.gossip_address() == address);
+            candidates.max_by_key(|member| member.status == MemberStatus::Alive)
+        };
         addresses.into_iter().filter_map(|to| Some((find(to)?.name.clone(), to))).collect()
     }
 

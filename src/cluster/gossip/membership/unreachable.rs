@@ -2,7 +2,7 @@
 //!
 //! Indirect probes keep such a member alive, so nothing else reveals the wrong firewall rule.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ use crate::gossip::membership::roster::MemberRoster;
 pub(super) struct UnreachableMembers {
     /// The number of consecutive tests that each member has not answered, by gossip address.
     failed_tests: BTreeMap<SocketAddr, u8>,
+    /// The members that were alive at the previous test.
+    were_alive: BTreeSet<SocketAddr>,
     is_test_scheduled: bool,
 }
 
@@ -45,14 +47,14 @@ impl UnreachableMembers {
         is_suspect: impl Fn(&MemberIdentity) -> bool,
         outbox: &mut SwimOutbox,
     ) -> Vec<MemberIdentity> {
-        let (before, mut members) = (std::mem::take(&mut self.failed_tests), Vec::new());
+        let mut members = Vec::new();
         for member in roster.identities_with_status(MemberStatus::Alive) {
-            if let Some(count) = before.get(&member.address) {
-                let count = count.saturating_add(u8::from(!is_suspect(member)));
-                self.failed_tests.insert(member.address, count);
+            if let Some(count) = self.failed_tests.get_mut(&member.address) {
+                *count = count.saturating_add(u8::from(!is_suspect(member)));
                 members.push(member.clone());
             }
         }
+        self.forget_dead_members(members.iter().map(|it| it.address).collect());
         self.is_test_scheduled = false;
         self.schedule_test(outbox);
         members
@@ -62,6 +64,13 @@ impl UnreachableMembers {
     pub(super) fn confirmed(&self) -> impl Iterator<Item = &SocketAddr> {
         let confirmed = self.failed_tests.iter().filter(|(_, count)| FAILED_TESTS_MIN <= **count);
         confirmed.map(|(address, _)| address)
+    }
+
+    /// A member whose inbound port is blocked is declared failed every few seconds, and refutes that
+    /// at once. It is therefore forgotten only if it is not alive at two successive tests.
+    fn forget_dead_members(&mut self, alive: BTreeSet<SocketAddr>) {
+        self.failed_tests.retain(|it, _| alive.contains(it) || self.were_alive.contains(it));
+        self.were_alive = alive;
     }
 
     fn schedule_test(&mut self, outbox: &mut SwimOutbox) {
@@ -74,3 +83,19 @@ impl UnreachableMembers {
 const TEST_PERIOD: Duration = Duration::from_secs(1);
 
 const FAILED_TESTS_MIN: u8 = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuted_failure_keeps_a_member_unreachable() {
+        let address = SocketAddr::from(([10, 0, 0, 1], 8301));
+        let mut members = UnreachableMembers::default();
+        members.failed_tests.insert(address, FAILED_TESTS_MIN);
+        for (is_alive, expected) in [(true, 1), (false, 1), (true, 1), (false, 1), (false, 0)] {
+            members.forget_dead_members(is_alive.then_some(address).into_iter().collect());
+            assert_eq!(members.confirmed().count(), expected);
+        }
+    }
+}
