@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 
@@ -67,7 +68,7 @@ impl DeferredOutputs {
         &mut self,
         compared: &SyncScope,
         outputs: &BTreeSet<CheckId>,
-        is_failing: impl Fn(&CheckId) -> bool,
+        status: impl Fn(&CheckId) -> Option<HealthStatus>,
         now: Now,
         mut wait: impl FnMut() -> Duration,
     ) {
@@ -78,12 +79,16 @@ impl DeferredOutputs {
             if self.pending.remove(id).is_some() {
                 self.cooldowns.set(id, now.after(wait()));
             }
+            // A new check with this ID would count as not having run until its output is synced.
+            if status(id).is_none() {
+                self.cooldowns.remove(id);
+            }
         }
         for id in outputs.iter().filter(|id| compared.checks().contains(*id)) {
             if !self.pending.by_check.contains_key(id) {
                 let cooldown_end = self.cooldowns.remove(id);
-                let due =
-                    if is_failing(id) { cooldown_end.unwrap_or(now) } else { now.after(wait()) };
+                let is_failing = status(id).is_some_and(|it| it != HealthStatus::Passing);
+                let due = if is_failing { cooldown_end.unwrap_or(now) } else { now.after(wait()) };
                 self.pending.set(id, due);
             }
         }

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::principal::Principal;
@@ -156,14 +155,12 @@ pub(crate) async fn run(
         lock(&syncer.refused).finish_sync(&syncer.options.problems);
         repair.record_sync(syncer.clock.now());
         let local = syncer.local.load();
-        let is_failing = |id: &CheckId| {
-            local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
-        };
+        let status = |id: &CheckId| local.checks.get(id).map(|check| check.status);
         let wait = || syncer.options.check_update_interval.mul_f64(0.5 + rng.f64());
         deferred.reschedule_after_sync(
             &compared.scope,
             &compared.deferred_outputs,
-            is_failing,
+            status,
             now,
             wait,
         );

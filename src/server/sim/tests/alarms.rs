@@ -52,6 +52,10 @@ const FAILURES: &[(&str, &str)] = &[
     (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
     (r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}"#, "Down job a1"),
     (r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}; wait 25"#, "Degraded api a1"),
+    (
+        r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api?note=one; a1 agent/service/deregister/api; a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api?note=two"#,
+        "Degraded api a1 two",
+    ),
     ("a1 flaps web1", "Flapping web a1"),
     (
         r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a2 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5; a2 agent/service/deregister/db"#,
