@@ -60,6 +60,10 @@ def main():
         config = f'zones_dir = "{directory}" dns_signing "example.test" {{ key_file = "{key}" }}'
         agent = Agent(options.lictor, ("-dev", "-log-level", "warn", "-hcl", config), patience=600)
         try:
+            # A large zone is signed after the agent has become ready.
+            deadline = time.perf_counter() + 600
+            while not agent.ask("host-0.example.test") and time.perf_counter() < deadline:
+                time.sleep(0.1)
             deadline = time.perf_counter() + 2
             idle = describe("idle", query_until(agent, lambda: deadline < time.perf_counter()))
             rounds = [{"memory (MiB)": agent.rss_mib()} | idle]
