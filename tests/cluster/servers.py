@@ -18,15 +18,20 @@ class NotReady(Exception):
     """A server or a cluster did not get where it should be in time."""
 
 
+ASSIGNED_PORTS = set()
+
+
 def free_ports(count):
-    """Ports of loopback that nobody uses, all different."""
-    with contextlib.ExitStack() as open_sockets:
-        ports = []
-        for _ in range(count):
-            tcp = open_sockets.enter_context(socket.socket())
+    """Returns unused loopback ports. No port is returned twice, because its server may not have started yet."""
+    ports = []
+    while len(ports) < count:
+        with socket.socket() as tcp:
             tcp.bind(("127.0.0.1", 0))
-            ports.append(tcp.getsockname()[1])
-        return ports
+            port = tcp.getsockname()[1]
+        if port not in ASSIGNED_PORTS:
+            ASSIGNED_PORTS.add(port)
+            ports.append(port)
+    return ports
 
 
 def wait_until(is_true, patience, what, pause=0.01):
