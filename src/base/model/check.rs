@@ -70,25 +70,18 @@ impl Check {
         self.status != HealthStatus::Critical || self.has_passed_before
     }
 
-    /// Returns whether a periodic or TTL check probably still has its initial status. A failure can
-    /// lack output too, as that of a program or TTL check often does, so this ends after a fixed time.
+    /// Returns whether a periodic check probably still has its initial status. A failure can lack
+    /// output too, as that of a program often does, so this ends after a fixed time.
     #[must_use]
     pub fn is_in_first_run(&self, now: Now) -> bool {
         let is_periodic = self.settings.as_ref().is_some_and(|it| !it.interval.is_empty())
             || self.definition.as_ref().is_some_and(|it| !it.interval.is_zero());
-        let is_program = matches!(self.kind.as_str(), "script" | "docker" | "ttl");
+        let is_program = matches!(self.kind.as_str(), "script" | "docker");
         let time_max = if is_program { FIRST_PROGRAM_RUN_MAX } else { FIRST_PROBE_MAX };
-        (is_periodic || self.kind == "ttl") && self.is_new_without_result(now, time_max)
-    }
-
-    /// Returns whether this is a new TTL check whose service may still be starting.
-    #[must_use]
-    pub fn is_awaiting_first_update(&self, now: Now) -> bool {
-        self.kind == "ttl" && self.is_new_without_result(now, FIRST_PROBE_MAX)
-    }
-
-    fn is_new_without_result(&self, now: Now, age_max: Duration) -> bool {
-        !self.has_passed() && self.output.is_empty() && now.since(self.status_since) < age_max
+        is_periodic
+            && !self.has_passed()
+            && self.output.is_empty()
+            && now.since(self.status_since) < time_max
     }
 
     /// Returns whether this is the check of a new pod that has never been ready.

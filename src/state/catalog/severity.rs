@@ -159,17 +159,14 @@ impl Instance {
     }
 
     /// Returns whether the instance is critical only because of checks that have not run yet.
-    /// Pods and TTL checks get more time if the service `is_served` by another instance, as during a
-    /// rollout.
+    /// A new pod counts only if the service `is_served` by another instance, as during a rollout.
     #[must_use]
     pub fn is_starting(&self, now: Now, is_served: bool) -> bool {
         let mut critical =
             self.checks().filter(|it| it.status == HealthStatus::Critical).peekable();
         critical.peek().is_some()
             && critical.all(|check| {
-                let is_rolling_out =
-                    check.is_of_starting_pod(now) || check.is_awaiting_first_update(now);
-                check.is_in_first_run(now) || (is_served && is_rolling_out)
+                check.is_in_first_run(now) || (is_served && check.is_of_starting_pod(now))
             })
     }
 }
