@@ -26,21 +26,17 @@ import time
 from report import show
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-
-
-def free_port():
-    with socket.socket() as tcp:
-        tcp.bind(("127.0.0.1", 0))
-        return tcp.getsockname()[1]
+sys.path.append(os.path.join(ROOT, "tests"))
+from support import free_ports  # noqa: E402
 
 
 class Agent:
     """An agent, `-dev` unless told otherwise; `ready_ms` is from its start until HTTP names a leader and DNS answers."""
 
     def __init__(self, binary, options=("-dev",), patience=20):
-        self.http, self.dns = free_port(), free_port()
-        ports = ["-http-port", self.http, "-dns-port", self.dns, "-server-port", free_port(),
-                 "-serf-lan-port", free_port(), "-serf-wan-port", free_port(), "-grpc-port", "-1"]
+        self.http, self.dns, rpc, lan, wan = free_ports(5)
+        ports = ["-http-port", self.http, "-dns-port", self.dns, "-server-port", rpc,
+                 "-serf-lan-port", lan, "-serf-wan-port", wan, "-grpc-port", "-1"]
         command = [binary, "agent", *options, "-node", "bench", *map(str, ports)]
         started = time.perf_counter()
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from agent import ROOT, Agent
 from report import show
+from support import wait_until
 
 
 def zone_text(serial, options):
@@ -61,9 +62,7 @@ def main():
         agent = Agent(options.lictor, ("-dev", "-log-level", "warn", "-hcl", config), patience=600)
         try:
             # A large zone is signed after the agent has become ready.
-            deadline = time.perf_counter() + 600
-            while not agent.ask("host-0.example.test") and time.perf_counter() < deadline:
-                time.sleep(0.1)
+            wait_until(lambda: agent.ask("host-0.example.test"), 600, "the signed zone", pause=0.1)
             deadline = time.perf_counter() + 2
             idle = describe("idle", query_until(agent, lambda: deadline < time.perf_counter()))
             rounds = [{"memory (MiB)": agent.rss_mib()} | idle]

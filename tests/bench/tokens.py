@@ -22,7 +22,7 @@ import subprocess
 import tempfile
 import time
 
-from agent import ROOT, Agent, free_port
+from agent import ROOT, Agent, free_ports
 from report import show
 
 MANAGEMENT = "11111111-1111-1111-1111-111111111111"
@@ -44,7 +44,7 @@ class Server(Agent):
     """An agent that was asked for certificates, with or without access control."""
 
     def __init__(self, binary, folder, acl):
-        self.https, self.token = free_port(), MANAGEMENT if acl else None
+        self.https, self.token = free_ports(1)[0], MANAGEMENT if acl else None
         files = {"ca_file": "consul-agent-ca.pem", "cert_file": "dc1-server-consul-0.pem",
                  "key_file": "dc1-server-consul-0-key.pem"}
         text = "".join(f'{key} = "{folder}/{name}"\n' for key, name in files.items())

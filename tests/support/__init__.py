@@ -26,12 +26,12 @@ import isolation
 import machines
 from machines import (ACL, CONSUL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, Agent, Site, address, found, leader_of,
                       meanwhile, until)
-from servers import NotReady, wait_until
+from servers import NotReady, free_ports, wait_until
 
 from .pacing import at_rate
 
 __all__ = [
     "ACL", "CONSUL", "LICTOR", "MASTER", "PATIENCE", "ROOT", "SERVER", "Agent", "NotReady", "Place", "Site", "address",
-    "at_rate", "dig", "found", "isolation", "leader_of", "machines", "manual", "meanwhile", "short", "until",
-    "wait_until",
+    "at_rate", "dig", "found", "free_ports", "isolation", "leader_of", "machines", "manual", "meanwhile", "short",
+    "until", "wait_until",
 ]
