@@ -225,6 +225,8 @@ pub struct LocalCheck {
     /// Whether this critical check was passing or warning earlier. The catalog records the same,
     /// but forgets it when the agent leaves the cluster.
     pub has_passed_before: bool,
+    /// Whether the check is critical only because it has had no result since it was registered.
+    awaits_first_result: bool,
     /// Set while `status` is not based on a current result.
     pending: Option<PendingResult>,
 }
@@ -241,10 +243,15 @@ impl LocalCheck {
         }
     }
 
+    fn is_awaiting_result(&self) -> bool {
+        self.awaits_first_result || self.pending.is_some()
+    }
+
     fn set_status(&mut self, status: HealthStatus) {
         let has_passed = self.status != HealthStatus::Critical || self.has_passed_before;
         self.has_passed_before = has_passed && status == HealthStatus::Critical;
         self.status = status;
+        self.awaits_first_result = false;
     }
 }
 

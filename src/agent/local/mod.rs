@@ -176,11 +176,30 @@ pub(crate) fn upsert_check(
     let has_passed_before = before.is_some_and(|check| check.has_passed_before);
     let pending =
         before.and_then(|check| check.pending).filter(|_| is_evaluated_by_agent(&definition));
-    let after = LocalCheck { definition, origin, status, output, has_passed_before, pending };
+    let awaits_first_result =
+        before.map_or_else(|| starts_without_result(&definition), |it| it.awaits_first_result);
+    let after = LocalCheck {
+        definition,
+        origin,
+        status,
+        output,
+        has_passed_before,
+        awaits_first_result,
+        pending,
+    };
     if before.is_none_or(|before| **before != after) {
         local.checks.insert(id, Arc::new(after));
     }
     Ok(())
+}
+
+/// Returns whether a new check is critical only until its first result. Since a TTL check may get no
+/// update for long, an explicit initial status counts as its result.
+fn starts_without_result(definition: &CheckDefinition) -> bool {
+    match definition.initial_status {
+        None => true,
+        Some(status) => status == HealthStatus::Critical && definition.probe.timing().is_some(),
+    }
 }
 
 /// Removes a service and its checks.
@@ -224,12 +243,12 @@ pub(crate) fn set_check_result(
     output: String,
 ) -> CheckChange {
     let Some(check) = local.checks.get_mut(id) else { return CheckChange::Unchanged };
-    if check.status == status && check.output == output && check.pending.is_none() {
+    if check.status == status && check.output == output && !check.is_awaiting_result() {
         return CheckChange::Unchanged;
     }
     let change = match status {
         _ if check.status != status => CheckChange::Status,
-        _ if check.pending.is_some() => CheckChange::Confirmed,
+        _ if check.is_awaiting_result() => CheckChange::Confirmed,
         HealthStatus::Passing => CheckChange::Output,
         _ => CheckChange::FailureOutput,
     };

@@ -49,6 +49,7 @@ fn set_check_result_reports_what_changed() {
     upsert_check(&mut local, ttl_check("c", 1), DefinitionSource::Http, ScriptPolicy::Never)
         .unwrap();
     let cases = [
+        ("c", HealthStatus::Critical, "", CheckChange::Confirmed),
         ("c", HealthStatus::Critical, "", CheckChange::Unchanged),
         ("c", HealthStatus::Critical, "x", CheckChange::FailureOutput),
         ("c", HealthStatus::Warning, "x", CheckChange::Status),

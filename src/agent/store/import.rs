@@ -43,6 +43,7 @@ pub async fn import_consul_state(
             output,
             until: Some(until),
             has_passed_before: false,
+            awaits_first_result: false,
             last_run: None,
         });
     }
@@ -102,6 +103,7 @@ async fn run_checks_for_initial_status(
             output,
             until: None,
             has_passed_before: false,
+            awaits_first_result: false,
             last_run: None,
         };
         Some((check.id.clone(), state))

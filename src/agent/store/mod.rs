@@ -75,6 +75,8 @@ pub(crate) struct PersistedCheckState {
     /// See [`LocalCheck::has_passed_before`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_passed_before: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_first_result: bool,
     /// `None` if the agent has never run the check, or an older version wrote the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_run: Option<PersistedRun>,
@@ -282,10 +284,15 @@ pub(crate) async fn write_check_states(
 ) -> Result<(), AgentError> {
     let write = move || {
         let state = |(id, check): (_, &Arc<LocalCheck>)| {
-            let (status, output) = (check.status, check.output.clone());
-            let (until, has_passed_before) = (expiries.get(id).copied(), check.has_passed_before);
-            let last_run = runs.remove(id);
-            (id, PersistedCheckState { status, output, until, has_passed_before, last_run })
+            let state = PersistedCheckState {
+                status: check.status,
+                output: check.output.clone(),
+                until: expiries.get(id).copied(),
+                has_passed_before: check.has_passed_before,
+                awaits_first_result: check.awaits_first_result,
+                last_run: runs.remove(id),
+            };
+            (id, state)
         };
         let persisted: BTreeMap<&CheckId, PersistedCheckState> =
             local.checks.iter().map(state).collect();

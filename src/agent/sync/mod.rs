@@ -357,6 +357,7 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
         kind,
         definition: _,
         has_passed: _,
+        has_result: _,
         settings,
     } = check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
@@ -442,16 +443,20 @@ fn to_catalog_service(
 
 fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
+    let status = if local.pending.is_some() { HealthStatus::Critical } else { local.status };
+    let looks_new =
+        status == HealthStatus::Critical && local.output.is_empty() && !local.has_passed_before;
     CheckRegistration {
         id: definition.id.clone(),
         name: definition.name.clone(),
-        status: if local.pending.is_some() { HealthStatus::Critical } else { local.status },
+        status,
         notes: definition.notes.clone(),
         output: local.output.clone(),
         service_id: definition.service_id.clone(),
         kind: definition.probe.kind().to_owned(),
         definition: None,
         has_passed: local.has_passed_before.then_some(true),
+        has_result: looks_new.then(|| !local.is_awaiting_result()),
         settings: definition.probe.check_settings(),
     }
 }
@@ -472,6 +477,7 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
         && before.kind == after.kind
         && before.definition == after.definition
         && before.settings == after.settings
+        && before.has_result == after.has_result
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()
         && (after.has_passed.is_none() || before.has_passed());
     match (is_same, before.output == after.output) {

@@ -127,11 +127,15 @@ fn empty_catalog_receives_everything() {
 
 #[test]
 fn only_differences_are_synced() {
-    let before = local_view(
+    let mut before = local_view(
         vec![service("a", vec![ttl_check("a1", 1), ttl_check("a2", 1)]), service("b", Vec::new())],
         vec![ttl_check("n", 1)],
     );
     check(&before, &before.clone(), &expect![""]);
+    let without_result = before.clone();
+    local::set_check_result(&mut before, &check_id("n"), HealthStatus::Critical, String::new());
+    check(&without_result, &before, &expect!["register n1 check n critical"]);
+    local::set_check_result(&mut before, &check_id("n"), HealthStatus::Critical, "text".into());
     let mut after = before.clone();
     local::set_check_result(&mut after, &check_id("a2"), HealthStatus::Passing, "up".into());
     check(&before, &after, &expect!["register n1 check a2 passing"]);
@@ -146,7 +150,7 @@ fn only_differences_are_synced() {
     let moved = ServiceDefinition { port: 81, ..service("b", Vec::new()) };
     let after = local_view(vec![moved], vec![ttl_check("n", 1)]);
     check(
-        &before,
+        &without_result,
         &after,
         &expect![[r"
             register n1 service b []

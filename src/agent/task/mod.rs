@@ -440,8 +440,9 @@ fn restore_local_view(
     restore_checks(&mut view, late_api_checks, options);
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
-        if let Some(check) = view.checks.get_mut(&id).filter(|_| state.has_passed_before) {
-            Arc::make_mut(check).has_passed_before = true;
+        if let Some(check) = view.checks.get_mut(&id).map(Arc::make_mut) {
+            check.has_passed_before |= state.has_passed_before;
+            check.awaits_first_result = state.awaits_first_result;
         }
     }
     // If a server's catalog has a status for a check, prefer it to the persisted one. The catalog is

@@ -68,7 +68,7 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
                 .extend(call.can_see_node(&leader.node).then(|| leader.node.as_str()));
         }
         for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
-            overview.add_node_health(entry);
+            overview.add_node_health(entry, backend.now());
         }
         for entry in view.services() {
             let visible = || entry.instances.values().filter(|it| call.can_see_instance(it));
@@ -153,6 +153,10 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
             if has_dns {
                 let NodeDnsState { excluded, standby, lost, caveats } = state.unwrap_or_default();
                 dump.caveats = caveats;
+                let now = api.services.backend.now();
+                let starting = entry.checks.values().filter(|it| it.is_in_first_run(now));
+                let starting = starting.filter(|it| call.can_see_check(it));
+                dump.starting_checks = starting.map(|it| it.id.as_str()).collect();
                 (dump.not_in_dns, dump.standby, dump.lost) = (Some(excluded), standby, lost);
             }
             Some(dump)

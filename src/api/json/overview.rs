@@ -102,9 +102,9 @@ struct OverviewFailureJson<'a> {
 }
 
 impl<'a> OverviewJson<'a> {
-    pub(crate) fn add_node_health(&mut self, entry: &'a NodeEntry) {
+    pub(crate) fn add_node_health(&mut self, entry: &'a NodeEntry, now: Now) {
         self.nodes.total += 1;
-        let failing = entry.most_severe_node_check();
+        let failing = entry.most_severe_node_check(now);
         self.node_statuses.add(failing.map_or(HealthSeverity::Passing, |it| it.severity), 1);
         let has_failed = failing.is_some_and(|it| it.severity == HealthSeverity::Critical);
         match if has_failed { NodeState::Failed } else { NodeState::from_entry(entry).0 } {

@@ -337,6 +337,7 @@ pub(crate) fn parse_check(
         kind: parse_check_type(object, definition.as_ref())?,
         definition: (external != ExternalCheckDefinition::default()).then(|| Box::new(external)),
         has_passed: None,
+        has_result: None,
         settings: CheckSettings::new(
             get_str_lenient(object, "Interval"),
             get_str_lenient(object, "Timeout"),

@@ -50,6 +50,9 @@ pub(crate) struct NodeDumpJson<'a> {
     /// By service ID.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) caveats: BTreeMap<&'a str, Caveat>,
+    /// The IDs of the checks that have had no result yet (`?dns`).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) starting_checks: Vec<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -82,6 +85,7 @@ impl<'a> NodeDumpJson<'a> {
             standby: Vec::new(),
             lost: Vec::new(),
             caveats: BTreeMap::new(),
+            starting_checks: Vec::new(),
         }
     }
 }

@@ -48,6 +48,10 @@ pub struct Check {
     /// use [`Check::has_passed`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_passed_before: bool,
+    /// Whether the check has had a result. An agent sets this only if the other fields do not show
+    /// it, that is, for a critical check that has no output and has never passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_result: Option<bool>,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
     /// if it was not recorded.
     #[serde(default)]
@@ -70,18 +74,21 @@ impl Check {
         self.status != HealthStatus::Critical || self.has_passed_before
     }
 
-    /// Returns whether a periodic check probably still has its initial status. A failure can lack
-    /// output too, as that of a program often does, so this ends after a fixed time.
+    /// Returns whether the check is critical only because it has had no result yet. This ends after
+    /// a fixed time, because the first result may never arrive.
     #[must_use]
     pub fn is_in_first_run(&self, now: Now) -> bool {
         let is_periodic = self.settings.as_ref().is_some_and(|it| !it.interval.is_empty())
             || self.definition.as_ref().is_some_and(|it| !it.interval.is_zero());
-        let is_program = matches!(self.kind.as_str(), "script" | "docker");
-        let time_max = if is_program { FIRST_PROGRAM_RUN_MAX } else { FIRST_PROBE_MAX };
-        is_periodic
-            && !self.has_passed()
-            && self.output.is_empty()
-            && now.since(self.status_since) < time_max
+        let time_max = match (self.has_result, self.kind.as_str()) {
+            (Some(false), _) => FIRST_RUN_MAX,
+            // Older agents and external monitors do not set `has_result`, so assume that their
+            // failures have output. That of a program often has none.
+            (None, "script" | "docker") if is_periodic => UNMARKED_PROGRAM_RUN_MAX,
+            (None, _) if is_periodic => FIRST_RUN_MAX,
+            (Some(true) | None, _) => return false,
+        };
+        !self.has_passed() && self.output.is_empty() && now.since(self.status_since) < time_max
     }
 
     /// Returns whether this is the check of a new pod that has never been ready.
@@ -260,9 +267,9 @@ pub struct CheckedService {
     pub tags: Vec<Tag>,
 }
 
-const FIRST_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);
+const FIRST_RUN_MAX: Duration = Duration::from_secs(30);
+const UNMARKED_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);
 const POD_START_MAX: Duration = Duration::from_secs(300);
-const FIRST_PROBE_MAX: Duration = Duration::from_secs(30);
 
 /// ID of the check that reports whether a node's agent is alive. It matches Consul's because
 /// clients look for it.

@@ -50,6 +50,9 @@ pub(crate) struct NodeInfo {
     /// By service ID.
     #[serde(default)]
     pub(crate) caveats: BTreeMap<String, Caveat>,
+    /// The IDs of the checks that have had no result yet.
+    #[serde(default)]
+    pub(crate) starting_checks: BTreeSet<String>,
 }
 
 /// An instance that was deregistered because it crashed, or the last of a name that is still
@@ -98,6 +101,9 @@ pub(crate) struct HealthCheck<S = HealthSeverity> {
     /// The ID of the checked service. Empty for a node-level check.
     #[serde(rename = "ServiceID", default)]
     pub(crate) service_id: String,
+    /// Set from [`NodeInfo::starting_checks`].
+    #[serde(skip)]
+    pub(crate) is_starting: bool,
 }
 
 impl HealthCheck {

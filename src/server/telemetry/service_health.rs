@@ -24,7 +24,8 @@ pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatu
         services.push(health);
     }
     services.sort_by_key(ServiceHealth::rank);
-    let nodes: Vec<_> = view.nodes().filter_map(|entry| entry.most_severe_node_check()).collect();
+    let nodes: Vec<_> =
+        view.nodes().filter_map(|entry| entry.most_severe_node_check(handle.now())).collect();
     let problems = rank_problems(&summary.facts, &nodes, &services);
     let mut gauges = Vec::new();
     for (name, severity) in

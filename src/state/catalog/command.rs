@@ -95,6 +95,9 @@ pub struct CheckRegistration {
     /// records nothing. See [`Command::track_check_history`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_passed: Option<bool>,
+    /// See [`Check::has_result`](lictor_base::model::check::Check::has_result).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_result: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Arc<CheckSettings>>,
 }
@@ -103,9 +106,19 @@ impl CheckRegistration {
     /// Creates a node check whose other fields are empty.
     #[must_use]
     pub fn new(id: CheckId, status: HealthStatus) -> Self {
-        let (name, notes, output, kind) = Default::default();
-        let (service_id, definition, has_passed, settings) = Default::default();
-        Self { id, name, status, notes, output, service_id, kind, definition, has_passed, settings }
+        Self {
+            id,
+            name: String::new(),
+            status,
+            notes: String::new(),
+            output: String::new(),
+            service_id: None,
+            kind: String::new(),
+            definition: None,
+            has_passed: None,
+            has_result: None,
+            settings: None,
+        }
     }
 }
 

@@ -53,6 +53,7 @@ impl VersionedRow for CheckRegistration {
     const FIELDS: &[FieldAccessor<Self>] = &[
         field!(has_passed, SELECTION, Ignore, |it| it.has_passed.is_some(), Check::has_passed),
         field!(settings, EXTENDED_FIELDS, Ignore),
+        field!(has_result, FIRST_RESULT, Ignore),
         // With a part of the definition, an external monitor would run a different check.
         field!(
             definition,
@@ -80,8 +81,8 @@ pub enum FieldFallback {
     /// The write succeeds without the field.
     Drop,
     /// Like `Drop`, but the field causes no warning, and prevents neither the rollback of a server
-    /// nor a restore. It must not affect the result of any command, and `CommitRestore` needs a
-    /// flag for it.
+    /// nor a restore. It must not affect the result of any command. A restore must clear it, unless
+    /// `CommitRestore` has a flag for it.
     Ignore,
 }
 

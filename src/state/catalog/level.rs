@@ -37,8 +37,10 @@ impl CommandLevel {
     pub const MAINTENANCE: Self = Self(7);
     /// Adds failover records, shared maintenance, and the rerun of checks when maintenance ends.
     pub const FAILOVER: Self = Self(8);
+    /// Adds whether a new check has had a result.
+    pub const FIRST_RESULT: Self = Self(9);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::FAILOVER;
+    pub const CURRENT: Self = Self::FIRST_RESULT;
 }
 
 impl Command {
@@ -69,7 +71,7 @@ impl Command {
 
     /// Returns the level below which a server must stop at this command in its Raft log.
     ///
-    /// It disregards the check history and the check settings, which every cluster writes. A single
+    /// It disregards the fields with `FieldFallback::Ignore`, which every cluster writes. A single
     /// check would otherwise prevent the rollback of a server. On a server that ignores them, the
     /// SOA serial and the indexes of blocking queries can be lower until the next change, but no
     /// command has a different result.
@@ -355,6 +357,34 @@ mod tests {
             let check = catalog.nodes.get("n1").unwrap().checks.get("c").unwrap();
             assert_eq!(check.settings.is_some(), expected);
         }
+    }
+
+    #[test]
+    fn first_result_keeps_the_modify_index_and_is_dropped_by_old_servers_and_restores() {
+        let register_new_check = |has_result: bool| {
+            register(json!({ "checks": [
+                { "id": "serfHealth", "status": "passing" },
+                { "id": "c", "status": "critical", "has_result": has_result },
+            ] }))
+        };
+        assert_eq!(register_new_check(false).log_entry_level(), CommandLevel::BASE);
+        let write = |catalog: &mut Catalog, command: Command, level: CommandLevel| {
+            propose(catalog, command, level);
+            let check = catalog.nodes.get("n1").unwrap().checks.get("c").unwrap();
+            (check.has_result, check.modify_revision)
+        };
+        let mut catalog = Catalog::default();
+        let (dropped, revision) =
+            write(&mut catalog, register_new_check(false), CommandLevel::FAILOVER);
+        assert_eq!(dropped, None);
+        for has_result in [false, true] {
+            let stored = write(&mut catalog, register_new_check(has_result), CommandLevel::CURRENT);
+            assert_eq!(stored, (Some(has_result), revision));
+        }
+        let upload = upload_backup_chunk_command("r", 0, &backup::encode(&catalog));
+        apply_and_audit(&mut catalog, &upload);
+        let restore = commit_restore_command("r", 1);
+        assert_eq!(write(&mut catalog, restore, CommandLevel::CURRENT), (None, revision));
     }
 
     #[test]

@@ -115,7 +115,7 @@ impl<'p> HealthEvaluator<'p> {
             let is_starting = is_usable && instance.is_starting(self.now, is_served);
             let checks = instance
                 .checks()
-                .filter_map(to_failing_check)
+                .filter_map(|check| to_failing_check(check, self.now))
                 .map(|check| if is_starting { check.before_first_run() } else { check })
                 .chain(
                     (!is_usable)
@@ -175,23 +175,25 @@ impl NodeEntry {
     /// Returns the most severe node check, or `None` if all are passing. Maintenance explains any
     /// failure.
     #[must_use]
-    pub fn most_severe_node_check(&self) -> Option<FailingCheck<'_>> {
-        self.node_checks.iter().filter_map(to_failing_check).min_by_key(FailingCheck::precedence)
+    pub fn most_severe_node_check(&self, now: Now) -> Option<FailingCheck<'_>> {
+        let failing = self.node_checks.iter().filter_map(|check| to_failing_check(check, now));
+        failing.min_by_key(FailingCheck::precedence)
     }
 }
 
-fn to_failing_check(check: &Arc<Check>) -> Option<FailingCheck<'_>> {
+fn to_failing_check(check: &Check, now: Now) -> Option<FailingCheck<'_>> {
     if check.status == HealthStatus::Passing {
         return None;
     }
     let severity =
         HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str(), &check.output);
-    Some(FailingCheck {
+    let failing = FailingCheck {
         node: check.node.as_str(),
         id: check.id.as_str(),
         is_node_check: check.service.is_none(),
         severity,
         output: check.texts().summarize(severity),
         since: check.status_since,
-    })
+    };
+    Some(if check.is_in_first_run(now) { failing.before_first_run() } else { failing })
 }

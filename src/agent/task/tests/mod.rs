@@ -476,9 +476,12 @@ async fn failure_output_is_synced_at_once_then_throttled() {
     let harness = AgentHarness::start(HarnessOptions::default());
     harness.prober.set_result("c", HealthStatus::Critical, "refused");
     harness.agent.register_check(interval_check("c", 10)).await.unwrap();
-    let elapsed =
-        harness.wait_until("synced", |harness| harness.format_catalog().contains("refused")).await;
-    assert!(elapsed <= seconds(11), "{elapsed:?}");
+    // The first result and the first change of its output are not delayed.
+    for output in ["refused", "unreachable"] {
+        harness.prober.set_result("c", HealthStatus::Critical, output);
+        let elapsed = harness.wait_until("synced", |it| it.format_catalog().contains(output)).await;
+        assert!(elapsed <= seconds(11), "{elapsed:?}");
+    }
     harness.prober.set_result("c", HealthStatus::Critical, "timed out");
     let elapsed = harness
         .wait_until("synced", |harness| harness.format_catalog().contains("timed out"))

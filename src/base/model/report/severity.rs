@@ -396,12 +396,13 @@ impl<'a> FailingCheck<'a> {
     }
 
     /// Orders the checks of an instance. Maintenance explains any failure, and a failed node
-    /// explains the failures of its services.
+    /// explains the failures of its services. A check that has not run yet explains nothing.
     #[must_use]
-    pub fn precedence(&self) -> (bool, HealthSeverity, bool) {
+    pub fn precedence(&self) -> (bool, bool, HealthSeverity, bool) {
         let is_critical = self.severity == HealthSeverity::Critical;
         let is_maintenance = self.severity == HealthSeverity::Maintenance;
-        (!is_maintenance, self.severity, self.is_node_check != is_critical)
+        let is_starting = is_maintenance && self.output == STARTING_OUTPUT;
+        (is_starting, !is_maintenance, self.severity, self.is_node_check != is_critical)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds the detailed status report from the agent's responses: nodes and services with their
 //! failing checks, most urgent first.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
@@ -145,6 +145,7 @@ impl InstanceStatusReport {
             notes,
             output,
             service_id: id.clone(),
+            is_starting: false,
         };
         Self {
             id,
@@ -194,11 +195,12 @@ impl StatusData {
             standby,
             lost,
             mut caveats,
+            starting_checks,
         } = info;
         let mut add = |service: String, instance| {
             by_name.entry(service.to_lowercase()).or_insert((service, Vec::new())).1.push(instance);
         };
-        let mut failing = group_failing_checks(checks.unwrap_or_default());
+        let mut failing = group_failing_checks(checks.unwrap_or_default(), &starting_checks);
         let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
         for AgentService { id, service, address, port, meta, .. } in services.unwrap_or_default() {
             let mut meta = meta.unwrap_or_default();
@@ -347,21 +349,26 @@ fn is_in_dns_by_health(checks: &[HealthCheck], is_failing_open: bool) -> bool {
 }
 
 fn to_failing_check(check: &HealthCheck) -> FailingCheck<'_> {
-    FailingCheck {
+    let failing = FailingCheck {
         node: &check.node,
         id: &check.id,
         is_node_check: check.service_id.is_empty(),
         severity: check.status,
         output: check.one_line_summary(),
         since: Now(0),
-    }
+    };
+    if check.is_starting { failing.before_first_run() } else { failing }
 }
 
 /// Groups a node's failing checks by service ID. Node-level checks use the empty ID.
-fn group_failing_checks(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
+fn group_failing_checks(
+    checks: Vec<HealthCheck>,
+    starting: &BTreeSet<String>,
+) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
     for mut check in checks.into_iter().filter(|check| check.status != HealthSeverity::Passing) {
         check.status = check.status.adjust_for_maintenance(&check.id, &check.output);
+        check.is_starting = starting.contains(&check.id);
         failing.entry(check.service_id.clone()).or_default().push(check);
     }
     failing

@@ -50,7 +50,11 @@ const FAILURES: &[(&str, &str)] = &[
         "Down db a1",
     ),
     (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
-    (r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}"#, "Down job a1"),
+    (r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; wait 25"#, "Down job a1"),
+    (
+        r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api"#,
+        "Degraded api a1",
+    ),
     (r#"a1 registers {"Name":"api","Check":{"TTL":"1h","Status":"critical"}}"#, "Degraded api a1"),
     (
         r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api?note=one; a1 agent/service/deregister/api; a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api?note=two"#,
@@ -91,6 +95,10 @@ const HARMLESS: &[&str] = &[
     "a1 flaps web1; a1 agent/service/deregister/web1",
     "a1 agent/check/fail/service:web1; a1 agent/check/pass/service:web1",
     r#"a1 registers {"Name":"slow","Check":{"TCP":"192.0.2.9:1","Interval":"2m","Timeout":"1m"}}"#,
+    r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}"#,
+    r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; a1 registers {"Name":"job","Port":1,"Check":{"TTL":"1h"}}"#,
+    r#"n1 registers {"Name":"job","Check":{"TTL":"1h"}}; n1 restarts"#,
+    r#"a1 agent/check/register {"Name":"disk","TTL":"1h"}"#,
     r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
     "a4 agent/leave; wait 15",
     "a1 agent/service/deregister/web1; wait 3; n1 dies; wait 5; n2 catalog/history/dismiss?service=web; n1 starts; wait 5; n1 asks web",

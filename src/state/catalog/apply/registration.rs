@@ -280,6 +280,7 @@ pub(super) fn register_check(
         definition: state.definition.clone(),
         settings: before.as_ref().and_then(|before| before.settings.clone()),
         has_passed_before: before.as_ref().is_some_and(|before| before.has_passed_before),
+        has_result: before.as_ref().and_then(|before| before.has_result),
         status_since: catalog.tables.clock,
         create_revision: revision,
         modify_revision: revision,
@@ -297,7 +298,9 @@ pub(super) fn register_check(
         // consul-esm, which wait for the index to rise after each update.
         if after != *before || find_serf_health_check(entry).is_none() {
             after.modify_revision = revision;
-        } else if has_passed_before == before.has_passed_before && state.settings == before.settings
+        } else if has_passed_before == before.has_passed_before
+            && state.has_result == before.has_result
+            && state.settings == before.settings
         {
             return;
         }
@@ -309,6 +312,7 @@ pub(super) fn register_check(
     // CAS then has the same result on a server that was rolled back and ignores them. The write
     // still advances the revisions of the node and its services, which caches depend on.
     after.has_passed_before = has_passed_before;
+    after.has_result = state.has_result;
     after.settings.clone_from(&state.settings);
     catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);

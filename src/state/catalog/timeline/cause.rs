@@ -73,7 +73,9 @@ impl<'a> InstanceState<'a> {
     fn differs_from(self, other: Self) -> bool {
         match (self, other) {
             (Self::Failed(old), Self::Failed(new)) => {
-                old.id != new.id || (old.output.is_empty() && !new.output.is_empty())
+                old.id != new.id
+                    || (old.output.is_empty() && !new.output.is_empty())
+                    || (old.has_result, new.has_result) == (Some(false), Some(true))
             }
             _ => discriminant(&self) != discriminant(&other),
         }

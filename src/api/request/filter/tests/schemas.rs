@@ -118,6 +118,7 @@ fn sample_check(service: Option<CheckedService>) -> Check {
         definition: None,
         settings: CheckSettings::new("1s", "", 1),
         has_passed_before: false,
+        has_result: None,
         status_since: Now(1),
         create_revision: Revision(1),
         modify_revision: Revision(2),

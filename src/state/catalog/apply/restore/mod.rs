@@ -81,9 +81,7 @@ pub(super) fn restore(
     let live = std::mem::replace(catalog, restored);
     pki::retain_live_pki(catalog, &live);
     catalog.staged = None;
-    if !restore.keeps_check_history || !restore.keeps_check_settings {
-        clear_unsupported_check_fields(catalog, restore);
-    }
+    clear_unsupported_check_fields(catalog, restore);
     catalog.tables = TableRevisions {
         applied: revision,
         clock: now,
@@ -118,16 +116,19 @@ pub(super) fn restore(
 }
 
 /// Clears the check history or the check settings if `restore` does not keep them, as an older
-/// server does when it decodes the backup.
+/// server does when it decodes the backup. Always clears `has_result`, which the agents set again.
 fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore) {
     let nodes = catalog.nodes.clone();
     for check in nodes.values().flat_map(|entry| entry.checks.values()) {
         let has_passed_before = check.has_passed_before && restore.keeps_check_history;
         let settings = check.settings.clone().filter(|_| restore.keeps_check_settings);
-        if has_passed_before == check.has_passed_before && settings == check.settings {
+        if has_passed_before == check.has_passed_before
+            && settings == check.settings
+            && check.has_result.is_none()
+        {
             continue;
         }
-        let check = Check { settings, has_passed_before, ..Check::clone(check) };
+        let check = Check { settings, has_passed_before, has_result: None, ..Check::clone(check) };
         // Revision 0 leaves the revisions of the node and its services unchanged.
         catalog.put_check(&Arc::new(check), Revision(0));
     }

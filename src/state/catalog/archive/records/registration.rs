@@ -145,6 +145,7 @@ impl ConsulCodec for Check {
                 field(check, "ExposedPort")?,
             ),
             has_passed_before: field(check, "LictorHasPassed")?,
+            has_result: None,
             status_since: field(check, "LictorSince")?,
             create_revision: field(check, "CreateIndex")?,
             modify_revision: field(check, "ModifyIndex")?,
