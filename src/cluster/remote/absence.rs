@@ -1,79 +1,32 @@
 //! Lets a client agent deny the absent names that its clients keep asking for, without an RPC.
 //!
-//! The subscription lists these names, and the server responds as soon as one exists. A waiting call
-//! does not prove that the server is reachable, so each denial by a server is repeated only for
-//! `LEASE`, and not after a write through this agent. An absence is never stored, and is forgotten
-//! whenever the subscription fails, pauses or moves to another server.
+//! The agent denies a name only while the leader watches it for this agent, and a write that creates
+//! the name waits until the agent has released it (`raft/node/absence.rs`). That wait must end even
+//! if the agent is unreachable, so each denial by a server is repeated only for [`ABSENCE_LEASE`].
+//! An absence is never stored.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::limits::ABSENT_NAMES_MAX;
-use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::limits::{ABSENCE_LEASE, ABSENCE_WAIT_MAX, ABSENT_NAMES_MAX};
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{ExcerptKey, View};
-use serde::{Deserialize, Serialize};
+use lictor_state::cluster::{AbsenceWatch, AbsentName, RpcCall, RpcMethod};
 use tokio::time::Instant;
 
-use crate::remote::cache::CatalogCache;
+use crate::remote::cache::{CatalogCache, RESPONSE_TIMEOUT};
 use crate::remote::cluster_switch::ClusterSwitch;
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AbsentName {
-    Service(ServiceName),
-    Node(NodeName),
-    /// The reverse name of an address.
-    Address(IpAddr),
-}
-
-impl AbsentName {
-    #[must_use]
-    pub fn from_key(key: &ExcerptKey) -> Option<Self> {
-        match key {
-            ExcerptKey::Service(name) => Some(Self::Service(name.clone())),
-            ExcerptKey::Node(name) => Some(Self::Node(name.clone())),
-            ExcerptKey::Token(_) => None,
-        }
-    }
-
-    pub(super) fn exists_in(&self, view: &View) -> bool {
-        match self {
-            Self::Service(name) => view.service(name.folded()).is_some(),
-            Self::Node(name) => view.node(name.folded()).is_some(),
-            Self::Address(ip) => {
-                view.nodes_by_ip(*ip).next().is_some() || view.services_by_ip(*ip).next().is_some()
-            }
-        }
-    }
-
-    /// Returns `None` for an address, which any registration can add.
-    pub(super) fn topic(&self) -> Option<Topic> {
-        match self {
-            Self::Service(name) => Some(Topic::Service(name.clone())),
-            Self::Node(name) => Some(Topic::Node(name.clone())),
-            Self::Address(_) => None,
-        }
-    }
-
-    pub(super) fn is_address(&self) -> bool {
-        matches!(self, Self::Address(_))
-    }
-}
+use crate::remote::message::{decode_message, encode_message};
+use crate::remote::route::CONNECT_TIMEOUT;
 
 impl CatalogCache {
-    /// Returns whether a server is confirming right now that `name` does not exist.
+    /// Returns whether the agent may deny `name` without asking a server.
     #[must_use]
     pub fn is_confirmed_absent(&self, name: &AbsentName) -> bool {
-        let (server, last_write) = (self.shared.route.current(), self.shared.route.last_write());
-        let is_valid =
-            |asked_at: Instant| asked_at.elapsed() < LEASE && last_write < Some(asked_at);
+        let server = self.shared.route.current();
         let state = lock(&self.shared.state);
-        // The view can have the agent's own registration before the subscription reports it.
         matches!(state.absences.watched.get(name), Some((WatchState::Confirmed, _)))
-            && state.absences.denials.get(name).is_some_and(|(_, asked_at)| is_valid(*asked_at))
+            && state.absences.count_recent_denials(name) != 0
             && state.absences.server == server
             && state.contact.is_connected()
             && state.switch == ClusterSwitch::None
@@ -83,9 +36,45 @@ impl CatalogCache {
     /// Records that a server has denied `name`, and starts to watch it if that happens often.
     /// The lease begins at `asked_at`, because the response may have been delayed.
     pub fn record_denial(&self, name: AbsentName, asked_at: Instant) {
-        if lock(&self.shared.state).absences.count_denial(name, asked_at) {
-            self.shared.resubscribe.notify_one();
+        if lock(&self.shared.state).absences.record_denial(name, asked_at) {
+            self.shared.has_new_absence.notify_one();
         }
+    }
+
+    /// Keeps the leader informed of the names that this agent denies, in a loop of blocking calls.
+    pub(super) async fn run_absence_watch(&self) {
+        let mut holds_names = false;
+        loop {
+            let server = self.shared.route.wait_for_server().await;
+            let watch = lock(&self.shared.state).absences.build_watch(server);
+            if watch.names.is_empty() && !holds_names {
+                self.shared.has_new_absence.notified().await;
+                continue;
+            }
+            holds_names = !watch.names.is_empty();
+            let absent = tokio::select! {
+                biased;
+                () = self.shared.has_new_absence.notified(), if !watch.wait.is_zero() => continue,
+                absent = self.send_absence_watch(server, &watch) => absent.unwrap_or_default(),
+            };
+            lock(&self.shared.state).absences.apply_response(server, &watch.names, &absent);
+        }
+    }
+
+    /// A failure does not count against the server, because older servers refuse this call.
+    async fn send_absence_watch(
+        &self,
+        server: SocketAddr,
+        watch: &AbsenceWatch,
+    ) -> Option<BTreeSet<AbsentName>> {
+        let call = RpcCall {
+            method: RpcMethod::WatchAbsence,
+            body: encode_message(watch),
+            timeout: watch.wait + RESPONSE_TIMEOUT,
+            connect_timeout: CONNECT_TIMEOUT,
+        };
+        metrics::counter!("consul.client.rpc").increment(1);
+        decode_message(&self.shared.transport.call(server, call).await.ok()?).ok()
     }
 }
 
@@ -103,18 +92,23 @@ pub(super) struct AbsenceWatches {
 enum WatchState {
     Requested,
     Confirmed,
-    /// The name exists, or the server does not watch it. It is not requested again for a while.
+    /// The name exists, or the leader does not watch it. It is not requested again for a while.
     Ended,
 }
 
 impl AbsenceWatches {
-    /// Returns whether the name must be added to the subscription.
-    fn count_denial(&mut self, name: AbsentName, asked_at: Instant) -> bool {
+    pub(super) fn expire(&mut self) {
+        let now = Instant::now();
+        self.denials.clear();
+        self.watched.retain(|_, (_, expiry)| now < *expiry);
+    }
+
+    /// Returns whether the name must be added to the watch.
+    fn record_denial(&mut self, name: AbsentName, asked_at: Instant) -> bool {
         if COUNTED_NAMES_MAX <= self.denials.len() {
             self.denials.clear();
         }
-        let recent = self.denials.get(&name).filter(|(_, time)| time.elapsed() < LEASE);
-        let count = recent.map_or(1, |(count, _)| count.saturating_add(1));
+        let count = self.count_recent_denials(&name).saturating_add(1);
         self.denials.insert(name.clone(), (count, asked_at));
         let is_frequent = DENIALS_MIN <= count
             && !self.watched.contains_key(&name)
@@ -125,43 +119,41 @@ impl AbsenceWatches {
         is_frequent
     }
 
-    pub(super) fn names_to_request(&self) -> Vec<AbsentName> {
-        let active = self.watched.iter().filter(|(_, (state, _))| *state != WatchState::Ended);
-        active.map(|(name, _)| name.clone()).collect()
+    /// Returns 0 if the lease of the last denial has expired.
+    fn count_recent_denials(&self, name: &AbsentName) -> u8 {
+        let recent = self.denials.get(name).filter(|(_, time)| time.elapsed() < ABSENCE_LEASE);
+        recent.map_or(0, |(count, _)| *count)
     }
 
-    /// Applies the response of `server` to a request for `names`. A name that has no verdict, as from
-    /// an older server, is not confirmed.
-    pub(super) fn apply_response(
+    /// Builds the next call to `server`. It blocks only if that server has confirmed all its names.
+    fn build_watch(&self, server: SocketAddr) -> AbsenceWatch {
+        let active = || self.watched.iter().filter(|(_, (state, _))| *state != WatchState::Ended);
+        let names: BTreeSet<_> = active().map(|(name, _)| name.clone()).collect();
+        let may_block = !names.is_empty()
+            && self.server == Some(server)
+            && active().all(|(_, (state, _))| *state == WatchState::Confirmed);
+        AbsenceWatch { names, wait: if may_block { ABSENCE_WAIT_MAX } else { Duration::ZERO } }
+    }
+
+    fn apply_response(
         &mut self,
-        server: Option<SocketAddr>,
-        names: &[AbsentName],
-        still_absent: &[bool],
+        server: SocketAddr,
+        requested: &BTreeSet<AbsentName>,
+        absent: &BTreeSet<AbsentName>,
     ) {
-        self.server = server;
-        for (index, name) in names.iter().enumerate() {
-            let Some(watch) = self.watched.get_mut(name) else { continue };
-            *watch = match still_absent.get(index) {
-                Some(true) => (WatchState::Confirmed, watch.1),
-                Some(false) | None => (WatchState::Ended, Instant::now() + RETRY_DELAY),
+        self.server = Some(server);
+        for (name, watch) in self.watched.iter_mut().filter(|(name, _)| requested.contains(name)) {
+            *watch = if absent.contains(name) {
+                (WatchState::Confirmed, watch.1)
+            } else {
+                (WatchState::Ended, Instant::now() + RETRY_DELAY)
             };
         }
-    }
-
-    pub(super) fn end_all(&mut self) {
-        self.apply_response(None, &self.names_to_request(), &[]);
-    }
-
-    pub(super) fn expire(&mut self) {
-        let now = Instant::now();
-        self.denials.clear();
-        self.watched.retain(|_, (_, expiry)| now < *expiry);
     }
 }
 
 /// More than one lookup causes, with its queries for A, AAAA and HTTPS records.
 const DENIALS_MIN: u8 = 4;
 const COUNTED_NAMES_MAX: usize = 1_024;
-const LEASE: Duration = Duration::from_millis(100);
 const WATCH_TIME: Duration = Duration::from_secs(300);
 const RETRY_DELAY: Duration = Duration::from_secs(10);

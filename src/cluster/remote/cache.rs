@@ -23,13 +23,13 @@ use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
-use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
+use lictor_state::cluster::{AbsentName, RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
 use tokio::sync::{Notify, OnceCell, SetOnce};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::remote::ServerRoute;
-use crate::remote::absence::{AbsenceWatches, AbsentName};
+use crate::remote::absence::AbsenceWatches;
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
@@ -96,6 +96,8 @@ pub(super) struct CatalogCacheInner {
     /// Notified to cancel and restart the long-polling subscription call, for example because a
     /// newly cached service must be added to it.
     pub(super) resubscribe: Notify,
+    /// Restarts the call that watches absent names.
+    pub(super) has_new_absence: Notify,
     /// Initial fetches in progress. Concurrent callers for the same key share one RPC call.
     in_flight: Mutex<HashMap<ExcerptKey, Arc<SharedFetch>>>,
     /// Set once a server has brought the data from the cache file up to date, or if there was none.
@@ -156,6 +158,7 @@ impl CatalogCache {
             reader,
             state: Mutex::new(state),
             resubscribe: Notify::new(),
+            has_new_absence: Notify::new(),
             in_flight: Mutex::default(),
             first_refresh: SetOnce::new_with(is_empty.then_some(())),
             started: (now, Instant::now()),

@@ -10,7 +10,6 @@ use lictor_state::cluster::RpcError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::remote::absence::AbsentName;
 use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
 
 /// The body of an `RpcMethod::Subscribe` call. Requests the data of each subscribed service, node
@@ -35,9 +34,6 @@ pub(super) struct SubscribeRequest {
     /// own value differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<CommandLevel>,
-    /// The server also responds when one of these names exists. Older servers ignore this field.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) absent: Vec<AbsentName>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -70,9 +66,6 @@ pub(super) struct SubscribeResponse {
     /// which batches frequent changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) allows_burst: bool,
-    /// For each absent name of the request, whether the server confirms it and keeps watching it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) still_absent: Vec<bool>,
 }
 
 /// Serializes the body of an RPC request or response.
@@ -129,7 +122,6 @@ mod tests {
                 changed,
                 is_behind: false,
                 allows_burst: false,
-                still_absent: Vec::new(),
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,

@@ -44,7 +44,6 @@ mod resolve;
 
 mod proposer;
 
-pub use self::absence::AbsentName;
 pub use self::cache::{CatalogCache, CatalogCacheOptions, RemoteQueryError, SubscribeOutcome};
 #[doc(hidden)]
 pub use self::excerpts::ExcerptStore;

@@ -112,7 +112,6 @@ impl RemoteProposer {
             Ok(())
         };
         let response = retry_write_while_safe(attempt, backoff).await?;
-        self.cache.shared.route.record_write();
         if !self.cache.is_switching_cluster()
             && let Err(error) =
                 self.cache.fetch_at_least_revision(&self.node, response.revision).await

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{
-    ABSENT_NAMES_MAX, CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX,
-    PRIMARY_TOKENS_MAX, RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
+    CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PRIMARY_TOKENS_MAX,
+    RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::Throttle;
@@ -19,7 +19,6 @@ use lictor_state::cluster::RpcError;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::remote::absence::AbsentName;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
 use crate::remote::prefetch::{self, PrefetchPage, PrefetchRequest};
 
@@ -41,23 +40,17 @@ pub struct PublisherStatus {
     pub level: Option<CommandLevel>,
     /// Whether to respond even without a change, so that the agent calls again.
     pub wants_new_call: bool,
-    /// Whether the server has reverse zones, so that the catalog cannot rule out a reverse name.
-    pub has_reverse_zones: bool,
 }
 
 /// Measures the load that all subscribers put on a server. Below the limit they get each change at
 /// once; above it they batch changes.
 pub struct SubscriptionLoad {
     responses: Throttle,
-    address_lookups: Throttle,
 }
 
 impl Default for SubscriptionLoad {
     fn default() -> Self {
-        Self {
-            responses: Throttle::new(UNBATCHED_RESPONSES),
-            address_lookups: Throttle::new(ADDRESS_LOOKUPS),
-        }
+        Self { responses: Throttle::new(UNBATCHED_RESPONSES) }
     }
 }
 
@@ -104,36 +97,17 @@ pub async fn handle_subscription(
     let deadline = Instant::now() + request.wait.min(SUBSCRIPTION_WAIT_MAX);
     // Register the waiter before loading the view, so that no change is missed in between.
     let mut topics: Vec<Topic> = request.known.iter().map(|(key, _)| topic_for_key(key)).collect();
-    let absent = || {
-        request
-            .absent
-            .iter()
-            .take(ABSENT_NAMES_MAX)
-            .filter(|_| subscriber == SubscriberKind::LocalDc)
-    };
-    topics.extend(absent().filter_map(AbsentName::topic));
     if prefetch.is_some() {
         topics.extend([Topic::Nodes, Topic::Services, Topic::Checks]);
-    } else if absent().any(AbsentName::is_address) {
-        topics.extend([Topic::Nodes, Topic::Services]);
     }
     let mut waiter = reader.register_waiter(topics);
     loop {
         let now = Instant::now();
-        let PublisherStatus { age, level, wants_new_call, has_reverse_zones } = status();
+        let PublisherStatus { age, level, wants_new_call } = status();
         let stale_at = now + STALE_AGE_MIN.saturating_sub(age);
         let age = Some(age).filter(|age| STALE_AGE_MIN <= *age);
         let has_new_level = request.level.zip(level).is_some_and(|(known, level)| known != level);
-        let is_watchable = |name: &AbsentName| {
-            !name.is_address() || (!has_reverse_zones && load.address_lookups.try_take())
-        };
-        let still_absent: Vec<_> =
-            absent().map(|it| is_watchable(it) && !it.exists_in(&reader.load())).collect();
-        let must_respond = age.is_some()
-            || still_absent.contains(&false)
-            || has_new_level
-            || wants_new_call
-            || deadline <= now;
+        let must_respond = age.is_some() || has_new_level || wants_new_call || deadline <= now;
         if let Some(response) = build_response_if_changed(
             &reader.load(),
             subscriber,
@@ -142,13 +116,7 @@ pub async fn handle_subscription(
             must_respond,
         ) {
             let allows_burst = load.record_response(request.known.len());
-            return Ok(encode_message(&SubscribeResponse {
-                age,
-                level,
-                allows_burst,
-                still_absent,
-                ..response
-            }));
+            return Ok(encode_message(&SubscribeResponse { age, level, allows_burst, ..response }));
         }
         // Wake up when the catalog would become stale without further contact with the leader. As
         // long as this call is pending, the agent assumes that its cache is current.
@@ -274,10 +242,6 @@ fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
 
 /// The responses that a server sends before its subscribers batch changes: 1,000 a second.
 const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);
-
-/// Every registration wakes all subscribers that watch an address. Beyond 20,000 lookups a second,
-/// the server ends those watches, and the agents forward their queries again.
-const ADDRESS_LOOKUPS: TokenBucket = TokenBucket::new(Duration::from_micros(50), 40_000);
 
 /// Decoding and watching this many keys counts as one more response.
 const KEYS_PER_RESPONSE_COST: usize = 32;

@@ -1,4 +1,4 @@
-//! Runs the catalog cache's background tasks: subscription, eviction and persistence.
+//! Runs the catalog cache's background tasks: subscription, absent names, eviction and persistence.
 
 use std::time::Duration;
 
@@ -17,7 +17,12 @@ impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
-            tokio::join!(self.run_subscription(), self.run_eviction(), self.run_cache_file_writer())
+            tokio::join!(
+                self.run_subscription(),
+                self.run_absence_watch(),
+                self.run_eviction(),
+                self.run_cache_file_writer()
+            )
         };
         stop.run_until_cancelled(work).await;
         if let Err(reason) = self.write_cache_file().await {
@@ -33,7 +38,6 @@ impl CatalogCache {
         let mut is_resubscribing = false;
         loop {
             if self.is_switching_cluster() {
-                lock(&self.shared.state).absences.end_all();
                 self.finish_switch_after_grace_period().await;
                 behind = 0;
             }
@@ -51,7 +55,6 @@ impl CatalogCache {
                 // every key.
                 request.known.iter_mut().for_each(|(_, known)| *known = Revision(0));
             }
-            let server = self.shared.route.current();
             let result = if std::mem::take(&mut is_resubscribing) {
                 // The previous call was cancelled to add new keys. Make this one non-blocking and
                 // let it finish, so that updates still arrive if new keys are added constantly.
@@ -79,11 +82,6 @@ impl CatalogCache {
                     let is_current = response.age.is_none();
                     let (allows_burst, has_changes) =
                         (response.allows_burst, !response.changed.is_empty());
-                    lock(&self.shared.state).absences.apply_response(
-                        server,
-                        &request.absent,
-                        &response.still_absent,
-                    );
                     self.apply_subscription_response(&request, response);
                     // A response has a size limit, so only an empty one proves that nothing is left.
                     if is_current && !has_changes {
@@ -110,7 +108,6 @@ impl CatalogCache {
                     delay = delay.max(backoff.next_delay());
                 }
             }
-            lock(&self.shared.state).absences.end_all();
             // The delay batches frequent changes into fewer responses.
             sleep(delay).await;
         }
@@ -137,8 +134,7 @@ impl CatalogCache {
             .as_ref()
             .map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
         let level = Some(state.command_level);
-        let absent = state.absences.names_to_request();
-        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level, absent }
+        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level }
     }
 
     fn restart_prefetch(&self) {

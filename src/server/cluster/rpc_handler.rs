@@ -2,13 +2,15 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind, SubscriptionLoad};
 use lictor_state::cluster::{
-    Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
+    AbsenceWatch, AbsentName, Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler,
+    RpcLane, RpcMethod,
 };
 use lictor_state::publish::ViewReader;
 use tokio::sync::{Notify, watch};
@@ -80,7 +82,6 @@ impl ServerRpcHandler {
                 age: self.raft.leader_contact().last_contact,
                 level: Some(self.raft.command_level()),
                 wants_new_call,
-                has_reverse_zones: self.dns.responder.has_reverse_zones(),
             };
             let load = &self.subscription_load;
             remote::handle_subscription(&self.reader, load, subscriber, &body, status)
@@ -101,6 +102,25 @@ impl ServerRpcHandler {
             Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(disk_unavailable_error()),
             response = responding => response,
         }
+    }
+
+    /// Serves a blocking call with which a client agent watches the absent names that it denies.
+    async fn serve_absence_watch(
+        &self,
+        agent: Option<SocketAddr>,
+        body: Bytes,
+    ) -> Result<Bytes, RpcError> {
+        let unidentified = || RpcError::Refused("the caller has not sent its address".to_owned());
+        let agent = agent.ok_or_else(unidentified)?;
+        let mut watch: AbsenceWatch = remote::decode_message(&body)?;
+        let is_reverse = |name: &AbsentName| matches!(name, AbsentName::Address(_));
+        // With a reverse zone, the catalog alone cannot rule out a reverse name.
+        if watch.names.iter().any(is_reverse) && self.dns.responder.has_reverse_zones() {
+            watch.names.retain(|name| !is_reverse(name));
+            watch.wait = Duration::ZERO;
+        }
+        let absent = self.stop.run_until_cancelled(self.raft.watch_absence(agent, watch)).await;
+        Ok(remote::encode_message(&absent.unwrap_or_default()))
     }
 
     /// Sends ACL policies and roles to a secondary datacenter.
@@ -127,24 +147,24 @@ impl ServerRpcHandler {
 
 impl RpcHandler for ServerRpcHandler {
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
-        self.dispatch_and_count(method, body, Arc::default())
+        self.dispatch_and_count(None, method, body)
     }
 
     fn handle_from(&self, caller: SocketAddr, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
-        self.dispatch_and_count(method, body, self.contacts.record_call(caller))
+        self.dispatch_and_count(Some(caller), method, body)
     }
 }
 
 impl ServerRpcHandler {
     fn dispatch_and_count(
         &self,
+        caller: Option<SocketAddr>,
         method: RpcMethod,
         body: Bytes,
-        prompt: Arc<Notify>,
     ) -> RpcFuture<'_> {
         // The leader of another datacenter tests this port with an empty query, which is refused.
         let is_probe = method == RpcMethod::Resolve && body.is_empty();
-        let response = self.dispatch(method, body, prompt);
+        let response = self.dispatch(caller, method, body);
         // As in Consul, Raft's elections and replication are not counted as requests.
         if is_probe || method.traffic_class() != RpcLane::Requests {
             return response;
@@ -155,7 +175,13 @@ impl ServerRpcHandler {
         }))
     }
 
-    fn dispatch(&self, method: RpcMethod, body: Bytes, prompt: Arc<Notify>) -> RpcFuture<'_> {
+    fn dispatch(
+        &self,
+        caller: Option<SocketAddr>,
+        method: RpcMethod,
+        body: Bytes,
+    ) -> RpcFuture<'_> {
+        let prompt = caller.map_or_else(Arc::default, |it| self.contacts.record_call(it));
         match method {
             RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
                 Box::pin(std::future::ready(Err(disk_unavailable_error())))
@@ -163,6 +189,7 @@ impl ServerRpcHandler {
             RpcMethod::Subscribe => {
                 Box::pin(self.serve_subscription(SubscriberKind::LocalDc, body, prompt))
             }
+            RpcMethod::WatchAbsence => Box::pin(self.serve_absence_watch(caller, body)),
             RpcMethod::SubscribeCrossDc => match ReplicationRequest::from_body(&body) {
                 Some(request) => Box::pin(self.serve_acl_replication(request)),
                 None => Box::pin(self.serve_subscription(SubscriberKind::RemoteDc, body, prompt)),

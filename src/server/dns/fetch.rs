@@ -7,13 +7,13 @@ use futures_util::future::join_all;
 use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::QueryFailover;
-use lictor_cluster::remote::AbsentName;
 use lictor_dns::forward::{Forwarder, count_cached_answer};
 use lictor_dns::responder::upstream::{
     ExcerptMiss, PendingLookup, RemoteCaller, UpstreamError, UpstreamQuery, UpstreamResult,
     UpstreamSource,
 };
 use lictor_state::catalog::ExcerptKey;
+use lictor_state::cluster::AbsentName;
 
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::dns::caller::{DnsCaller, ForwardedCaller};

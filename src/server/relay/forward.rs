@@ -61,11 +61,7 @@ impl<D: Dialer> Relay for ServerRelay<D> {
         metrics::counter!("consul.client.rpc").increment(1);
         let shared = Arc::clone(&self.0);
         Box::pin(async move {
-            let is_write = !READ_METHODS.contains(request.method());
             let relayed = shared.forward(request).await;
-            if is_write {
-                shared.route.record_write();
-            }
             if relayed.is_err() {
                 metrics::counter!("consul.client.rpc.failed").increment(1);
             }

@@ -103,6 +103,10 @@ pub enum RpcMethod {
     Contacts = 19,
     /// Asks a server whether it reaches a target outside the cluster.
     SecondOpinion = 20,
+    /// A client agent's long poll, which returns when a name that it denies locally has appeared.
+    WatchAbsence = 21,
+    /// Passes an [`RpcMethod::WatchAbsence`] call to the leader.
+    ForwardAbsenceWatch = 22,
 }
 
 /// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
@@ -139,7 +143,7 @@ pub enum RpcError {
 
 impl RpcMethod {
     /// All methods, in numeric order.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::PreVote,
         Self::Vote,
         Self::Heartbeat,
@@ -160,6 +164,8 @@ impl RpcMethod {
         Self::Diagnostics,
         Self::Contacts,
         Self::SecondOpinion,
+        Self::WatchAbsence,
+        Self::ForwardAbsenceWatch,
     ];
 
     /// Returns the method with this number, or `None` if it is unknown, as from a newer agent.
@@ -180,6 +186,7 @@ impl RpcMethod {
                 | Self::SubscribePrimary
                 | Self::SubscribeCrossDc
                 | Self::Diagnostics
+                | Self::WatchAbsence
         )
     }
 
@@ -206,7 +213,9 @@ impl RpcMethod {
             | Self::SubscribeCrossDc
             | Self::Diagnostics
             | Self::Contacts
-            | Self::SecondOpinion => RpcLane::Requests,
+            | Self::SecondOpinion
+            | Self::WatchAbsence
+            | Self::ForwardAbsenceWatch => RpcLane::Requests,
         }
     }
 }

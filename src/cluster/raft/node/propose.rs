@@ -80,7 +80,11 @@ impl LeaderRequest for CommandRequest {
             is_forwarded: !self.is_local,
             is_primary_token: self.is_primary_token,
         };
-        node.reserve_capacity_and_commit(caller, &encoded).await
+        let response = node.reserve_capacity_and_commit(caller, &encoded).await?;
+        if encoded.command().can_change_services() {
+            node.inner.absences.revoke_existing_names().await;
+        }
+        Ok(response)
     }
 }
 

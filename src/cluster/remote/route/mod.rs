@@ -41,7 +41,6 @@ struct RouteState {
     all_lost_since: Option<Instant>,
     /// The error of the latest failed call. `None` while a server is reachable.
     last_error: Option<String>,
-    last_write: Option<Instant>,
     rng: fastrand::Rng,
 }
 
@@ -64,7 +63,6 @@ impl ServerRoute {
             last_failure: now,
             all_lost_since: Some(now),
             last_error: None,
-            last_write: None,
             rng: fastrand::Rng::with_seed(seed),
         };
         let (state, current) = (Mutex::new(state), watch::channel(None).0);
@@ -134,15 +132,6 @@ impl ServerRoute {
     /// Waits until a call has failed since the last wait. Only one task may wait.
     pub async fn wait_for_failed_call(&self) {
         self.shared.failures.notified().await;
-    }
-
-    /// Records that this agent has finished forwarding a write, which may have added any name.
-    pub fn record_write(&self) {
-        lock(&self.shared.state).last_write = Some(Instant::now());
-    }
-
-    pub(super) fn last_write(&self) -> Option<Instant> {
-        lock(&self.shared.state).last_write
     }
 
     fn mark_reachable(&self, server: SocketAddr) {
@@ -271,7 +260,7 @@ impl RouteState {
 }
 
 /// Timeout for connecting to a server before the next one is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long connections to all servers must keep timing out before requests fail fast. This avoids
 /// mistaking a slow link for an outage: a server with a 600 ms round-trip time exceeds

@@ -13,14 +13,13 @@ use hickory_proto::rr::Record;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_cluster::remote::{
-    AbsentName, CatalogCache, ResolveRequest, SubscribeOutcome, encode_message,
-};
+use lictor_cluster::remote::{CatalogCache, ResolveRequest, SubscribeOutcome, encode_message};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
 };
 use lictor_state::catalog::ExcerptKey;
+use lictor_state::cluster::AbsentName;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::time::Instant;

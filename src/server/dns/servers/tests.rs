@@ -119,6 +119,7 @@ impl Calls for LoopbackTransport {
                     .await
                 }
                 RpcMethod::Resolve => server.handler.answer_forwarded_query(&call.body).await,
+                RpcMethod::WatchAbsence => Err(RpcError::Refused("there is no leader".to_owned())),
                 method => panic!("{method:?}"),
             }
         };
@@ -137,7 +138,6 @@ impl Calls for LoopbackTransport {
 /// A client agent with a DNS responder.
 pub(in crate::dns) struct TestAgent {
     handler: DnsHandler,
-    route: ServerRoute,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -160,15 +160,12 @@ impl TestAgent {
             method: RpcMethod::Subscribe,
             now: Now(0),
         };
-        let cache = CatalogCache::new(
-            Arc::new(LoopbackTransport(Arc::clone(server))),
-            route.clone(),
-            options,
-        );
+        let cache =
+            CatalogCache::new(Arc::new(LoopbackTransport(Arc::clone(server))), route, options);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
         tasks.spawn(cache.clone().run(stop.clone()));
         let handler = new_handler(DnsCatalog::Cached(cache), config);
-        Self { handler, route, stop, tasks }
+        Self { handler, stop, tasks }
     }
 
     /// Sends the comma-separated `questions` and compares a transcript of the answers, which also
@@ -375,41 +372,4 @@ async fn oversized_service_is_always_resolved_by_a_server() {
         )
         .await;
     agent.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn frequent_absent_name_is_denied_locally_only_while_a_server_confirms_it() {
-    let questions =
-        [("new.service.consul", "A"), ("n9.node.consul", "A"), ("9.0.0.10.in-addr.arpa", "PTR")];
-    for (is_server_up, expected) in [(true, "NOERROR"), (false, "SERVFAIL")] {
-        let server = TestServer::new();
-        let agent = TestAgent::start(&server);
-        let expect_status = async |status: &str| {
-            sleep(Duration::from_millis(1)).await;
-            for (name, qtype) in questions {
-                let reply = text::format_message(&agent.query(name, qtype).await.1);
-                assert!(reply.contains(status), "{name}: {reply}");
-            }
-        };
-        sleep(Duration::from_secs(1)).await;
-        for _ in 0..5 {
-            expect_status("NXDOMAIN").await;
-        }
-        let calls = server.calls.load(Ordering::Relaxed);
-        expect_status("NXDOMAIN").await;
-        assert_eq!(server.calls.load(Ordering::Relaxed), calls);
-
-        sleep(Duration::from_millis(100)).await;
-        expect_status("NXDOMAIN").await;
-        assert_eq!(server.calls.load(Ordering::Relaxed), calls + questions.len());
-
-        agent.route.record_write();
-        expect_status("NXDOMAIN").await;
-        assert_eq!(server.calls.load(Ordering::Relaxed), calls + 2 * questions.len());
-
-        server.is_up.send_replace(is_server_up);
-        server.register("n9", "10.0.0.9", "new");
-        expect_status(expected).await;
-        agent.stop().await;
-    }
 }

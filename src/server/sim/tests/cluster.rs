@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::sim::SimServers;
 
-async fn change_peers(servers: &SimServers, via: u8, change: PeerChange) {
+pub(super) async fn change_peers(servers: &SimServers, via: u8, change: PeerChange) {
     servers.raft_node(via).change_raft_peers(&Principal::Agent, change).await.unwrap();
 }
 

@@ -31,6 +31,8 @@ mod external;
 
 mod kubernetes;
 
+mod absence;
+
 mod alarms;
 
 mod timeline;
