@@ -1,8 +1,8 @@
 //! Tracks, on the leader, the absent names that client agents deny without asking a server.
 //!
 //! A write that creates such a name is acknowledged only after those agents have released the name,
-//! or after [`ABSENCE_LEASE`], when the last denial of an unreachable agent has expired. The local
-//! denials therefore never contradict an acknowledged write. `remote/absence.rs` is the agent's side.
+//! or after [`ABSENCE_LEASE`], when the last denial of an unreachable agent has expired. Repeating
+//! a denial therefore never hides an acknowledged write. `remote/absence.rs` is the agent's side.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -150,7 +150,9 @@ impl WatchTable {
         let before = self.remove_holder(agent);
         self.remove_holders(|it| it.expires_at <= now);
         let (mut names, mut absent) = (BTreeSet::new(), BTreeSet::new());
-        for name in requested.iter().take(ABSENT_NAMES_MAX) {
+        // The names that the agent already holds come first, so that they always fit.
+        let requested = requested.intersection(&before).chain(requested.difference(&before));
+        for name in requested.take(ABSENT_NAMES_MAX) {
             let is_absent = !name.exists_in(view);
             let fits =
                 self.counts.len() < CLUSTER_ABSENT_NAMES_MAX || self.counts.contains_key(name);
@@ -244,6 +246,9 @@ mod tests {
         assert_eq!(count_watched(100, 0, 1).await, 1, "another agent already watches the name");
         assert_eq!(count_watched(0, 0, 0).await, 0);
         assert_eq!(count_watched(101, 100_000, ABSENT_NAMES_MAX).await, ABSENT_NAMES_MAX - 1);
+        assert_eq!(count_watched(100, 0, 2).await, 1);
+        assert_eq!(count_watched(100, 1, 1).await, 1);
+        assert_eq!(count_watched(100, 0, 2).await, 1, "a new name displaced one that is held");
         tokio::time::sleep(HOLDER_LIFETIME).await;
         assert_eq!(count_watched(102, 200_000, ABSENT_NAMES_MAX).await, ABSENT_NAMES_MAX);
         assert_eq!(registry.table.borrow().counts.len(), ABSENT_NAMES_MAX);
