@@ -105,7 +105,8 @@ pub(super) struct CatalogCacheInner {
     started: (Now, Instant),
 }
 
-type SharedFetch = OnceCell<Result<SubscribeOutcome, RemoteQueryError>>;
+/// The result of a fetch, and the time at which the fetch began.
+type SharedFetch = OnceCell<Result<(SubscribeOutcome, Instant), RemoteQueryError>>;
 
 impl CatalogCache {
     /// Creates a cache with the contents of the cache file. The caller must run
@@ -266,9 +267,21 @@ impl CatalogCache {
     /// Returns an error if `key` was not prefetched and no server responds within
     /// `FIRST_EXCERPT_TIMEOUT`, or if too many fetches are in flight.
     pub async fn subscribe(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
-        if self.is_cached(key) {
-            return Ok(SubscribeOutcome::Cached);
+        let called_at = Instant::now();
+        while !self.is_cached(key) {
+            let (outcome, asked_at) = self.start_or_join_fetch(key).await?;
+            // The key may have been created between the start of that fetch and this call.
+            if outcome != SubscribeOutcome::Absent || called_at <= asked_at {
+                return Ok(outcome);
+            }
         }
+        Ok(SubscribeOutcome::Cached)
+    }
+
+    async fn start_or_join_fetch(
+        &self,
+        key: &ExcerptKey,
+    ) -> Result<(SubscribeOutcome, Instant), RemoteQueryError> {
         let answer = {
             let mut in_flight = lock(&self.shared.in_flight);
             if EXCERPTS_PENDING_MAX <= in_flight.len() && !in_flight.contains_key(key) {
@@ -284,7 +297,7 @@ impl CatalogCache {
             if let (SubscribeOutcome::Absent, Some(name)) = (&outcome, AbsentName::from_key(key)) {
                 self.record_denial(name, asked_at);
             }
-            Ok(outcome)
+            Ok((outcome, asked_at))
         });
         first.await.clone()
     }

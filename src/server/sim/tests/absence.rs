@@ -66,6 +66,21 @@ async fn change_of_the_leader_ends_local_denials_until_the_new_one_watches_the_n
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn query_after_a_write_does_not_share_an_earlier_denial() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    let agent = cluster.agent(1);
+    cluster.servers.net.set_lag(cluster.agents.ip(1), Duration::from_millis(50));
+    let write_and_query = async {
+        // The server's denial of the first query is now on its way to the agent.
+        sleep(Duration::from_millis(60)).await;
+        register_during_queries(&cluster.server(), &[], 1).await;
+        query(&agent, 1).await
+    };
+    let rcodes = tokio::join!(query(&agent, 1), write_and_query);
+    assert_eq!(rcodes, (vec![ResponseCode::NXDomain; 3], vec![ResponseCode::NoError; 3]));
+}
+
 /// News of a write reaches these client agents later than its acknowledgement reaches the writer.
 async fn start_with_slow_agents() -> TestCluster {
     let cluster = TestCluster::start(3, Protection::None).await;
