@@ -17,15 +17,17 @@ use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, Problem, STARTING
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::Verdict;
+use lictor_state::catalog::severity::{OutageHistory, ServicePhase};
 use lictor_state::catalog::{Instance, View};
 use tokio::time::timeout;
 
-use crate::Api;
 use crate::summary::AgentReport;
+use crate::{AgentBackend, Api};
 
 pub(crate) struct CaveatFinder<'a> {
     view: &'a View,
     settings: &'a DnsSettings,
+    history: &'a dyn OutageHistory,
     now: Now,
     /// Empty if this server or the leader runs no external checks.
     networks: ProbeNetworks,
@@ -40,14 +42,15 @@ impl<'a> CaveatFinder<'a> {
         view: &'a View,
         settings: &'a DnsSettings,
         reports: &'a [AgentReport],
-        now: Now,
+        backend: &'a dyn AgentBackend,
     ) -> Self {
         let problems = reports.iter().flat_map(|it| &it.report.problems);
         let is_stopped = problems.clone().any(|it| it.stops_external_checks);
         Self {
             view,
             settings,
-            now,
+            history: backend,
+            now: backend.now(),
             unresolvable: &[],
             networks: if is_stopped {
                 ProbeNetworks::default()
@@ -77,7 +80,7 @@ impl<'a> CaveatFinder<'a> {
             0..if self.settings.resolve_host_names { DNS_GLUE_HOSTS_MAX } else { 0 };
         let has_addresses = with(Verdict::Preferred).any(|it| it.address().ip().is_some());
         let networks = &self.networks;
-        let is_served = instances.iter().any(|it| it.0.status() != HealthStatus::Critical);
+        let phase = ServicePhase::of(instances.iter().map(|it| it.0), self.history);
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
                 instance.checks().find_map(|it| self.view.why_not_checked(it, networks));
@@ -85,7 +88,7 @@ impl<'a> CaveatFinder<'a> {
                 (CaveatKind::BadAddress, BAD_ADDRESS_OUTPUT.to_owned())
             } else if let Some(reason) = not_checked {
                 (CaveatKind::NotChecked, reason.to_string())
-            } else if instance.is_starting(self.now, is_served) {
+            } else if instance.is_starting(self.now, phase) {
                 (CaveatKind::Starting, STARTING_OUTPUT.to_owned())
             } else if verdict.is_available() && !is_confirmed(instance) {
                 let standby = if blocks_standby {

@@ -38,6 +38,7 @@ use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::selection::DnsProfile;
+use lictor_state::catalog::severity::OutageHistory;
 use lictor_state::catalog::{Catalog, Command, Reply, View};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer, RaftPeer,
@@ -172,6 +173,12 @@ struct StubBackend {
     /// The local agent. Fired user events are delivered straight to it, since tests have no gossip
     /// pool.
     agent: Agent,
+}
+
+impl OutageHistory for StubBackend {
+    fn has_lasting_outage(&self, _: &ServiceName) -> bool {
+        false
+    }
 }
 
 impl AgentBackend for StubBackend {

@@ -96,6 +96,7 @@ use lictor_state::acl::{Authorizer, DefaultPolicy, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
+use lictor_state::catalog::severity::OutageHistory;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, watch};
@@ -134,7 +135,7 @@ pub type ExplainFuture<'a> =
 pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
 
 /// The operations that the API needs from the running agent.
-pub trait AgentBackend: Send + Sync + 'static {
+pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// Reloads the configuration. The list of changes is empty unless `report` requests it.
     fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>>;
     /// Returns a summary of the running or on-disk configuration, without secrets.

@@ -29,6 +29,7 @@ use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
+use lictor_state::catalog::severity::OutageHistory;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use serde_json::Value;
@@ -130,6 +131,12 @@ impl RunningAgentHandle {
         let stopping = || "the agent is shutting down".to_owned();
         self.requests.send(request(result_sender)).await.map_err(|_| stopping())?;
         result.await.map_err(|_| stopping())?
+    }
+}
+
+impl OutageHistory for RunningAgentHandle {
+    fn has_lasting_outage(&self, service: &ServiceName) -> bool {
+        self.diagnostics.timeline.has_lasting_outage(service)
     }
 }
 

@@ -99,6 +99,26 @@ fn deploys_and_reloads_are_no_problems_but_a_failed_reload_is() {
 }
 
 #[test]
+fn new_check_raises_an_alarm_only_after_a_failure() {
+    let server = TestAgent::dev().start();
+    // With `-format json` or a service, the command ranks the problems itself.
+    let exit_codes = || {
+        [&[][..], &["-format=json"], &["web"]]
+            .map(|flags| status_command(&server, "").args(flags).output().unwrap().status.code())
+    };
+    let service = json!({"Name": "web", "Check": {"CheckID": "web", "TTL": "1h"}});
+    for (kind, id, definition) in
+        [("service", "web", service), ("check", "disk", json!({"Name": "disk", "TTL": "1h"}))]
+    {
+        server.http_ok("PUT", &format!("/v1/agent/{kind}/register"), &definition.to_string());
+        assert_eq!(exit_codes(), [Some(0); 3], "{id}");
+        server.http_ok("PUT", &format!("/v1/agent/check/fail/{id}"), "");
+        assert_eq!(exit_codes(), [Some(2); 3], "{id}");
+        server.http_ok("PUT", &format!("/v1/agent/check/pass/{id}"), "");
+    }
+}
+
+#[test]
 fn standby_is_marked() {
     let services =
         r#"services = [{ name = "db", id = "one" }, { name = "db", id = "two", priority = 2 }]"#;

@@ -33,6 +33,8 @@ pub(crate) struct AliasState {
     pub(crate) output: String,
     /// Whether the alias only keeps its previous status, because that of its target is unknown.
     is_provisional: bool,
+    /// Whether the alias is critical only because of checks that have had no result yet.
+    awaits_first_result: bool,
 }
 
 /// Indexes the local alias checks and the checks that they may mirror, so that re-evaluating the
@@ -106,12 +108,16 @@ pub(crate) fn reevaluate_alias_checks(
     for (id, state) in states {
         let Some(check) = local.checks.get_mut(&id) else { continue };
         let pending = check.pending.filter(|_| state.is_provisional);
-        if check.pending != pending || check.status != state.status || check.output != state.output
+        if check.pending != pending
+            || check.status != state.status
+            || check.output != state.output
+            || check.awaits_first_result != state.awaits_first_result
         {
             let check = Arc::make_mut(check);
             check.set_status(state.status);
             check.output = state.output;
             check.pending = pending;
+            check.awaits_first_result = state.awaits_first_result;
             is_changed = true;
         }
     }
@@ -158,6 +164,7 @@ struct MirroredCheck<'a> {
     local: Option<&'a LocalCheck>,
     is_service_check: bool,
     status: HealthStatus,
+    awaits_first_result: bool,
     name: &'a str,
     output: &'a str,
     /// Whether the alias must not reveal the name and output.
@@ -176,9 +183,15 @@ enum AliasError {
 
 impl<'a> MirroredCheck<'a> {
     fn from_local(check: &'a LocalCheck) -> Self {
-        let (status, name, output) = (check.status, &check.definition.name, &check.output);
-        let is_service_check = check.definition.service_id.is_some();
-        Self { local: Some(check), is_service_check, status, name, output, is_hidden: false }
+        Self {
+            local: Some(check),
+            is_service_check: check.definition.service_id.is_some(),
+            status: check.status,
+            awaits_first_result: check.awaits_first_result,
+            name: &check.definition.name,
+            output: &check.output,
+            is_hidden: false,
+        }
     }
 }
 
@@ -220,7 +233,8 @@ impl<'a> AliasResolver<'a> {
                 Err(AliasError::NodeUnavailable) => (check.status, check.output.clone()),
                 Err(AliasError::TokenUnavailable) => (check.status, UNRESOLVED_OUTPUT.to_owned()),
             };
-            return AliasState { status, output, is_provisional };
+            let awaits_first_result = is_provisional && check.awaits_first_result;
+            return AliasState { status, output, is_provisional, awaits_first_result };
         }
         let count = targets.len();
         targets.retain(|target| target.local.is_none_or(|check| check.pending.is_none()));
@@ -231,6 +245,7 @@ impl<'a> AliasResolver<'a> {
                 status: alias.status,
                 output: alias.output.clone(),
                 is_provisional: true,
+                awaits_first_result: alias.awaits_first_result,
             },
             Some(_) | None => state,
         }
@@ -326,6 +341,7 @@ impl<'a> AliasResolver<'a> {
             local: None,
             is_service_check: check.service.is_some(),
             status: check.status,
+            awaits_first_result: check.has_result == Some(false),
             name: &check.name,
             output: &check.output,
             is_hidden: false,
@@ -341,6 +357,7 @@ fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
             status: HealthStatus::Passing,
             output: "No checks found.".to_owned(),
             is_provisional: false,
+            awaits_first_result: false,
         };
     };
     let MirroredCheck { status, name, output, is_hidden, .. } = *worst;
@@ -351,7 +368,10 @@ fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
             format!("Aliased check {name:?} failing: {output}")
         }
     };
-    AliasState { status, output, is_provisional: false }
+    let mut critical = targets.iter().filter(|check| check.status == HealthStatus::Critical);
+    let awaits_first_result =
+        status == HealthStatus::Critical && critical.all(|check| check.awaits_first_result);
+    AliasState { status, output, is_provisional: false, awaits_first_result }
 }
 
 const HIDDEN_OUTPUT: &str =

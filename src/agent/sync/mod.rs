@@ -444,8 +444,9 @@ fn to_catalog_service(
 fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
     let status = if local.pending.is_some() { HealthStatus::Critical } else { local.status };
-    let looks_new =
-        status == HealthStatus::Critical && local.output.is_empty() && !local.has_passed_before;
+    let looks_new = status == HealthStatus::Critical
+        && !local.has_passed_before
+        && (local.output.is_empty() || local.awaits_first_result);
     CheckRegistration {
         id: definition.id.clone(),
         name: definition.name.clone(),

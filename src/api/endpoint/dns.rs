@@ -74,7 +74,7 @@ fn annotate_mass_failure(reports: &[AgentReport], explanation: &mut DnsExplanati
 fn annotate_unconfirmed(api: &Api, reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let (backend, view) = (&api.services.backend, api.services.reader.load());
     let settings = backend.dns_settings();
-    let finder = CaveatFinder::new(&view, &settings, reports, backend.now());
+    let finder = CaveatFinder::new(&view, &settings, reports, &**backend);
     for instance in explanation.names.iter_mut().flat_map(|name| &mut name.instances) {
         if let (Ok(node), Ok(id)) =
             (NodeName::new(&instance.node), ServiceId::new(&instance.service_id))

@@ -125,7 +125,7 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         let services: Vec<_> = services.collect();
         let mut states = dns_states_by_node(&call, services.iter().copied(), &evaluator);
         let reports = api.services.backend.agent_reports();
-        let mut finder = CaveatFinder::new(view, &settings, &reports, api.services.backend.now());
+        let mut finder = CaveatFinder::new(view, &settings, &reports, &*api.services.backend);
         finder.unresolvable = &unresolvable;
         for service in services {
             let visible = evaluator.verdicts(service).filter(|it| call.can_see_instance(it.0));
@@ -154,8 +154,7 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
                 let NodeDnsState { excluded, standby, lost, caveats } = state.unwrap_or_default();
                 dump.caveats = caveats;
                 let now = api.services.backend.now();
-                let starting = entry.checks.values().filter(|it| it.is_in_first_run(now));
-                let starting = starting.filter(|it| call.can_see_check(it));
+                let starting = entry.node_checks.iter().filter(|it| it.is_in_first_run(now));
                 dump.starting_checks = starting.map(|it| it.id.as_str()).collect();
                 (dump.not_in_dns, dump.standby, dump.lost) = (Some(excluded), standby, lost);
             }
@@ -251,13 +250,14 @@ async fn respond_from_catalog(
 
 /// Evaluates services under the selection policy of the agent that was asked.
 fn build_evaluator<'a>(
-    api: &Api,
+    api: &'a Api,
     call: &'a ReadInputs,
     settings: &'a DnsSettings,
 ) -> HealthEvaluator<'a> {
     HealthEvaluator::new(
         call.selection_policy(settings),
         call.is_only_passing(settings),
+        &*api.services.backend,
         api.services.backend.now(),
     )
 }

@@ -105,7 +105,13 @@ impl<'a> OverviewJson<'a> {
     pub(crate) fn add_node_health(&mut self, entry: &'a NodeEntry, now: Now) {
         self.nodes.total += 1;
         let failing = entry.most_severe_node_check(now);
-        self.node_statuses.add(failing.map_or(HealthSeverity::Passing, |it| it.severity), 1);
+        // Like an instance, a node counts as critical while a check awaits its first result.
+        let status = match failing {
+            Some(check) if check.is_before_first_run() => HealthSeverity::Critical,
+            Some(check) => check.severity,
+            None => HealthSeverity::Passing,
+        };
+        self.node_statuses.add(status, 1);
         let has_failed = failing.is_some_and(|it| it.severity == HealthSeverity::Critical);
         match if has_failed { NodeState::Failed } else { NodeState::from_entry(entry).0 } {
             NodeState::Failed => self.node_states.failed += 1,

@@ -50,7 +50,7 @@ pub(crate) struct NodeDumpJson<'a> {
     /// By service ID.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) caveats: BTreeMap<&'a str, Caveat>,
-    /// The IDs of the checks that have had no result yet (`?dns`).
+    /// The IDs of the node checks that have had no result yet (`?dns`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) starting_checks: Vec<&'a str>,
 }

@@ -48,8 +48,8 @@ pub struct Check {
     /// use [`Check::has_passed`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_passed_before: bool,
-    /// Whether the check has had a result. An agent sets this only if the other fields do not show
-    /// it, that is, for a critical check that has no output and has never passed.
+    /// Whether the check has had a result. An agent sets this only for a critical check that has
+    /// never passed, and omits `Some(true)` if the output shows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_result: Option<bool>,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
@@ -80,15 +80,16 @@ impl Check {
     pub fn is_in_first_run(&self, now: Now) -> bool {
         let is_periodic = self.settings.as_ref().is_some_and(|it| !it.interval.is_empty())
             || self.definition.as_ref().is_some_and(|it| !it.interval.is_zero());
+        let looks_new = is_periodic && self.output.is_empty();
         let time_max = match (self.has_result, self.kind.as_str()) {
             (Some(false), _) => FIRST_RUN_MAX,
             // Older agents and external monitors do not set `has_result`, so assume that their
             // failures have output. That of a program often has none.
-            (None, "script" | "docker") if is_periodic => UNMARKED_PROGRAM_RUN_MAX,
-            (None, _) if is_periodic => FIRST_RUN_MAX,
+            (None, "script" | "docker") if looks_new => UNMARKED_PROGRAM_RUN_MAX,
+            (None, _) if looks_new => FIRST_RUN_MAX,
             (Some(true) | None, _) => return false,
         };
-        !self.has_passed() && self.output.is_empty() && now.since(self.status_since) < time_max
+        !self.has_passed() && now.since(self.status_since) < time_max
     }
 
     /// Returns whether this is the check of a new pod that has never been ready.
@@ -267,7 +268,9 @@ pub struct CheckedService {
     pub tags: Vec<Tag>,
 }
 
-const FIRST_RUN_MAX: Duration = Duration::from_secs(30);
+/// How long a new check may lack a result before it counts as failed.
+pub const FIRST_RUN_MAX: Duration = Duration::from_secs(30);
+
 const UNMARKED_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);
 const POD_START_MAX: Duration = Duration::from_secs(300);
 

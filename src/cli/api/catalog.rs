@@ -50,7 +50,7 @@ pub(crate) struct NodeInfo {
     /// By service ID.
     #[serde(default)]
     pub(crate) caveats: BTreeMap<String, Caveat>,
-    /// The IDs of the checks that have had no result yet.
+    /// The IDs of the node checks that have had no result yet.
     #[serde(default)]
     pub(crate) starting_checks: BTreeSet<String>,
 }

@@ -16,7 +16,8 @@ pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatu
     let (view, settings, acl) =
         (handle.reader.load(), handle.dns_settings(), Authorizer::allow_all());
     let summary = ClusterSummary::collect(handle, cluster, &handle.identity.node, &view, &acl);
-    let evaluator = HealthEvaluator::new(&settings.selection, settings.only_passing, handle.now());
+    let evaluator =
+        HealthEvaluator::new(&settings.selection, settings.only_passing, handle, handle.now());
     let mut services: Vec<_> = summary.lost.vanished_services(&view).collect();
     for entry in view.services() {
         let mut health = evaluator.evaluate(entry, entry.instances.values().map(AsRef::as_ref));

@@ -21,7 +21,44 @@ pub struct HealthEvaluator<'p> {
     acl: Authorizer,
     only_passing: bool,
     policy: &'p SelectionPolicy,
+    history: &'p dyn OutageHistory,
     now: Now,
+}
+
+/// What a server remembers of the instances that the catalog no longer has.
+pub trait OutageHistory: Sync {
+    /// Returns whether the service has had instances, but none in DNS, for longer than one instance
+    /// may take to start.
+    fn has_lasting_outage(&self, service: &ServiceName) -> bool;
+}
+
+/// The state of a service that decides whether its new instances get time to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServicePhase {
+    /// An instance is healthy, as during a rollout.
+    Served,
+    /// No instance is healthy yet.
+    Starting,
+    /// The outage has lasted too long to be a start. New instances may belong to a restart loop.
+    Down,
+}
+
+impl ServicePhase {
+    /// Takes the instances of one service.
+    pub fn of<'a>(
+        instances: impl Iterator<Item = &'a Arc<Instance>>,
+        history: &dyn OutageHistory,
+    ) -> Self {
+        let mut instances = instances.peekable();
+        let first = instances.peek().copied();
+        if instances.any(|it| it.status() != HealthStatus::Critical) {
+            Self::Served
+        } else if first.is_some_and(|it| history.has_lasting_outage(&it.service.name)) {
+            Self::Down
+        } else {
+            Self::Starting
+        }
+    }
 }
 
 /// An instance that was deregistered because it crashed, as reported by its agent, or the last
@@ -94,8 +131,13 @@ impl LostInstances {
 
 impl<'p> HealthEvaluator<'p> {
     #[must_use]
-    pub fn new(policy: &'p SelectionPolicy, only_passing: bool, now: Now) -> Self {
-        Self { acl: Authorizer::allow_all(), only_passing, policy, now }
+    pub fn new(
+        policy: &'p SelectionPolicy,
+        only_passing: bool,
+        history: &'p dyn OutageHistory,
+        now: Now,
+    ) -> Self {
+        Self { acl: Authorizer::allow_all(), only_passing, policy, history, now }
     }
 
     /// Returns the health of `service`, counting only the given instances.
@@ -108,11 +150,11 @@ impl<'p> HealthEvaluator<'p> {
         let selection = self.selection(service);
         let is_failing_open = selection.failing_open.is_some();
         let mut health = ServiceHealth::new(service.name.as_str(), is_failing_open);
-        let is_served = service.instances.values().any(|it| it.status() != HealthStatus::Critical);
+        let phase = ServicePhase::of(service.instances.values(), self.history);
         for instance in instances {
             let is_usable = instance.has_usable_address();
             let is_in_dns = is_usable && selection.verdict(instance).is_available();
-            let is_starting = is_usable && instance.is_starting(self.now, is_served);
+            let is_starting = is_usable && instance.is_starting(self.now, phase);
             let checks = instance
                 .checks()
                 .filter_map(|check| to_failing_check(check, self.now))
@@ -159,14 +201,15 @@ impl Instance {
     }
 
     /// Returns whether the instance is critical only because of checks that have not run yet.
-    /// A new pod counts only if the service `is_served` by another instance, as during a rollout.
     #[must_use]
-    pub fn is_starting(&self, now: Now, is_served: bool) -> bool {
+    pub fn is_starting(&self, now: Now, phase: ServicePhase) -> bool {
         let mut critical =
             self.checks().filter(|it| it.status == HealthStatus::Critical).peekable();
         critical.peek().is_some()
-            && critical.all(|check| {
-                check.is_in_first_run(now) || (is_served && check.is_of_starting_pod(now))
+            && critical.all(|check| match phase {
+                ServicePhase::Served => check.is_in_first_run(now) || check.is_of_starting_pod(now),
+                ServicePhase::Starting => check.is_in_first_run(now),
+                ServicePhase::Down => false,
             })
     }
 }
@@ -181,6 +224,7 @@ impl NodeEntry {
     }
 }
 
+/// Whether a service check is starting depends on its service; see [`Instance::is_starting`].
 fn to_failing_check(check: &Check, now: Now) -> Option<FailingCheck<'_>> {
     if check.status == HealthStatus::Passing {
         return None;
@@ -195,5 +239,6 @@ fn to_failing_check(check: &Check, now: Now) -> Option<FailingCheck<'_>> {
         output: check.texts().summarize(severity),
         since: check.status_since,
     };
-    Some(if check.is_in_first_run(now) { failing.before_first_run() } else { failing })
+    let is_starting = failing.is_node_check && check.is_in_first_run(now);
+    Some(if is_starting { failing.before_first_run() } else { failing })
 }

@@ -385,6 +385,11 @@ impl<'a> FailingCheck<'a> {
         Self { severity: HealthSeverity::Maintenance, output: STARTING_OUTPUT, ..self }
     }
 
+    #[must_use]
+    pub fn is_before_first_run(&self) -> bool {
+        self.severity == HealthSeverity::Maintenance && self.output == STARTING_OUTPUT
+    }
+
     /// Returns the kind of problem that this node check causes.
     #[must_use]
     pub fn node_problem_kind(&self) -> ProblemKind {
@@ -401,8 +406,12 @@ impl<'a> FailingCheck<'a> {
     pub fn precedence(&self) -> (bool, bool, HealthSeverity, bool) {
         let is_critical = self.severity == HealthSeverity::Critical;
         let is_maintenance = self.severity == HealthSeverity::Maintenance;
-        let is_starting = is_maintenance && self.output == STARTING_OUTPUT;
-        (is_starting, !is_maintenance, self.severity, self.is_node_check != is_critical)
+        (
+            self.is_before_first_run(),
+            !is_maintenance,
+            self.severity,
+            self.is_node_check != is_critical,
+        )
     }
 }
 

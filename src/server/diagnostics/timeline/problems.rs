@@ -80,6 +80,11 @@ impl TimelineRecorder {
         .await;
     }
 
+    /// See [`TimelineStore::has_lasting_outage`].
+    pub(crate) fn has_lasting_outage(&self, service: &ServiceName) -> bool {
+        self.state.get().is_some_and(|it| lock(it).store.has_lasting_outage(service, clock::now()))
+    }
+
     /// Removes the vanished names that have returned or were dismissed since they were reported.
     pub(crate) fn remove_settled_names(&self, reports: &mut [AgentReport]) {
         let Some(state) = self.state.get() else { return };

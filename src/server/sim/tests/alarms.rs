@@ -60,6 +60,14 @@ const FAILURES: &[(&str, &str)] = &[
         r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api?note=one; a1 agent/service/deregister/api; a1 registers {"Name":"api","Check":{"TTL":"1h"}}; a1 agent/check/fail/service:api?note=two"#,
         "Degraded api a1 two",
     ),
+    (
+        r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; wait 23; a1 agent/service/deregister/job; a2 registers {"Name":"job","Check":{"TTL":"1h"}}"#,
+        "Down job a2",
+    ),
+    (
+        r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; a1 registers {"Name":"proxy","Check":{"AliasService":"job"}}; a1 agent/check/fail/service:job; a1 agent/service/maintenance/job?enable=true"#,
+        "Down proxy a1",
+    ),
     ("a1 flaps web1", "Flapping web a1"),
     (
         r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a2 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5; a2 agent/service/deregister/db"#,
@@ -99,6 +107,8 @@ const HARMLESS: &[&str] = &[
     r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; a1 registers {"Name":"job","Port":1,"Check":{"TTL":"1h"}}"#,
     r#"n1 registers {"Name":"job","Check":{"TTL":"1h"}}; n1 restarts"#,
     r#"a1 agent/check/register {"Name":"disk","TTL":"1h"}"#,
+    r#"a1 agent/service/deregister/web1; wait 40; a1 registers {"Name":"web","Check":{"TTL":"1h"}}"#,
+    r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; a1 registers {"Name":"proxy","Check":{"AliasService":"job"}}; a2 registers {"Name":"remote","Check":{"AliasNode":"a1","AliasService":"job"}}"#,
     r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
     "a4 agent/leave; wait 15",
     "a1 agent/service/deregister/web1; wait 3; n1 dies; wait 5; n2 catalog/history/dismiss?service=web; n1 starts; wait 5; n1 asks web",

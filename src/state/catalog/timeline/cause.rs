@@ -147,6 +147,11 @@ fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, St
                 None => format!("check `{}` was removed", old.id),
             }
         }
+        (InstanceState::InDns, InstanceState::Failed(check))
+            if check.is_in_first_run(check.status_since) =>
+        {
+            format!("check `{}` was added", check.id)
+        }
         _ => {
             let (action, detail) = after.describe();
             return (action, detail.to_owned());

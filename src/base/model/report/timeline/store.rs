@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::model::check::FIRST_RUN_MAX;
 use crate::model::limits::{TIMELINE_EVENTS_MAX, TIMELINE_STEPS_MAX};
 use crate::model::name::ServiceName;
 use crate::model::report::timeline::{EventKind, ServiceEvent, TimelineExtract, TimelineQuery};
@@ -62,6 +63,25 @@ impl TimelineStore {
     #[must_use]
     pub fn find_dismissal(&self, service: &ServiceName) -> Option<&ServiceEvent> {
         self.latest_step_or_dismissal(service).filter(|it| it.kind == EventKind::Dismissed)
+    }
+
+    /// Returns whether the service's instances have together been out of DNS for longer than one
+    /// may take to start. A short absence from the catalog, as in a restart loop, only pauses the
+    /// count.
+    #[must_use]
+    pub fn has_lasting_outage(&self, service: &ServiceName, now: Now) -> bool {
+        let events = self.timelines.get(&Some(service.clone())).into_iter();
+        let events = events.flat_map(Timeline::events).rev().take(TIMELINE_EVENTS_MAX);
+        let (mut end, mut outage) = (now, Duration::ZERO);
+        for (start, counts) in events.filter_map(|it| Some((it.at.time, it.counts?))) {
+            let length = std::mem::replace(&mut end, start).since(start);
+            if counts.in_dns == 0 && counts.maintenance < counts.instances {
+                outage += length;
+            } else if counts.instances != 0 || RESTART_DELAY_MAX < length {
+                break;
+            }
+        }
+        FIRST_RUN_MAX <= outage
     }
 
     fn latest_step_or_dismissal(&self, service: &ServiceName) -> Option<&ServiceEvent> {
@@ -196,6 +216,9 @@ impl Timeline {
 fn is_removal(event: &ServiceEvent) -> bool {
     event.counts.is_some_and(|it| it.instances == 0)
 }
+
+/// The longest backoff of common supervisors.
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(300);
 
 const JOB_LIFETIME_MAX: Duration = Duration::from_secs(3_600);
 

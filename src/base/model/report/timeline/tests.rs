@@ -40,6 +40,21 @@ fn count(store: &TimelineStore, service: &str) -> usize {
 }
 
 #[test]
+fn outage_lasts_across_restarts_until_an_instance_is_in_dns() {
+    // Each step has its second, the instances in DNS, and all instances. The last second is 1,000.
+    for (steps, expected) in [
+        (&[(0, 1, 1), (900, 0, 0), (980, 0, 1)][..], false),
+        (&[(0, 1, 1), (960, 0, 1), (975, 0, 0), (980, 0, 1)], true),
+        (&[(0, 0, 1), (970, 1, 1), (975, 0, 0), (980, 0, 1)], false),
+        (&[(0, 0, 1), (700, 0, 0), (999, 0, 1)], true),
+        (&[(0, 0, 1), (600, 0, 0), (999, 0, 1)], false),
+    ] {
+        let store = store(&[], steps.iter().map(|it| step("web", it.0, it.1, it.2)));
+        assert_eq!(store.has_lasting_outage(&name("web"), Now(1_000_000)), expected, "{steps:?}");
+    }
+}
+
+#[test]
 fn period_without_records_is_unknown_unless_another_server_has_them() {
     let observed = ServiceEvent { kind: EventKind::Observed, ..step("web", 60, 1, 2) };
     let restarted = store(&[(0, 20), (60, 100)], [step("web", 1, 2, 2), observed]);
