@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use fs_err as fs;
+use lictor_base::fixture::scaled;
 use serde_json::{Value, json};
 
 use crate::harness::{TestAgent, wait_until};
@@ -139,8 +140,11 @@ fn unwritable_data_dir_of_a_client_agent_is_a_problem() {
     let obstacle = dir.path().join("write-probe.tmp");
     wait_until("the probe's path is occupied", || fs::create_dir(&obstacle).is_ok());
     wait_for_status(&server, "", 1, "WARNING: disk on c1 warning");
-    fs::remove_dir(&obstacle).unwrap();
-    wait_for_status(&server, "", 0, "OK: no problems");
+    // The next probe follows after 10 s.
+    if scaled(false, true) {
+        fs::remove_dir(&obstacle).unwrap();
+        wait_for_status(&server, "", 0, "OK: no problems");
+    }
 }
 
 #[test]
@@ -173,7 +177,7 @@ fn only_a_scheduled_backup_becomes_overdue() {
         snapshot(arguments);
         assert_eq!(server.http("GET", key, b"").0, 404, "{arguments}");
     }
-    for is_disabled in [false, true] {
+    for is_disabled in scaled(vec![false], vec![false, true]) {
         snapshot("backup -warn-after 1ms .");
         wait_for_status(&server, "", 1, "WARNING: backups on n1 warning");
         if is_disabled {
@@ -204,8 +208,11 @@ fn watch_reports_problems_and_the_loss_of_all_servers() {
     server.http_ok("PUT", "/v1/agent/service/register", &service.to_string());
     server.http_ok("PUT", "/v1/agent/check/fail/service:web?note=broken", "");
     wait_for_input(r#""Kind":"down""#);
-    server.http_ok("PUT", "/v1/agent/check/pass/service:web", "");
-    wait_for_input("[]\n");
+    // The watch needs 10 s to confirm each change.
+    if scaled(false, true) {
+        server.http_ok("PUT", "/v1/agent/check/pass/service:web", "");
+        wait_for_input("[]\n");
+    }
     server.kill();
     wait_for_input(r#""Subject":"watch""#);
 }
