@@ -66,15 +66,14 @@ pub(in crate::raft) fn openraft_config(
         election_timeout_min: to_millis(timing.election_timeout_min()),
         election_timeout_max: to_millis(timing.election_timeout_max()),
         // Keep election timeouts off during startup, where a sole voter triggers its election
-        // explicitly. `Consensus::enable_elections` turns them on afterwards.
+        // explicitly. `RaftNode::enable_elections` turns them on afterwards.
         enable_elect: false,
         // Without pre-vote, a server that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),
         // A leader that has lost its quorum but still reaches one voter must not keep that voter
         // from helping to elect a new leader (openraft#2080).
         quorum_loss_probe_interval: Some(to_millis(2 * timing.election_timeout_max())),
-        // Require a new election after a leader restarts. If it resumed as leader, it could serve
-        // older data than it did before the restart.
+        // A restarted leader would otherwise campaign without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         // Disable openraft's automatic snapshots. A snapshot is a sync of the on-disk catalog, so
         // `MirrorWriter`, which writes that catalog, decides when to take one.

@@ -30,7 +30,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<EncodedCommand, u64, PeerNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, PeerNode>;
+    type Payload = openraft::EntryPayload<EncodedCommand, Membership>;
     type Entry = openraft::Entry<LeaderId, Self::Payload>;
     type AsyncRuntime = crate::raft::runtime::RaftRuntime;
     type Responder<T>

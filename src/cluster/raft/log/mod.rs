@@ -30,7 +30,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::{Stream, stream};
 use lictor_base::model::limits::{PROPOSED_BYTES_MAX, RAFT_APPEND_BYTES_MAX};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
@@ -258,24 +257,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(self.vote())
-    }
-
-    // Reads in batches, so that applying a long log does not load all of it into memory.
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let batches =
-            stream::try_unfold((self.clone(), to_index_range(&range)), |(log, range)| async move {
-                let entries = log.read_entries(range.clone(), RAFT_APPEND_BYTES_MAX).await?;
-                let Some(last) = entries.last() else { return Ok::<_, io::Error>(None) };
-                let rest = last.log_id.index + 1..range.end;
-                Ok(Some((stream::iter(entries.into_iter().map(Ok)), (log, rest))))
-            });
-        Box::pin(futures_util::TryStreamExt::try_flatten(batches))
     }
 }
 

@@ -5,7 +5,7 @@
 //! including the checksum.
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,16 @@ pub(in crate::raft) struct RaftEnvelope<T> {
     pub(in crate::raft) from: u64,
     pub(in crate::raft) to: u64,
     pub(in crate::raft) body: T,
+}
+
+/// A vote or pre-vote request.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::raft) struct VoteMessage {
+    vote: Vote,
+    last_log_id: Option<LogId>,
+    /// Whether the leader has asked the candidate to take over, which waives that leader's lease.
+    #[serde(default)]
+    leadership_transfer: bool,
 }
 
 /// The response to a vote or pre-vote request.
@@ -47,6 +57,15 @@ pub(in crate::raft) struct AppendMessage {
     committed: Option<LogId>,
 }
 
+/// The response to an [`AppendMessage`]. A follower accepts all entries of a message or none.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::raft) enum AppendReply {
+    Success,
+    /// The follower's log does not contain the message's `previous` entry.
+    Conflict,
+    HigherVote(Vote),
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::raft) struct SnapshotChunk {
     pub(in crate::raft) vote: Vote,
@@ -58,6 +77,27 @@ pub(in crate::raft) struct SnapshotChunk {
     pub(in crate::raft) number: u64,
     pub(in crate::raft) is_last: bool,
     pub(in crate::raft) bytes: Bytes,
+}
+
+impl VoteMessage {
+    pub(in crate::raft) fn from_request(request: &VoteRequest<TypeConfig>) -> Self {
+        Self {
+            vote: request.vote,
+            last_log_id: request.last_log_id,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
+        }
+    }
+
+    /// Builds openraft's request at a server whose current vote is `local_vote`.
+    ///
+    /// openraft needs to know which leader has waived its lease. The target of a transfer campaigns
+    /// in the term after that leader's, so a delayed message cannot waive the lease of a later term.
+    pub(in crate::raft) fn into_request(self, local_vote: Vote) -> VoteRequest<TypeConfig> {
+        let Self { vote, last_log_id, leadership_transfer } = self;
+        let is_next_term = local_vote.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+        let leadership_transfer_from = (leadership_transfer && is_next_term).then_some(local_vote);
+        VoteRequest { vote, last_log_id, leadership_transfer_from }
+    }
 }
 
 impl AppendMessage {
@@ -90,6 +130,31 @@ impl AppendMessage {
     }
 }
 
+impl AppendReply {
+    pub(in crate::raft) fn from_result(result: &AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(*vote),
+        }
+    }
+
+    /// Builds openraft's result for `request`. Returns `None` for a conflict at the start of the
+    /// log, which no correct follower reports.
+    pub(in crate::raft) fn into_result(
+        self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            Self::Success => Ok(request.entries.last().map(|it| it.log_id).or(request.prev_log_id)),
+            Self::Conflict => {
+                Err(AppendError::Conflict { log_id: request.prev_log_id?, hint: None })
+            }
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
 pub(in crate::raft) fn encode<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
@@ -115,7 +180,7 @@ mod tests {
     use lictor_base::model::time::Now;
     use lictor_state::catalog::Command;
     use openraft::EntryPayload;
-    use openraft::raft::VoteRequest;
+    use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
 
     use super::*;
     use crate::raft::types::{EncodedCommand, Entry, LeaderId};
@@ -136,7 +201,7 @@ mod tests {
     fn wire_format_is_stable() {
         let vote = Vote::new_committed(3, 1);
         check_encoding(
-            VoteRequest::<TypeConfig>::new(vote, Some(log_id(4))),
+            VoteMessage::from_request(&VoteRequest::new(vote, Some(log_id(4)))),
             expect![[
                 r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x83\xa4vote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3\xablast_log_id\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa5index\x04\xb3leadership_transfer\xc2"#
             ]],
@@ -167,5 +232,56 @@ mod tests {
         );
         let decoded = AppendMessage::from_request(&request).into_request().unwrap();
         assert_eq!(decoded.entries, request.entries);
+    }
+
+    #[test]
+    fn wire_format_of_replies_and_transfers_is_stable() {
+        let vote = Vote::new_committed(3, 1);
+        check_encoding(
+            AppendReply::Success,
+            expect![[r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\xa7Success"#]],
+        );
+        check_encoding(
+            AppendReply::Conflict,
+            expect![[r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\xa8Conflict"#]],
+        );
+        check_encoding(
+            AppendReply::HigherVote(vote),
+            expect![[
+                r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x81\xaaHigherVote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3"#
+            ]],
+        );
+        check_encoding(
+            SnapshotResponse::<TypeConfig>::new(vote),
+            expect![[
+                r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x81\xa4vote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3"#
+            ]],
+        );
+        check_encoding(
+            TransferLeaderRequest::<TypeConfig>::new(vote, 2, None),
+            expect![[
+                r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x83\xabfrom_leader\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3\xaato_node_id\x02\xablast_log_id\xc0"#
+            ]],
+        );
+        check_encoding(
+            TransferLeaderResponse::<TypeConfig>::Ok(()),
+            expect![[r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x81\xa2Ok\xc0"#]],
+        );
+    }
+
+    #[test]
+    fn transfer_waives_only_the_lease_of_the_preceding_term() {
+        for (is_transfer, local_term, is_waived) in
+            [(true, 3, true), (false, 3, false), (true, 2, false), (true, 4, false)]
+        {
+            let sent = VoteRequest {
+                vote: Vote::new(4, 2),
+                last_log_id: None,
+                leadership_transfer_from: is_transfer.then(|| Vote::new_committed(3, 1)),
+            };
+            let local_vote = Vote::new_committed(local_term, 1);
+            let received = VoteMessage::from_request(&sent).into_request(local_vote);
+            assert_eq!(received.leadership_transfer_from, is_waived.then_some(local_vote));
+        }
     }
 }

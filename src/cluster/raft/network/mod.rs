@@ -20,8 +20,8 @@ use lictor_base::util::lock::lock;
 use lictor_state::catalog::{Catalog, CommandLevel};
 use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use serde::Serialize;
@@ -30,10 +30,9 @@ use tokio::sync::watch;
 
 use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::config::RaftTiming;
-use crate::raft::log::LogStore;
 use crate::raft::network::coalesce::CommitCoalescer;
 use crate::raft::network::message::{
-    AppendMessage, RaftEnvelope, SnapshotChunk, VoteReply, decode, encode,
+    AppendMessage, AppendReply, RaftEnvelope, SnapshotChunk, VoteMessage, VoteReply, decode, encode,
 };
 use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::retention::SnapshotTransfers;
@@ -50,8 +49,6 @@ pub(in crate::raft) struct PeerNetwork {
     pub(in crate::raft) cluster: Arc<ClusterIdStore>,
     transport: Arc<dyn RpcTransport>,
     timing: RaftTiming,
-    /// The log of the running openraft instance, used to look up this server's latest vote.
-    log: Option<LogStore>,
     /// Set when a peer rejects a vote request because this server was removed from the cluster.
     pub(in crate::raft) is_removed: Arc<watch::Sender<bool>>,
     /// The current server addresses by Raft ID. They override the addresses in the Raft membership.
@@ -74,7 +71,6 @@ impl PeerNetwork {
             cluster,
             transport,
             timing: RaftTiming::new(1),
-            log: None,
             is_removed,
             addresses: Arc::default(),
             transfers: Arc::default(),
@@ -83,9 +79,9 @@ impl PeerNetwork {
         }
     }
 
-    /// Returns this RPC client with the timing and the log of a new openraft instance.
-    pub(in crate::raft) fn with_timing_and_log(self, timing: RaftTiming, log: LogStore) -> Self {
-        Self { timing, log: Some(log), ..self }
+    /// Returns this RPC client with the timing of a new openraft instance.
+    pub(in crate::raft) fn with_timing(self, timing: RaftTiming) -> Self {
+        Self { timing, ..self }
     }
 
     /// Returns an RPC client whose calls carry no cluster ID, so that any cluster accepts them.
@@ -182,29 +178,23 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> PeerResult<AppendEntriesResponse<TypeConfig>> {
-        // Do not send entries for a term that has ended (workaround for openraft#2245). A
-        // replication task left over from an earlier term can send its uncommitted entries with the
-        // commit index of a later term, and the follower would commit them. Such a request is
-        // recognizable by its vote, which is older than the one in this server's log.
-        let local_vote = self.network.log.as_ref().and_then(LogStore::vote);
-        if local_vote.is_some_and(|vote| request.vote.leader_id < vote.leader_id) {
-            return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
-        }
+    ) -> PeerResult<AppendResult<TypeConfig>> {
         let committed = request.leader_commit.map_or(0, |id| id.index);
         self.network.announced_commit_index.fetch_max(committed, Ordering::Release);
         let message = AppendMessage::from_request(&request);
-        self.network
-            .call(self.target, self.append_call, message)
-            .await
-            .map_err(|error| to_rpc_error(&error))
+        let reply = self.network.call(self.target, self.append_call, message).await;
+        let reply: AppendReply = reply.map_err(|error| to_rpc_error(&error))?;
+        reply.into_result(&request).ok_or_else(|| {
+            let message = "the server reported a conflict before the first log entry";
+            RPCError::Unreachable(Unreachable::from_string(message))
+        })
     }
 
     fn stream_append<S>(
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, PeerResult<BoxStream<'_, PeerResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'_, PeerResult<BoxStream<'_, PeerResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -268,7 +258,7 @@ impl PeerConnection {
         call: (RpcMethod, Duration),
         request: VoteRequest<TypeConfig>,
     ) -> PeerResult<VoteResponse<TypeConfig>> {
-        match self.network.call(self.target, call, request).await {
+        match self.network.call(self.target, call, VoteMessage::from_request(&request)).await {
             Ok(VoteReply::Counted(response)) => Ok(response),
             Ok(VoteReply::Removed) => {
                 self.network.is_removed.send_replace(true);
@@ -369,8 +359,7 @@ mod tests {
     use lictor_base::model::number::Revision;
     use lictor_base::model::time::Now;
     use lictor_state::catalog::apply::apply;
-    use lictor_state::cluster::{NullTransport, RpcFuture};
-    use openraft::storage::RaftLogStorage as _;
+    use lictor_state::cluster::RpcFuture;
     use serde_json::json;
 
     use super::*;
@@ -414,27 +403,6 @@ mod tests {
             let follower = network.new_client(2, &PeerNode::default()).await;
             let result = follower.send_snapshot(Vote::new_committed(1, 1), snapshot).await;
             assert_eq!(result.is_ok(), is_sent, "{field} at {level:?}: {result:?}");
-        }
-    }
-
-    #[tokio::test]
-    async fn entries_of_earlier_term_are_not_sent() {
-        let mut log = LogStore::in_memory();
-        log.save_vote(&Vote::new_committed(5, 1)).await.unwrap();
-        let mut network = PeerNetwork::new(1, Arc::default(), Arc::new(NullTransport))
-            .with_timing_and_log(RaftTiming::new(1), log);
-        let mut follower = network.new_client(2, &PeerNode::default()).await;
-        for (term, is_suppressed) in [(3, true), (5, false)] {
-            let vote = Vote::new_committed(term, 1);
-            let request = AppendEntriesRequest {
-                vote,
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: None,
-            };
-            let error =
-                follower.append_entries(request, RPCOption::new(APPEND_TIMEOUT)).await.unwrap_err();
-            assert_eq!(error.to_string().contains("this term has ended"), is_suppressed, "{error}");
         }
     }
 }

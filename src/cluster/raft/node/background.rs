@@ -19,7 +19,7 @@ use crate::raft::error::RaftNodeError;
 use crate::raft::health::DiskRecovery;
 use crate::raft::node::command_queue::{CommandReceiver, submit_queued_commands};
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::failover::{campaign, election_delay, fail_over_on_leader_disconnect};
+use crate::raft::node::failover::fail_over_on_leader_disconnect;
 use crate::raft::node::leadership::track_leadership;
 use crate::raft::node::shedding::shed_load_while_disk_unhealthy;
 use crate::raft::node::start::{initialize_and_enable_elections, open_storage_async};
@@ -159,17 +159,7 @@ impl RaftNode {
         if published_index == 0 || running.start_publishing().await.is_err() {
             self.inner.contact.publish_catalog_when_caught_up(&self.consensus());
         }
-        running.enable_elections(&self.inner.membership_lock);
-        let node = self.clone();
-        lock(&self.inner.tasks).spawn(in_current_sim_process(async move {
-            let (vote, last_contact) =
-                (node.metrics().vote, node.inner.contact.uptime_at_last_contact());
-            // Before campaigning, give the other servers time to restart and a leader time to make
-            // contact.
-            let delay = election_delay(&node.consensus(), node.inner.id);
-            sleep(running.timing.heartbeat_interval() * 2 + delay).await;
-            campaign(&node.consensus(), &node.inner.contact, vote, last_contact).await;
-        }));
+        self.enable_elections();
     }
 }
 
@@ -191,8 +181,8 @@ async fn poll_peer_statuses(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// Restarts openraft from disk whenever it stops because of a bug (such as openraft#2116), a full
-/// disk or a poisoned database.
+/// Restarts openraft from disk whenever it stops because of a bug, a full disk or a poisoned
+/// database.
 ///
 /// Gives up if there is no data dir, if the disk failed in another way, or if crashes are so
 /// frequent that a log entry or the disk must be causing them.

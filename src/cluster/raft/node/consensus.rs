@@ -13,14 +13,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::raft::config::{LEADER_LEASE, RaftTiming, openraft_config};
+use crate::raft::config::{RaftTiming, openraft_config};
 use crate::raft::error::RaftNodeError;
 use crate::raft::log::LogStore;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::background::spawn_consensus_tasks;
 use crate::raft::node::command_queue::CommandQueue;
 use crate::raft::node::gate::WriteGate;
-use crate::raft::node::peers::finish_joint_consensus;
 use crate::raft::node::retention::run_log_purger;
 use crate::raft::node::start::{RaftStorage, consensus_error};
 use crate::raft::stall::STALL_THRESHOLD_MIN;
@@ -51,7 +50,7 @@ pub(super) struct Consensus {
 
 impl Consensus {
     /// Starts openraft. Timeout-driven elections stay disabled until
-    /// [`Consensus::enable_elections`] is called.
+    /// `RaftNode::enable_elections` is called.
     pub(super) async fn start(
         storage: RaftStorage,
         network: PeerNetwork,
@@ -64,14 +63,8 @@ impl Consensus {
         let membership = StorageHelper::new(&mut log, &mut machine).get_membership().await;
         let voters: Vec<u64> =
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
-        if voters.iter().any(|voter| *voter != id) {
-            // Wait until any leader lease that this server acknowledged before its restart has
-            // expired. openraft forgets the lease on restart, so an immediate vote could elect a
-            // second leader while the first still serves reads.
-            tokio::time::sleep(LEADER_LEASE).await;
-        }
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
-        let network = network.with_timing_and_log(timing, log.clone());
+        let network = network.with_timing(timing);
         let is_removed = Arc::clone(&network.is_removed);
         let transfers = Arc::clone(&network.transfers);
         let built = Raft::build(id, config, network, log.clone(), machine).await;
@@ -139,13 +132,6 @@ impl Consensus {
         // The state machine drops the sender when it exits.
         let mut published_index = self.published_index.clone();
         while published_index.changed().await.is_ok() {}
-    }
-
-    /// Enables timeout-driven elections, and spawns the task that completes interrupted membership
-    /// changes.
-    pub(super) fn enable_elections(&self, membership_lock: &Arc<tokio::sync::Mutex<()>>) {
-        self.raft.runtime_config().elect(true);
-        self.spawn(finish_joint_consensus(self.raft.clone(), Arc::clone(membership_lock)));
     }
 
     /// Spawns a task that is aborted when this openraft instance stops.

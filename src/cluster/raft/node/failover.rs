@@ -1,5 +1,5 @@
-//! Starts an election when the connection to the leader is lost, as soon as the leader's lease has
-//! expired.
+//! Starts an election as soon as the leader's lease has expired, if the connection to the leader is
+//! lost or no leader makes contact after a restart.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,11 +9,39 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
 use crate::raft::network::PeerNetwork;
-use crate::raft::node::RaftNodeInner;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::monitor::request_status_report;
+use crate::raft::node::peers::finish_joint_consensus;
+use crate::raft::node::{RaftNode, RaftNodeInner};
 use crate::raft::types::Vote;
+
+impl RaftNode {
+    /// Enables elections in a new openraft instance, and spawns the task that completes interrupted
+    /// membership changes.
+    pub(super) fn enable_elections(&self) {
+        let consensus = self.consensus();
+        consensus.raft.runtime_config().elect(true);
+        let membership_lock = Arc::clone(&self.inner.membership_lock);
+        consensus.spawn(finish_joint_consensus(consensus.raft.clone(), membership_lock));
+        if 1 < consensus.initial_voters.len() {
+            consensus.spawn(campaign_after_restart(Arc::clone(&self.inner)));
+        }
+    }
+}
+
+/// Starts an election unless a leader makes contact within one lease.
+///
+/// A restarted server assumes that it has just confirmed its leader's lease. openraft would wait
+/// for an election timeout on top of that lease, which delays the restart of a whole cluster.
+async fn campaign_after_restart(inner: Arc<RaftNodeInner>) {
+    let consensus = inner.consensus.load_full();
+    let Some(vote) = consensus.log.vote() else { return };
+    let last_contact = inner.contact.uptime_at_last_contact();
+    sleep(consensus.timing.election_timeout_max()).await;
+    sleep(election_delay(&consensus, inner.id)).await;
+    campaign(&consensus, &inner.contact, vote, last_contact).await;
+}
 
 /// Attempts a failover each time the connection to the leader is lost.
 pub(super) async fn fail_over_on_leader_disconnect(inner: Weak<RaftNodeInner>) {
@@ -53,7 +81,7 @@ async fn campaign_if_leader_unreachable(
 ///
 /// Retries are needed because other servers may have heard from the leader more recently, and
 /// refuse to vote until its lease has expired for them too.
-pub(super) async fn campaign(
+async fn campaign(
     consensus: &Consensus,
     contact: &ContactTracker,
     vote: Vote,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lictor_state::cluster::{PeerChange, ProposeError, RaftPeer, RpcError, RpcMethod};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -130,9 +130,13 @@ impl RaftNode {
         };
         match changed {
             Ok(written) => Ok(LeaderResponse::Done { index: written.log_id.index, result: () }),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Ok(LeaderResponse::NotLeader)
-            }
+            // The caller retries. A new leader accepts the change once its first entry is committed.
+            Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_)
+                | ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::UncommittedLeaderLog(_),
+                ),
+            )) => Ok(LeaderResponse::NotLeader),
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
                 Err(ProposeError::Unknown)
             }

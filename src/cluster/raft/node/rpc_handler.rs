@@ -1,19 +1,16 @@
 //! Handles Raft RPCs from other servers.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_state::cluster::{RpcError, RpcFuture, RpcHandler, RpcMethod};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{Snapshot, SnapshotMeta};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::raft::network::message::{
-    AppendMessage, RaftEnvelope, SnapshotChunk, VoteReply, decode, encode,
+    AppendMessage, AppendReply, RaftEnvelope, SnapshotChunk, VoteMessage, VoteReply, decode, encode,
 };
 use crate::raft::node::RaftNode;
 use crate::raft::node::absence::AbsenceRequest;
@@ -45,22 +42,15 @@ impl RpcHandler for RaftNode {
                     Err(refused_error(disk_hung_message()))
                 }
                 RpcMethod::PreVote => {
-                    let request = self.decode_request(&body).await?;
-                    self.handle_vote(request, async |request| raft.pre_vote(request).await).await
+                    let message = self.decode_request(&body).await?;
+                    self.handle_vote(message, async |request| raft.pre_vote(request).await).await
                 }
                 RpcMethod::Vote => {
-                    let request = self.decode_request(&body).await?;
-                    self.handle_vote(request, async |request| raft.vote(request).await).await
+                    let message = self.decode_request(&body).await?;
+                    self.handle_vote(message, async |request| raft.vote(request).await).await
                 }
-                RpcMethod::Heartbeat => {
-                    let message: AppendMessage = self.decode_request(&body).await?;
-                    self.handle_append(message, |request| handle_heartbeat(raft, request)).await
-                }
-                RpcMethod::Append => {
-                    let message: AppendMessage = self.decode_request(&body).await?;
-                    let append =
-                        async |request| raft.append_entries(request).await.map_err(refused_error);
-                    self.handle_append(message, append).await
+                RpcMethod::Heartbeat | RpcMethod::Append => {
+                    self.handle_append(raft, self.decode_request(&body).await?).await
                 }
                 RpcMethod::InstallSnapshot => {
                     let message = self.decode_request(&body).await?;
@@ -136,12 +126,14 @@ impl RaftNode {
     /// `Removed`, since it would otherwise campaign forever.
     async fn handle_vote(
         &self,
-        request: VoteRequest<TypeConfig>,
+        message: VoteMessage,
         vote: impl AsyncFnOnce(
             VoteRequest<TypeConfig>,
         ) -> Result<VoteResponse<TypeConfig>, OpenraftError>,
     ) -> Result<Bytes, RpcError> {
-        let members = self.metrics().committed_membership_config;
+        let metrics = self.metrics();
+        let request = message.into_request(metrics.vote);
+        let members = metrics.committed_membership_config;
         let is_member = members.get_node(&request.vote.leader_id.node_id).is_some();
         if !is_member && request.last_log_id < *members.log_id() {
             return Ok(encode(&VoteReply::Removed));
@@ -150,24 +142,18 @@ impl RaftNode {
     }
 
     /// Handles appended entries or a heartbeat, and records the contact with the leader.
-    async fn handle_append(
-        &self,
-        message: AppendMessage,
-        append: impl AsyncFnOnce(
-            AppendEntriesRequest<TypeConfig>,
-        ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError>,
-    ) -> Result<Bytes, RpcError> {
+    async fn handle_append(&self, raft: &Raft, message: AppendMessage) -> Result<Bytes, RpcError> {
         let received = Instant::now();
         let request = message.into_request().map_err(refused_error)?;
         let (vote, committed) = (request.vote, request.leader_commit);
-        let response = append(request).await;
+        let result = raft.append_entries(request).await;
         record_append_entries_time(received.elapsed());
-        let response = response?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let reply = AppendReply::from_result(&result.map_err(refused_error)?);
+        if !matches!(reply, AppendReply::HigherVote(_)) {
             self.inner.contact.record_leader_contact(received, &vote, committed);
             self.inner.network.is_removed.send_if_modified(std::mem::take);
         }
-        Ok(encode(&response))
+        Ok(encode(&reply))
     }
 
     /// Handles a snapshot chunk, and installs the snapshot after the last one.
@@ -182,61 +168,15 @@ impl RaftNode {
             return Ok(SnapshotResponse::new(local_vote));
         }
         self.inner.contact.record_leader_contact(Instant::now(), &message.vote, None);
-        let (vote, last) = (message.vote, message.last);
-        let membership = message.membership.clone();
         let Some(received) = self.inner.snapshots.receive_chunk(&message)? else {
             return Ok(SnapshotResponse::new(local_vote));
         };
-        // If the local log already contains the snapshot's last entry, commit the log up to that
-        // entry instead of installing the snapshot. An empty `AppendEntries` request does that, and
-        // reports a conflict otherwise. Installing such a snapshot would make openraft stall, or
-        // acknowledge entries that are not yet durable.
-        let commit = AppendEntriesRequest {
-            vote,
-            prev_log_id: last,
-            entries: Vec::new(),
-            leader_commit: last,
-        };
-        match raft.append_entries(commit).await.map_err(refused_error)? {
-            AppendEntriesResponse::Success => return Ok(SnapshotResponse::new(vote)),
-            AppendEntriesResponse::HigherVote(higher) => return Ok(SnapshotResponse::new(higher)),
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {}
-        }
-        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
+        let meta = SnapshotMeta { last_log_id: message.last, last_membership: message.membership };
         let snapshot = Snapshot { meta, snapshot: received };
-        raft.install_full_snapshot(vote, snapshot).await.map_err(refused_error)
-    }
-}
-
-/// Handles a heartbeat without waiting for a slow disk.
-///
-/// openraft responds only once all earlier entries are durable. The leader only needs its
-/// leadership confirmed, and must not lose its lease because of a follower's disk.
-async fn handle_heartbeat(
-    raft: &Raft,
-    request: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-    let vote = request.vote;
-    let appended = raft.append_entries(request);
-    let has_same_vote = async {
-        // Give openraft time to respond first. If this server's log lacks entries, it reports a
-        // conflict immediately, and that response must reach the leader instead of a success.
-        tokio::time::sleep(HEARTBEAT_DISK_TIMEOUT).await;
-        raft.with_raft_state(move |state| *state.vote_ref() == vote).await
-    };
-    tokio::pin!(appended);
-    tokio::select! {
-        biased;
-        response = &mut appended => response.map_err(refused_error),
-        Ok(true) = has_same_vote => Ok(AppendEntriesResponse::Success),
-        else => Err(refused_error("Raft has stopped")),
+        raft.install_full_snapshot(message.vote, snapshot).await.map_err(refused_error)
     }
 }
 
 pub(super) fn refused_error(reason: impl Display) -> RpcError {
     RpcError::Refused(reason.to_string())
 }
-
-/// How long a follower waits for its pending disk writes before it acknowledges a heartbeat without
-/// them.
-const HEARTBEAT_DISK_TIMEOUT: Duration = Duration::from_millis(30);

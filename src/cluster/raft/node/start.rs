@@ -216,7 +216,7 @@ pub(in crate::raft) async fn start_with_storage(
 pub(super) async fn initialize_and_enable_elections(node: &RaftNode) -> Result<(), RaftNodeError> {
     let running = node.consensus();
     let result = initialize_and_publish_catalog(node, &running).await;
-    running.enable_elections(&node.inner.membership_lock);
+    node.enable_elections();
     result
 }
 

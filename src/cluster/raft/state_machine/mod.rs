@@ -205,7 +205,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<crate::raft::types::LeaderId, u64, crate::raft::types::PeerNode>,
+        meta: &openraft::alias::SnapshotMetaOf<TypeConfig>,
         snapshot: CatalogSnapshot,
     ) -> io::Result<()> {
         let mut state = Replica { catalog: snapshot.catalog, ..Replica::default() };

@@ -51,6 +51,8 @@ async fn change_of_the_leader_ends_local_denials_until_the_new_one_watches_the_n
     let cluster = start_with_slow_agents().await;
     let agents: Vec<_> = (1..=4).map(|number| cluster.agent(number)).collect();
     join_all(agents.iter().map(|agent| query_until_denied_locally(agent, 1))).await;
+    // A watch that is still in transit could reach the new leader, which would continue it.
+    sleep(ABSENCE_LEASE).await;
     let old_leader = cluster.servers.wait_for_leader().await;
     change_peers(&cluster.servers, old_leader, PeerChange::Lead(None)).await;
     sleep(ABSENCE_LEASE).await;

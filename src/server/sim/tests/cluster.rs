@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use lictor_base::fixture::scaled;
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::Reply;
 use lictor_state::catalog::fixture::kv_set;
@@ -78,6 +77,8 @@ async fn truncated_write_is_not_retried() {
     let other = old % 3 + 1;
     servers.isolate(old);
     let replaced = async {
+        // A write that is forwarded to the old leader would have an unknown outcome too.
+        tokio::time::sleep(Duration::from_millis(1_200)).await;
         servers.set_key(other, "after").await.unwrap();
         servers.net.heal();
     };
@@ -331,9 +332,26 @@ async fn leadership_transfer_ends_the_lease() {
 async fn leadership_can_be_transferred() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
+    let started = Instant::now();
     change_peers(&servers, leader % 3 + 1, PeerChange::Lead(None)).await;
     assert_ne!(servers.wait_for_leader().await, leader);
     servers.set_key(leader, "after").await.unwrap();
+    assert!(started.elapsed() < Duration::from_millis(200), "a voter waited for the lease");
+    servers.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn membership_change_waits_for_the_first_commit_of_a_new_leader() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    let successor = leader % 3 + 1;
+    servers.start(4).await;
+    for number in 1..=3 {
+        servers.disk(number).unwrap().set_sync_latency(Duration::from_millis(60));
+    }
+    change_peers(&servers, leader, PeerChange::Lead(Some(servers.raft_node(successor).id()))).await;
+    change_peers(&servers, successor, PeerChange::Add(servers.raft_peer(4).unwrap())).await;
+    assert_eq!(servers.raft_node(successor).cluster_status().peers.len(), 4);
     servers.stop().await;
 }
 
@@ -396,7 +414,7 @@ async fn removing_the_leader_elects_a_new_one() {
 
 #[tokio::test(start_paused = true)]
 async fn membership_change_completes_after_leader_crash() {
-    for delay_us in (0..6_000).step_by(scaled(1_000, 500)) {
+    for delay_us in (0..6_000).step_by(500) {
         let servers = SimServers::start_cluster(3).await;
         let leader = servers.wait_for_leader().await;
         servers.start(4).await;

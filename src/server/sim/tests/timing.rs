@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use lictor_base::fixture::scaled;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::Proposer as _;
 use tokio::time::Instant;
@@ -14,7 +13,7 @@ use crate::sim::SimServers;
 /// change.
 async fn assert_steady_writes(servers: &SimServers) {
     let term = servers.raft_node(1).cluster_status().term;
-    let end = Instant::now() + Duration::from_secs(scaled(20, 60));
+    let end = Instant::now() + Duration::from_secs(60);
     let mut numbers = (1..=3).cycle();
     while let Some(number) = numbers.next().filter(|_| Instant::now() < end) {
         servers.set_key(number, &format!("k{number}")).await.unwrap();
@@ -58,7 +57,7 @@ async fn rising_latency_causes_at_most_one_election() {
     // Once the latency is low again, a failed leader must be replaced as quickly as before.
     servers.net.set_delay_max(Duration::ZERO);
     // The servers shorten their Raft timeouts again after `SPEED_UP_DELAY`, which is 30 s.
-    tokio::time::sleep(Duration::from_secs(scaled(45, 90))).await;
+    tokio::time::sleep(Duration::from_secs(90)).await;
     let leader = servers.wait_for_leader().await;
     let killed = Instant::now();
     servers.kill(leader);
@@ -74,7 +73,7 @@ async fn slow_disks_cause_no_election() {
     for number in 1..=3 {
         servers.disk(number).unwrap().set_sync_latency(Duration::from_millis(500));
     }
-    for number in 0..scaled(60, 200) {
+    for number in 0..200 {
         let _ = servers.set_key(number % 3 + 1, "warm").await;
     }
     assert_steady_writes(&servers).await;
@@ -95,5 +94,21 @@ async fn server_with_the_highest_id_campaigns_first() {
     nodes.sort_by_key(RaftNode::id);
     let turns = nodes.map(|node| node.test_hooks().election_delay());
     assert!(turns.is_sorted_by(|lower, higher| higher < lower), "{turns:?}");
+    servers.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_cluster_elects_a_leader_when_the_lease_expires() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    for number in 1..=3 {
+        servers.set_key(number, "before").await.unwrap();
+    }
+    (1..=3).for_each(|number| servers.kill(number));
+    let started = Instant::now();
+    // The followers cannot know that the leader is down, and must respect its lease.
+    tokio::join!(servers.start(leader % 3 + 1), servers.start((leader + 1) % 3 + 1));
+    servers.wait_for_leader().await;
+    assert!((500..700).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
     servers.stop().await;
 }
