@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 
 pub mod files;
 
+pub mod fixture;
+
 pub mod host;
 
 pub mod net;

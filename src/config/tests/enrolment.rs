@@ -14,6 +14,7 @@ use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
+use lictor_base::platform::fixture::run_unprivileged;
 use lictor_state::acl::DefaultPolicy;
 
 use crate::{ConfigSources, JoinTokenSource, load, validate};
@@ -136,9 +137,9 @@ fn only_an_agent_must_be_able_to_read_the_identity() {
     write_identity(dir.path(), false);
     fs::set_permissions(&file, std::fs::Permissions::from_mode(0o000)).unwrap();
     let sources = sources(dir.path(), r#"join_token = "x""#);
-    validate(&sources).unwrap();
-    // Root can read the file regardless of its mode.
-    assert_eq!(load(&sources).is_ok(), nix::unistd::geteuid().is_root());
+    run_unprivileged(|| validate(&sources).unwrap()).unwrap();
+    let denied = run_unprivileged(|| errors(dir.path(), r#"join_token = "x""#)).unwrap();
+    assert!(denied.to_lowercase().contains("permission denied"), "{denied}");
 }
 
 #[test]

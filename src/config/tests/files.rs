@@ -7,6 +7,7 @@ use expect_test::{expect, expect_file};
 use fs_err as fs;
 use lictor_base::model::limits::CONFIG_FILE_BYTES_MAX;
 use lictor_base::model::name::NodeName;
+use lictor_base::platform::fixture::run_unprivileged;
 
 use crate::tests::render_load_result;
 use crate::{ConfigFormat, ConfigSources, FlagSetting, load};
@@ -162,15 +163,11 @@ fn unreadable_file_is_an_error() {
     let file = dir.path().join("secret.json");
     fs::write(&file, "{}").unwrap();
     fs::set_permissions(&file, std::fs::Permissions::from_mode(0o000)).unwrap();
-    let output = render_load_result(
-        &ConfigSources { dev: true, paths: vec![file.clone()], ..ConfigSources::default() },
-        dir.path(),
-    );
-    // Root can read the file regardless of its mode.
-    let is_root = nix::unistd::geteuid().is_root();
+    let sources = ConfigSources { dev: true, paths: vec![file], ..ConfigSources::default() };
+    let output = run_unprivileged(|| render_load_result(&sources, dir.path())).unwrap();
     let denied =
         "secret.json: cannot be read: permission denied\n  hint: give this user read permission\n";
-    assert_eq!(output, if is_root { "all as by default\n" } else { denied });
+    assert_eq!(output, denied);
 }
 
 #[test]

@@ -1,3 +1,5 @@
+use lictor_base::platform::fixture::run_unprivileged;
+
 use super::*;
 
 fn bind_at(path: &Path) -> io::Result<UnixSocketListener> {
@@ -50,12 +52,10 @@ async fn configured_mode_is_applied() {
 #[tokio::test]
 async fn failed_chown_removes_socket_file() {
     let (_dir, path) = temp_socket_path();
-    let user = if Uid::effective().is_root() { u32::MAX - 1 } else { 0 };
-    let settings = UnixSocketPermissions { user: Some(user), ..UnixSocketPermissions::default() };
-    match bind(&path, &settings) {
-        Ok(_listener) => assert_eq!(fs_err::metadata(&path).unwrap().uid(), user),
-        Err(_) => assert!(!path.exists()),
-    }
+    let user = Some(Uid::effective().as_raw() + 1);
+    let settings = UnixSocketPermissions { user, ..UnixSocketPermissions::default() };
+    assert!(run_unprivileged(|| bind(&path, &settings)).unwrap().is_err());
+    assert!(!path.exists());
 }
 
 #[tokio::test]
