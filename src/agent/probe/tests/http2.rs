@@ -341,7 +341,7 @@ async fn non_http2_servers_are_critical() {
     let closing = spawn_raw_server(b"").await;
     let result = ping(closing, None).await;
     assert_eq!(result.status.as_str(), "critical", "{result:?}");
-    let refusing = unused_address().await;
+    let refusing = unused_address();
     check(
         &ping(refusing, None).await,
         Some(refusing),

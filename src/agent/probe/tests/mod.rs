@@ -20,7 +20,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
 use super::output::OutputTail;
 use super::{NetworkProber, ProbeResult, Prober, truncate_output};
@@ -103,8 +103,11 @@ async fn spawn_fixed_server(bytes: &'static [u8]) -> SocketAddr {
 }
 
 /// Returns a loopback address that has no listener.
-async fn unused_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
+fn unused_address() -> SocketAddr {
+    // The socket never listens, because a process that another test is starting may inherit it.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap()
 }
 
 fn http_probe(address: SocketAddr, timeout: Duration) -> Probe {
@@ -278,7 +281,7 @@ async fn hanging_or_refusing_targets_finish_in_time() {
         Some(slow_body),
         &expect![[r#"passing "HTTP GET http://TARGET/x: 200 OK Output: x""#]],
     );
-    let refusing = unused_address().await;
+    let refusing = unused_address();
     check(
         &run_probe(http_probe(refusing, LONG_TIMEOUT), 4096).await,
         Some(refusing),
@@ -324,7 +327,7 @@ async fn invalid_http_url_is_critical() {
     for (url, method) in [("", "GET"), ("http://", "GET"), ("nonsense", "GET"), ("ftp://a/", "GET")]
     {
         let Probe::Http { header, body, tls_skip_verify, .. } =
-            http_probe(unused_address().await, LONG_TIMEOUT)
+            http_probe(unused_address(), LONG_TIMEOUT)
         else {
             return;
         };
@@ -354,7 +357,7 @@ async fn tcp_passes_if_connection_is_accepted() {
         Some(address),
         &expect![[r#"passing "TCP connect TARGET: Success""#]],
     );
-    let refusing = unused_address().await;
+    let refusing = unused_address();
     check(
         &run_probe(tcp(refusing.to_string()), 4096).await,
         Some(refusing),
@@ -380,7 +383,9 @@ async fn udp_is_critical_only_if_refused() {
         Some(address),
         &expect![[r#"passing "UDP connect TARGET: Success""#]],
     );
-    drop(silent);
+    // A connected socket refuses other senders. A closed one could stay open in a process that
+    // another test is starting.
+    silent.connect(address).await.unwrap();
     check(
         &run_probe(udp(address, LONG_TIMEOUT), 4096).await,
         Some(address),

@@ -180,7 +180,7 @@ async fn empty_host_means_localhost() {
 
 #[tokio::test]
 async fn refused_ip_or_hostname_is_critical() {
-    let port = unused_address().await.port();
+    let port = unused_address().port();
     let prober = NetworkProber::new("", AgentTls::default(), Network::System);
     for address in [format!("127.0.0.1:{port}"), format!("localhost:{port}")] {
         let result = run_probe_with(&prober, tcp_probe(address, LONG_TIMEOUT), 4096).await;

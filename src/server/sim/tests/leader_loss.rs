@@ -1,15 +1,12 @@
-//! Tests what the loss of the leader means for blocking queries and sessions.
+//! Tests what the loss of the leader means for blocking queries.
 
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use lictor_base::model::principal::Principal;
-use lictor_state::cluster::{PeerChange, Proposer};
-use serde_json::json;
-use tokio::time::{sleep, timeout};
+use lictor_state::cluster::Proposer;
+use tokio::time::timeout;
 
 use crate::sim::SimServers;
-use crate::sim::site::{APP_TOKEN, put_until_accepted};
 
 #[tokio::test(start_paused = true)]
 async fn every_server_in_a_minority_reports_the_loss_within_ten_seconds() {
@@ -37,22 +34,6 @@ async fn election_is_not_a_loss_of_the_leader() {
     let lost = select_all(others.iter().map(Proposer::wait_for_leader_loss));
     servers.isolate(leader);
     assert!(timeout(Duration::from_secs(20), lost).await.is_err());
-    servers.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn new_leader_expires_sessions_without_any_other_event() {
-    let servers = SimServers::start_cluster(3).await;
-    let old = servers.server(servers.wait_for_leader().await).unwrap();
-    let create = json!({"TTL": "2s", "Checks": []});
-    put_until_accepted(&old, APP_TOKEN, "/v1/session/create", create).await;
-    sleep(Duration::from_secs(3)).await;
-    old.node.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await.unwrap();
-    // The new leader restarts the timer, which runs for twice the TTL.
-    for remaining in [1, 0] {
-        sleep(Duration::from_secs(3)).await;
-        assert_eq!(old.reader.load().sessions().count(), remaining);
-    }
     servers.stop().await;
 }
 

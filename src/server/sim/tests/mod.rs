@@ -13,6 +13,8 @@ mod hung_disk;
 
 mod leader_loss;
 
+mod sessions;
+
 mod outage;
 
 mod blocked_leader;
