@@ -2,9 +2,10 @@
 //! failure, and can be run on its own.
 
 /// Defines a test for each listed file in `$dir`, which calls `$check` with the file's path. A
-/// further test checks that the list matches the directory.
+/// further test checks that the list matches the directory. The tests of the files after `; slow:`
+/// run only with `--include-ignored`.
 macro_rules! each_file {
-    ($dir:literal, $extension:literal, $check:expr, $($name:ident)+) => {
+    ($dir:literal, $extension:literal, $check:expr, $($name:ident)+ $(; slow: $($slow:ident)+)?) => {
         fn dir() -> std::path::PathBuf {
             std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join($dir)
         }
@@ -16,6 +17,14 @@ macro_rules! each_file {
             }
         )+
 
+        $($(
+            #[test]
+            #[ignore = "slow"]
+            fn $slow() {
+                $check(&dir().join(concat!(stringify!($slow), ".", $extension)));
+            }
+        )+)?
+
         #[test]
         fn every_file_has_a_test() {
             let paths = fs_err::read_dir(dir()).unwrap().map(|entry| entry.unwrap().path());
@@ -23,7 +32,9 @@ macro_rules! each_file {
             let mut found: Vec<_> =
                 files.map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()).collect();
             found.sort();
-            assert_eq!(found, [$(stringify!($name)),+], "the files differ from the list in {}", file!());
+            let mut listed = [$(stringify!($name),)+ $($(stringify!($slow),)+)?];
+            listed.sort_unstable();
+            assert_eq!(found, listed, "the files differ from the list in {}", file!());
         }
     };
 }

@@ -24,10 +24,11 @@
 //! - `& GET …` sends a request in the background, on a connection that stays open. The step has no
 //!   response part.
 //! - `wait` checks the response to the oldest background request.
-//! - `raw` sends the bytes on the following lines and reads until the server falls silent. Line
-//!   breaks are ignored; use the escapes `\r \n \\ \xNN`.
+//! - `raw` sends the bytes on the following lines and reads until the server closes the connection.
+//!   Line breaks are ignored; use the escapes `\r \n \\ \xNN`.
 //!
-//! Each file also runs over HTTP/2, except for its `raw` steps.
+//! The tests in `variants` run each file through a client agent, and over HTTP/2 except for its
+//! `raw` steps.
 //!
 //! If lictor differs from Consul 1.8.7, the file notes it in a comment and only expects the
 //! behavior that they share.
@@ -134,7 +135,7 @@ impl StepRunner {
             let (address, https) = (self.address, self.https);
             let send = move || match https {
                 Some(https) => http2::send_and_read(https, &bytes),
-                None => send_and_read(address, &bytes, BLOCKING_TIMEOUT, is_complete_response),
+                None => send_and_read(address, &bytes, is_complete_response),
             };
             self.background.push(std::thread::spawn(send));
             return Ok(None);
@@ -152,14 +153,13 @@ impl StepRunner {
                 .join()
                 .map_err(|_| "the background request panicked".to_owned())??
         } else if let Some(bytes) = request.strip_prefix("raw\n") {
-            send_and_read(self.address, &unescape(bytes)?, RAW_TIMEOUT, is_never_complete)?
+            send_and_read(self.address, &unescape(bytes)?, is_never_complete)?
         } else if let Some(https) = self.https {
             http2::send_and_read(https, &self.encode_request(request, ""))?
         } else {
             send_and_read(
                 self.address,
                 &self.encode_request(request, CLOSE_HEADER),
-                BLOCKING_TIMEOUT,
                 is_never_complete,
             )?
         };
@@ -359,17 +359,16 @@ fn unescape(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Sends `request` on a new connection, and reads until `is_complete` returns true, the server
-/// closes the connection, or a read times out.
+/// Sends `request` on a new connection, and reads until `is_complete` returns true or the server
+/// closes the connection.
 fn send_and_read(
     address: SocketAddr,
     request: &[u8],
-    timeout: Duration,
     is_complete: fn(&[u8]) -> bool,
 ) -> Result<ParsedResponse, String> {
     let error = |e: std::io::Error| format!("{address}: {e}");
     let mut stream = TcpStream::connect(address).map_err(error)?;
-    stream.set_read_timeout(Some(timeout)).map_err(error)?;
+    stream.set_read_timeout(Some(BLOCKING_TIMEOUT)).map_err(error)?;
     // Ignore errors: the server may reject the body and close early, and its response must still be
     // read.
     let _ = stream.write_all(request);
@@ -378,13 +377,16 @@ fn send_and_read(
         match stream.read(&mut buffer) {
             Ok(count @ 1..) => bytes.extend_from_slice(&buffer[..count]),
             Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {
+                return Err(format!("timed out after reading `{}`", bytes.escape_ascii()));
+            }
             Ok(0) | Err(_) => break,
         }
     }
     parse_response(&bytes)
 }
 
-/// Makes `send_and_read` read until EOF or a timeout.
+/// Makes `send_and_read` read until the server closes the connection.
 fn is_never_complete(_: &[u8]) -> bool {
     false
 }
@@ -450,11 +452,7 @@ const SETTINGS_PREFIX: &str = "# Settings: ";
 /// The response timeout, which is long enough for blocking queries.
 const BLOCKING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The read timeout for `raw` steps, whose request may be incomplete and never get a response.
-const RAW_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Runs a file against a server and then against a client agent, which must behave the same. Each
-/// run gets fresh agents, because a file may modify the cluster.
+/// Runs a file against a fresh server, because a file may modify the cluster.
 fn check_file(path: &Path) {
     static EXTERNAL_SERVER_LOCK: Mutex<()> = Mutex::new(());
     let run =
@@ -464,12 +462,18 @@ fn check_file(path: &Path) {
         return run(external_address.parse().unwrap());
     }
     run(TestAgent::dev().args(settings_args(path)).start().http);
+}
+
+/// Runs a file over HTTP/2 and through a client agent, which must give the same responses.
+fn check_variants(path: &Path) {
     let (agent, https) = start_with_https(path);
     run_http_file(path, agent.http, Some(https))
         .unwrap_or_else(|errors| panic!("over HTTP/2:\n{errors}"));
     if !fs_err::read_to_string(path).unwrap().starts_with(SERVER_ONLY_PREFIX) {
         let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
-        run(server.client_agent("n1").args(settings_args(path)).start().http);
+        let client = server.client_agent("n1").args(settings_args(path)).start();
+        run_http_file(path, client.http, None)
+            .unwrap_or_else(|errors| panic!("at a client agent:\n{errors}"));
     }
 }
 
@@ -498,25 +502,38 @@ fn files_of_previous_release_pass() {
     });
 }
 
-mod files {
-    each_file! { "tests/http", "http", super::check_file,
-        absent_indexes acl acl_disabled acl_habits acl_legacy acl_login acl_newer acl_replace
-        acl_rotation address_spelling agent_check_kinds agent_check_numbers agent_checks
-        agent_health agent_host agent_maintenance agent_members agent_metrics agent_monitor
-        agent_register agent_self agent_service_hash agent_services agent_tag_override agent_tokens
-        bad_http bad_json bad_txn blocking_equal blocking_kv blocking_nodes blocking_queries
-        blocking_reports blocking_service cached catalog_odd_values catalog_reads catalog_register
-        consistency consumers consumers_acl consumers_disabled coordinates cross_site cross_site_all
-        dns_drain dns_explain events extended_fields external failover field_sizes filter_bad
-        filter_endpoints filter_instances filter_nodes hand_written hand_written_ours health_reads
-        held_back_body indexes internal_ui keyring kv_basic kv_bytes kv_cas kv_limits kv_lock
-        kv_lock_delay kv_raw kv_recurse_keys long_texts maintenance maintenance_acl
-        maintenance_replace_checks mesh mesh_kept mesh_newer methods not_unicode null_values
-        operator operator_ours overview prepared_peers prepared_queries pretty read_parameters
-        request_limits select selection_fields session_blocking session_checks session_life
-        session_numbers session_refused session_type_checks skip_node_update snapshot status
-        tagged_addresses txn txn_errors txn_newer typed_addresses unread_body
-    }
+/// Defines two tests for each file. `cargo test` runs every file at a server, but ignores the
+/// variants of the files after `slow_variants`.
+macro_rules! http_files {
+    ($($name:ident)+; slow_variants: $($slow:ident)+) => {
+        mod files {
+            each_file! { "tests/http", "http", super::check_file, $($name)+ $($slow)+ }
+        }
+
+        mod variants {
+            each_file! { "tests/http", "http", super::check_variants, $($name)+; slow: $($slow)+ }
+        }
+    };
+}
+
+http_files! {
+    acl agent_register blocking_kv health_reads kv_basic kv_limits session_life txn;
+    slow_variants:
+    absent_indexes acl_disabled acl_habits acl_legacy acl_login acl_newer acl_replace acl_rotation
+    address_spelling agent_check_kinds agent_check_numbers agent_checks agent_health agent_host
+    agent_maintenance agent_members agent_metrics agent_monitor agent_self agent_service_hash
+    agent_services agent_tag_override agent_tokens bad_http bad_json bad_txn blocking_equal
+    blocking_nodes blocking_queries blocking_reports blocking_service cached catalog_odd_values
+    catalog_reads catalog_register consistency consumers consumers_acl consumers_disabled
+    coordinates cross_site cross_site_all dns_drain dns_explain events extended_fields external
+    failover field_sizes filter_bad filter_endpoints filter_instances filter_nodes hand_written
+    hand_written_ours held_back_body indexes internal_ui keyring kv_bytes kv_cas kv_lock
+    kv_lock_delay kv_raw kv_recurse_keys long_texts maintenance maintenance_acl
+    maintenance_replace_checks mesh mesh_kept mesh_newer methods not_unicode null_values operator
+    operator_ours overview prepared_peers prepared_queries pretty read_parameters request_limits
+    select selection_fields session_blocking session_checks session_numbers session_refused
+    session_type_checks skip_node_update snapshot status tagged_addresses txn_errors txn_newer
+    typed_addresses unread_body
 }
 
 /// Returns an `-hcl` flag for each `# Settings:` line in the file.
