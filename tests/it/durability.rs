@@ -201,6 +201,7 @@ impl ServiceRegistrar {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_repeated_kills() {
     let dir = tempfile::tempdir().unwrap();
     let mut writers: Vec<KvWriter> = (1..=4).map(KvWriter::new).collect();

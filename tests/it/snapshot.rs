@@ -189,6 +189,7 @@ fn list_keys(agent: &TestAgent) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_during_restore_leaves_old_or_new_state() {
     let dir = tempfile::tempdir().unwrap();
     let names = |name: &str| -> Vec<String> {

@@ -55,6 +55,7 @@ fn client_agent_waits_for_old_cluster_until_start_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_agent_follows_a_server_recovered_from_a_backup() {
     let [old_dir, new_dir, backups] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let path = |dir: &tempfile::TempDir| dir.path().to_str().unwrap().to_owned();

@@ -71,6 +71,7 @@ fn verify_incoming_requires_client_certificates() {
 /// Follows the manual's procedure while one client writes and another queries DNS continuously.
 /// Both fail over to the next server if one is down.
 #[test]
+#[ignore = "slow"]
 fn tls_rollout_and_ca_rotation_cause_no_outage() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();

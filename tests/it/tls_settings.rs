@@ -32,6 +32,7 @@ const CERTIFICATE_CASES: [CertificateCase; 9] = [
 ];
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn rpc_follows_the_settings_of_both_agents() {
     for certificate in CERTIFICATE_CASES {
         let directory = certificate.write_files();

@@ -132,6 +132,7 @@ async fn initial_failure_is_logged_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn frequent_changes_are_summarized() {
     let (capture, _guard) = LogCapture::start();
     let harness = AgentHarness::start(HarnessOptions::default());

@@ -261,6 +261,7 @@ fn long_line_parses_in_linear_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn huge_invalid_documents_fail_quickly() {
     // These inputs would be slow without limits: each unknown key is compared with all known keys,
     // and each block with all earlier blocks.

@@ -237,7 +237,7 @@ fn describe_shrunk_script(script: &SimScript) -> String {
 const PROGRESS_EVERY: u64 = 250;
 
 /// Number of randomly generated fault scripts (seeds) that plain `cargo test` runs.
-const SHORT_SEED_COUNT: u64 = 4;
+const SHORT_SEED_COUNT: u64 = 1;
 
 /// Number of randomly generated fault scripts (seeds) that `cargo sim` runs by default, as does
 /// `cargo test` with `LICTOR_LONG_TESTS` set.

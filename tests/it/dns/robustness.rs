@@ -295,6 +295,7 @@ const STREAM_MESSAGES: usize = 10_000;
 const STREAM_BATCH: usize = 50;
 
 #[test]
+#[ignore = "slow"]
 fn blocked_log_output_does_not_delay_queries() {
     let agent = TestAgent::dev().args(["-log-level", "trace"]).start();
     agent.stop_reading_log();

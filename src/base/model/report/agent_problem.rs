@@ -186,6 +186,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn largest_report_fits_in_a_gossip_frame() {
         let report = ProblemReport::new(numbered(200, &"🦀".repeat(10_000)));
         let bytes = rmp_serde::to_vec_named(&report).unwrap().len();

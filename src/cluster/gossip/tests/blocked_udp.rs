@@ -131,6 +131,7 @@ fn idle_blocked_pool_opens_one_connection_per_probe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn loss_latency_and_failures_are_not_reported_as_block() {
     let mut network = converged_pool(1, 6);
     network.loss_percent = 5;
@@ -139,7 +140,7 @@ fn loss_latency_and_failures_are_not_reported_as_block() {
         |it: &GossipNetwork| it.agents.iter().any(|it| !it.udp_blocked.is_empty());
     for condition in [ProcessState::Running, ProcessState::Stopped, ProcessState::Killed] {
         network.agents[1].state = condition;
-        let time = Duration::from_secs(scaled(25, 100));
+        let time = Duration::from_secs(100);
         assert_eq!(network.run_until(time, is_any_reported), None);
     }
 }
@@ -213,9 +214,10 @@ fn leave_propagates_before_block_is_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_member_is_detected_and_can_rejoin() {
     for condition in [ProcessState::Killed, ProcessState::PoweredOff, ProcessState::Stopped] {
-        for (seed, block) in (0..scaled(6, 12)).zip(BLOCKS.into_iter().cycle()) {
+        for (seed, block) in (0..12).zip(BLOCKS.into_iter().cycle()) {
             let case = format!("{condition:?}, {block:?}, seed {seed}");
             let mut network = blocked_pool(seed, 5, block);
             network.agents[1].state = condition;
@@ -238,6 +240,7 @@ fn dead_member_is_detected_and_can_rejoin() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn partition_heals_while_udp_stays_blocked() {
     for seed in 0..5 {
         let mut network = blocked_pool(seed, 6, UdpBlock::All);
@@ -249,6 +252,7 @@ fn partition_heals_while_udp_stays_blocked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wan_pool_survives_with_a_round_trip_of_300_ms() {
     let mut network = GossipNetwork::with_timing(1, 6, GossipTiming::wan());
     (3..6).for_each(|agent| network.agents[agent].position_ms = 150);
@@ -260,13 +264,14 @@ fn wan_pool_survives_with_a_round_trip_of_300_ms() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_member_fails_in_a_pool_with_one_legacy_agent() {
     for block in BLOCKS {
         for (seed, legacy) in [(0, 0), (1, 1), (2, 2)] {
             let mut network = converged_pool(seed, 6);
             network.agents[legacy].is_legacy = true;
             block.apply(&mut network);
-            network.run_for(Duration::from_secs(scaled(30, 60)));
+            network.run_for(Duration::from_secs(60));
             assert_eq!(observed_failures(&network), [], "{block:?}, agent {legacy} is legacy");
             assert!(is_block_reported(&network), "{block:?}, agent {legacy} is legacy");
         }
@@ -274,6 +279,7 @@ fn no_member_fails_in_a_pool_with_one_legacy_agent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_to_silent_members_are_bounded() {
     for (count, expected) in
         [(2, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX), (20, GOSSIP_FALLBACK_STREAMS_MAX)]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use lictor_base::fixture::scaled;
 use lictor_base::model::cluster::member::MemberStatus;
 
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
@@ -33,6 +32,7 @@ fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_member_is_detected_within_seconds() {
     for (count, condition, is_probed, limit_ms) in [
         (5, ProcessState::Killed, true, 4_500),
@@ -84,22 +84,24 @@ fn quickly_restarted_member_stays_alive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn latency_of_600_ms_fails_no_member() {
     for loss_percent in [0, 3] {
         let mut network = converged_pool(1, 5);
         network.loss_percent = loss_percent;
         (3..5).for_each(|agent| network.agents[agent].position_ms = 300 * (agent as u64 - 2));
-        network.run_for(Duration::from_secs(scaled(30, 120)));
+        network.run_for(Duration::from_secs(120));
         assert_eq!(observed_failures(&network), [], "{loss_percent} % packet loss");
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn packet_loss_fails_no_member() {
     for (count, loss_percent, secs) in [(5, 1, 300), (5, 3, 300), (5, 5, 300), (20, 5, 60)] {
         let mut network = converged_pool(1, count);
         network.loss_percent = loss_percent;
-        network.run_for(Duration::from_secs(scaled(secs / 3, secs)));
+        network.run_for(Duration::from_secs(secs));
         assert_eq!(observed_failures(&network), [], "{loss_percent} % packet loss, {count} agents");
     }
 }

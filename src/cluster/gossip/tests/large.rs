@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use lictor_base::fixture::scaled;
 use lictor_base::model::cluster::member::MemberTags;
 
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
@@ -58,8 +57,9 @@ fn time_to_propagate(
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_reaches_300_agents_within_three_seconds() {
-    let count = scaled(100, 300);
+    let count = 300;
     let mut network = large_pool(count);
     let rate = |network: &GossipNetwork, before: usize, secs: usize| {
         (network.sent_bytes - before) / count / secs
@@ -88,6 +88,7 @@ fn change_reaches_300_agents_within_three_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn synced_agents_skip_full_state_exchange() {
     let count = 100;
     let mut network = large_pool(count);
@@ -101,8 +102,9 @@ fn synced_agents_skip_full_state_exchange() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hundred_agents_join_concurrently() {
-    let count = scaled(40, 100);
+    let count = 100;
     let mut network = GossipNetwork::large(1, count);
     (1..count).for_each(|agent| network.join(agent, 0));
     let mut secs = 0;

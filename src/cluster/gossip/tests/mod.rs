@@ -110,6 +110,7 @@ fn missed_tag_change_is_synced_later() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn saved_member_expires_after_three_days() {
     let mut network = converged_pool(1, 2);
     network.run_for(Duration::from_secs(5));

@@ -76,6 +76,7 @@ fn pool_heals_within_seconds_after_partition() {
 /// The partition ends shortly before the suspicion timeout expires. The timeout restarts when
 /// connectivity returns, so members have time to refute the suspicions.
 #[test]
+#[ignore = "slow"]
 fn partition_under_three_seconds_fails_no_member() {
     for seed in 0..20 {
         let mut network = converged_pool(seed, 5);

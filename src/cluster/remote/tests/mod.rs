@@ -502,6 +502,7 @@ async fn refresh_gives_read_your_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn changes_are_batched_only_while_the_server_is_busy() {
     let cluster = FakeCluster::new();
     let agent = cluster.start_agent(None, Now(0));

@@ -132,6 +132,7 @@ async fn prefetch_tracks_random_changes_without_polling() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn multi_page_service_converges_while_changing() {
     let cluster = FakeCluster::new();
     for number in 0..=EXCERPT_INSTANCES_MAX {

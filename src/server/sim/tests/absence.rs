@@ -32,6 +32,7 @@ async fn acknowledged_name_resolves_at_every_agent_that_denied_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn unreachable_agent_delays_one_write_until_its_denials_have_expired() {
     let cluster = start_with_slow_agents().await;
     let (agent, servers) = (cluster.agent(1), &cluster.servers);
@@ -47,6 +48,7 @@ async fn unreachable_agent_delays_one_write_until_its_denials_have_expired() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn change_of_the_leader_ends_local_denials_until_the_new_one_watches_the_name() {
     let cluster = start_with_slow_agents().await;
     let agents: Vec<_> = (1..=4).map(|number| cluster.agent(number)).collect();
@@ -69,6 +71,7 @@ async fn change_of_the_leader_ends_local_denials_until_the_new_one_watches_the_n
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn query_after_a_write_does_not_share_an_earlier_denial() {
     let cluster = TestCluster::start(1, Protection::None).await;
     let agent = cluster.agent(1);

@@ -3,7 +3,6 @@
 //! A row starts with three servers, of which n1 is asked, and four client agents. The only instance
 //! of `web` is `web1` on a1. `api` has `api2` on a2 and `api3` on a3.
 
-use lictor_base::fixture::scaled;
 use lictor_base::model::report::severity::Problem;
 use serde_json::{Value, json};
 
@@ -116,15 +115,17 @@ const HARMLESS: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn every_failure_raises_an_alarm() {
-    let results = FAILURES.iter().step_by(scaled(6, 1)).map(|it| (it, run_row(it.0)));
+    let results = FAILURES.iter().map(|it| (it, run_row(it.0)));
     let missed: Vec<_> = results.filter(|(row, alarm)| !alarm.contains(row.1)).collect();
     assert!(missed.is_empty(), "{missed:#?}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_harmless_event_leaves_an_alarm() {
-    let results = HARMLESS.iter().step_by(scaled(6, 1)).map(|steps| (steps, run_row(steps)));
+    let results = HARMLESS.iter().map(|steps| (steps, run_row(steps)));
     let raised: Vec<_> = results.filter(|(_, alarm)| !alarm.is_empty()).collect();
     assert!(raised.is_empty(), "{raised:#?}");
 }

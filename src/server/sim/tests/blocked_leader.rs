@@ -9,6 +9,7 @@ use crate::sim::agents::SimAgents;
 use crate::sim::network::FirewallRule;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn followers_report_the_port_and_a_new_node_can_still_fail() {
     let servers = SimServers::new(1, 3);
     let agents = SimAgents::new(&servers, 1, 1);

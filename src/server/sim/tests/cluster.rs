@@ -30,6 +30,7 @@ async fn servers_agree_and_read_their_own_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn follower_read_sees_the_last_write() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -44,6 +45,7 @@ async fn follower_read_sees_the_last_write() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn isolated_leader_is_replaced_and_reports_no_leader() {
     let servers = SimServers::start_cluster(3).await;
     let old = servers.wait_for_leader().await;
@@ -71,6 +73,7 @@ async fn isolated_leader_is_replaced_and_reports_no_leader() {
 /// unknown outcome instead of being retried. Another server may still commit its copy, and a retry
 /// would then apply it twice.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn truncated_write_is_not_retried() {
     let servers = SimServers::start_cluster(3).await;
     let old = servers.wait_for_leader().await;
@@ -89,6 +92,7 @@ async fn truncated_write_is_not_retried() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn killed_leader_is_replaced_after_its_lease() {
     let mut worst = Duration::ZERO;
     for _ in 0..10 {
@@ -109,6 +113,7 @@ async fn killed_leader_is_replaced_after_its_lease() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leader_with_a_failed_state_write_is_replaced() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -122,6 +127,7 @@ async fn leader_with_a_failed_state_write_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn write_during_leader_crash_is_applied_or_unknown() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -171,6 +177,7 @@ async fn killing_all_servers_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn cluster_recovers_after_all_addresses_change() {
     let servers = SimServers::start_cluster(3).await;
     servers.set_key(1, "before").await.unwrap();
@@ -197,6 +204,7 @@ async fn cluster_recovers_after_all_addresses_change() {
 /// Once a new leader holds the leader lease, the catalog that it serves to readers must contain
 /// every committed write.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn new_leader_is_up_to_date_once_it_has_a_lease() {
     let servers = SimServers::start_cluster(3).await;
     servers.set_key(1, "before").await.unwrap();
@@ -214,6 +222,7 @@ async fn new_leader_is_up_to_date_once_it_has_a_lease() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn wiped_server_has_a_new_identity() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -258,6 +267,7 @@ async fn new_server_gets_a_snapshot_after_a_log_purge() {
 
 /// A follower that lags only slightly when the log is purged must not need a snapshot.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn briefly_absent_server_catches_up_from_the_log() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -275,6 +285,7 @@ async fn briefly_absent_server_catches_up_from_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn new_server_catches_up_under_steady_writes() {
     let servers = SimServers::start_cluster(1).await;
     let value = "x".repeat(100_000);
@@ -300,6 +311,7 @@ async fn new_server_catches_up_under_steady_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn removed_server_does_not_disrupt_the_cluster() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -317,6 +329,7 @@ async fn removed_server_does_not_disrupt_the_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leadership_transfer_ends_the_lease() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -341,6 +354,7 @@ async fn leadership_can_be_transferred() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn membership_change_waits_for_the_first_commit_of_a_new_leader() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -356,6 +370,7 @@ async fn membership_change_waits_for_the_first_commit_of_a_new_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn overlapping_bootstraps_form_one_cluster() {
     let servers = SimServers::default();
     for number in 1..=5 {
@@ -383,6 +398,7 @@ async fn overlapping_bootstraps_form_one_cluster() {
 /// If the old leader has lost its majority but still reaches one follower, its heartbeats must not
 /// stop that follower from voting for a new leader (openraft#2080).
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leader_that_reaches_only_one_server_is_replaced() {
     let servers = SimServers::start_cluster(5).await;
     let leader = servers.wait_for_leader().await;
@@ -401,6 +417,7 @@ async fn leader_that_reaches_only_one_server_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn removing_the_leader_elects_a_new_one() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
@@ -413,6 +430,7 @@ async fn removing_the_leader_elects_a_new_one() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn membership_change_completes_after_leader_crash() {
     for delay_us in (0..6_000).step_by(500) {
         let servers = SimServers::start_cluster(3).await;

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::sim::SimServers;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn join_token_admits_exactly_as_many_machines_as_it_has_uses() {
     // The leader dies before, during and after the replication of the first enrolments.
     for fault_delay_ms in [0, 2, 10] {

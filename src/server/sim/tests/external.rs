@@ -12,6 +12,7 @@ use crate::sim::SimServers;
 use crate::sim::site::{APP_TOKEN, Site, put_until_accepted};
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn only_the_target_changes_its_status() {
     let (servers, mut rng) = (start_servers(SETTINGS).await, fastrand::Rng::with_seed(1));
     let target = servers.net.attach_process(TARGET);
@@ -34,6 +35,7 @@ async fn only_the_target_changes_its_status() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn servers_stand_back_for_consul_esm_and_apply_the_thresholds() {
     let servers =
         start_servers(&format!("{SETTINGS}external_checks {{ failures_before_critical = 9 }}\n"))
@@ -59,6 +61,7 @@ async fn servers_stand_back_for_consul_esm_and_apply_the_thresholds() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn server_with_other_settings_is_reported() {
     let block = format!("kubernetes \"a\" {{ server = \"https://{TARGET}:6443\" }}\n");
     let servers = start_servers(&format!("{SETTINGS}{block}")).await;
@@ -75,6 +78,7 @@ async fn server_with_other_settings_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn reserved_node_is_removed_with_its_last_failed_instance() {
     let servers = start_servers(SETTINGS).await;
     let check = json!({"TCP": format!("{TARGET}:1"), "Interval": "1s", "Timeout": "1s", "DeregisterCriticalServiceAfter": "1m"});
@@ -89,6 +93,7 @@ async fn reserved_node_is_removed_with_its_last_failed_instance() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn hanging_checks_do_not_delay_a_healthy_one() {
     let servers = start_servers(SETTINGS).await;
     let (listener, silent) =

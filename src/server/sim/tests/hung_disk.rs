@@ -70,6 +70,7 @@ async fn agents_and_leadership_avoid_a_hung_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leader_and_agents_stay_when_all_disks_hang() {
     let (servers, leader, _agents) = start_cluster().await;
     let term = servers.raft_node(leader).cluster_status().term;

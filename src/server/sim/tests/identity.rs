@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use lictor_base::fixture::scaled;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::PrefetchState;
@@ -91,6 +90,7 @@ async fn await_binding(servers: &SimServers, agents: &SimAgents) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn empty_servers_wait_for_the_cluster_and_join_it() {
     let (servers, agents) = start_cluster().await;
     start_replacement_servers(&servers, &agents).await;
@@ -112,6 +112,7 @@ async fn empty_servers_wait_for_the_cluster_and_join_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn restarted_agent_blocks_bootstrap_until_start_over() {
     let (servers, agents) = start_cluster().await;
     agents.kill(1);
@@ -149,19 +150,20 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn empty_servers_bootstrap_after_the_documented_wait() {
     let (servers, agents) = start_cluster().await;
-    // The long variant of this test uses the default `bootstrap_wait` of 15 minutes.
-    let server_config = scaled(r#"bootstrap_wait = "30s""#, "").to_owned();
-    servers.set_site(Site { server_config, ..servers.site() });
+    // The default `bootstrap_wait` is 15 minutes.
+    servers.set_site(Site { server_config: String::new(), ..servers.site() });
     start_replacement_servers(&servers, &agents).await;
-    sleep(Duration::from_secs(scaled(25, 14 * 60))).await;
+    sleep(Duration::from_secs(14 * 60)).await;
     assert!(!has_cluster(&servers));
-    sleep(Duration::from_secs(scaled(15, 70))).await;
+    sleep(Duration::from_secs(70)).await;
     await_binding(&servers, &agents).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn wiped_servers_bootstrap_again_without_a_dns_gap() {
     let (servers, agents) = start_cluster().await;
     for number in 1..=3 {

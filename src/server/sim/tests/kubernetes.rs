@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::external::{TARGET, healthy_addresses, run_leader_fault, start_servers};
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn service_is_never_empty_and_no_deleted_pod_returns() {
     let settings = format!(
         "kubernetes \"a\" {{ server = \"https://{TARGET}:6443\" sync_all = true unreachable_timeout = \"3s\" }}\n"

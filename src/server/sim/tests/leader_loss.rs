@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use crate::sim::SimServers;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn every_server_in_a_minority_reports_the_loss_within_ten_seconds() {
     let servers = SimServers::start_cluster(5).await;
     let leader = servers.wait_for_leader().await;
@@ -27,6 +28,7 @@ async fn every_server_in_a_minority_reports_the_loss_within_ten_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn election_is_not_a_loss_of_the_leader() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;

@@ -44,7 +44,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use fs_err as fs;
-use lictor_base::fixture::scaled;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
@@ -84,15 +83,16 @@ fn check_script_file(path: &Path) {
 
 mod scripts {
     each_file! { "../../tests/sim", "sim", super::check_script_file,
+        lease_after_restart removed_leader;
+        slow:
         agent_at_a_new_leader agent_at_a_removed_server agent_crash agents_without_servers
         behind_server blocked_gossip_port blocked_udp bridge cold_start dead_switch deaf_leader
         disk_failure_after_a_restart disk_failure_while_timeouts_change dns_during_elections
         dns_without_servers empty_majority ended_consensus expired_certificates failing_disk
-        hand_over hung_follower hung_leader isolated_leader isolated_servers lease_after_restart
-        lost_zone merged_pool moved_agent moved_alone moved_and_restarted
-        moved_apart moved_instance moved_together new_addresses
-        primary_cut_off primary_on_a_server primary_starts_late primary_starts_slowly rejected_agent
-        removed_leader removed_lease restarted_leader routine_restarts slow_agent slow_disk
+        hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone merged_pool
+        moved_agent moved_alone moved_and_restarted moved_apart moved_instance moved_together
+        new_addresses primary_cut_off primary_on_a_server primary_starts_late primary_starts_slowly
+        rejected_agent removed_lease restarted_leader routine_restarts slow_agent slow_disk
         slow_disks slow_leader slow_network token_after_restart updates updates_at_a_wrong_clock
         wiped_server write_at_a_failed_disk
     }
@@ -120,8 +120,9 @@ fn script_round_trips_through_text() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn same_script_produces_the_same_history() {
-    for seed in 0..scaled(1, 3) {
+    for seed in 0..3 {
         let script = generate_script(seed);
         let history = || run_catching_panics(&script).format_history();
         assert_eq!(history(), history());

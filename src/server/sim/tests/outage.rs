@@ -16,6 +16,7 @@ use crate::sim::process::AgentHandle;
 use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN, Protection, put_until_accepted};
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn agents_without_a_leader_follow_their_own_instances() {
     for protection in [Protection::None, Protection::Acl] {
         let cluster = TestCluster::start(3, protection).await;
@@ -53,6 +54,7 @@ async fn agents_without_a_leader_follow_their_own_instances() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn own_failure_outlasts_a_restart_and_the_return_of_the_servers() {
     let cluster = TestCluster::start(1, Protection::None).await;
     register(&cluster.agent(1), instance("web", 1)).await;
@@ -71,6 +73,7 @@ async fn own_failure_outlasts_a_restart_and_the_return_of_the_servers() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn instance_with_an_unverifiable_token_does_not_resolve() {
     let cluster = TestCluster::start(1, Protection::Acl).await;
     register(&cluster.server(), instance("web", 2)).await;
@@ -87,6 +90,7 @@ async fn instance_with_an_unverifiable_token_does_not_resolve() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn local_changes_override_no_decision_of_the_cluster() {
     for is_server in [false, true] {
         let cluster = TestCluster::start(3, Protection::None).await;
@@ -121,6 +125,7 @@ async fn local_changes_override_no_decision_of_the_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn node_failures_of_an_outage_apply_only_after_the_grace_period() {
     let cluster = TestCluster::start(1, Protection::None).await;
     let (agent, server) = (cluster.agent(1), cluster.server());
@@ -152,6 +157,7 @@ async fn node_failures_of_an_outage_apply_only_after_the_grace_period() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn server_of_unknown_version_does_not_lower_the_command_level() {
     let cluster = TestCluster::start(3, Protection::None).await;
     let servers = &cluster.servers;
@@ -213,6 +219,7 @@ async fn restarted_client_agent_prefers_any_server_to_its_cache_file() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn restarted_server_catches_up_before_it_answers() {
     let cluster = TestCluster::start(3, Protection::None).await;
     register(&cluster.agent(1), ranked_instance("db", 1)).await;

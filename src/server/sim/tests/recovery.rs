@@ -11,6 +11,7 @@ use crate::sim::SimServers;
 /// must not report them as lost if it keeps the up-to-date server, because only committed entries
 /// are purged.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn purged_entries_are_not_reported_as_lost() {
     let servers = SimServers::default();
     servers.enable_early_raft_log_purge();

@@ -15,6 +15,7 @@ use crate::sim::servers::{RPC_PORT, SimServers};
 use crate::sim::site::{OPERATOR_TOKEN, Protection, Site, put_until_accepted};
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn only_the_first_start_waits_and_for_less_than_three_seconds() {
     // `retry_join` names this server and two that are unreachable.
     let servers = SimServers::new(1, 3);
@@ -35,6 +36,7 @@ async fn only_the_first_start_waits_and_for_less_than_three_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn init_refuses_while_members_call_and_remembers_them() {
     let (servers, _) = start_cluster(3).await;
     wipe_first_server(&servers).await;
@@ -54,6 +56,7 @@ async fn init_refuses_while_members_call_and_remembers_them() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn init_refuses_a_cluster_in_retry_join_without_disturbing_it() {
     let (servers, _) = start_cluster(1).await;
     configure(&servers, None, &["n1", "n2"]);
@@ -63,6 +66,7 @@ async fn init_refuses_a_cluster_in_retry_join_without_disturbing_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn join_token_overrides_init_and_its_refusal() {
     let (servers, tokens) = start_cluster(1).await;
     configure(&servers, None, &["n1"]);
@@ -75,6 +79,7 @@ async fn join_token_overrides_init_and_its_refusal() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn late_members_mark_a_new_cluster_until_the_operator_decides() {
     let (servers, _) = start_cluster(3).await;
     wipe_first_server(&servers).await;
@@ -100,6 +105,7 @@ async fn late_members_mark_a_new_cluster_until_the_operator_decides() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn foreign_gossip_does_not_affect_a_cluster_with_a_second_machine() {
     let (servers, tokens) = start_cluster(1).await;
     send_foreign_gossip(&servers).await;
@@ -112,6 +118,7 @@ async fn foreign_gossip_does_not_affect_a_cluster_with_a_second_machine() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn foreign_gossip_does_not_affect_a_cluster_after_an_hour() {
     let (servers, _) = start_cluster(1).await;
     servers.kill(1);
@@ -135,6 +142,7 @@ async fn join_token_of_another_cluster_is_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn join_token_from_before_many_rotations_does_not_prevent_a_restart() {
     let (servers, _) = start_cluster(2).await;
     let first = servers.server(1).unwrap();

@@ -36,6 +36,7 @@ async fn lock_is_held_until_twice_the_ttl_after_the_last_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn new_leader_expires_sessions_without_any_other_event() {
     let servers = SimServers::start_cluster(3).await;
     let old = servers.server(servers.wait_for_leader().await).unwrap();

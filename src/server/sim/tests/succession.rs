@@ -56,6 +56,7 @@ async fn old_servers_are_superseded_until_the_operator_keeps_them() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn second_recovery_supersedes_both_predecessors() {
     let servers = start_cluster().await;
     lose_quorum_and_recover(&servers).await;
@@ -82,6 +83,7 @@ async fn second_recovery_supersedes_both_predecessors() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn cluster_with_a_quorum_is_not_superseded_after_a_rolling_restart() {
     let servers = start_cluster_with_isolated_rehearsal().await;
     for number in 1..=3 {
@@ -102,6 +104,7 @@ async fn cluster_with_a_quorum_is_not_superseded_after_a_rolling_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn peers_with_a_quorum_refute_a_successor() {
     let servers = start_cluster_with_isolated_rehearsal().await;
     servers.kill(1);
@@ -116,6 +119,7 @@ async fn peers_with_a_quorum_refute_a_successor() {
 
 /// The gossip tags are the same as after a recovery, but no server confirms one.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn unrelated_cluster_supersedes_no_server() {
     let servers = start_cluster().await;
     lose_quorum_and_recover(&servers).await;

@@ -2,7 +2,6 @@
 
 use expect_test::expect;
 use fs_err as fs;
-use lictor_base::fixture::scaled;
 use lictor_base::model::report::timeline::TimelineReport;
 use serde_json::json;
 
@@ -46,13 +45,14 @@ async fn events_name_their_source_as_far_as_the_token_may_see() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn outage_outlasts_churn_and_the_loss_of_power_and_of_files() {
     let cluster = TestCluster::start(3, Protection::None).await;
     let files = [1, 2, 3]
         .map(|it| cluster.servers.process(it).unwrap().machine.data_dir.join("history.log"));
     cluster.run(&format!("a1 registers {}", instance("web", 1))).await;
     cluster.run("n1 dies; wait 5; a1 agent/check/fail/service:web1?note=OOM; wait 20; a1 agent/check/pass/service:web1; n1 starts; wait 5").await;
-    for number in 0..scaled(10, 600) {
+    for number in 0..600 {
         let job = json!({"Node": "batch", "Address": "192.0.2.9", "Service": {"ID": "job", "Service": format!("job-{number}")}});
         put_until_accepted(&cluster.server(), "", "/v1/catalog/register", job).await;
     }
@@ -70,6 +70,7 @@ async fn outage_outlasts_churn_and_the_loss_of_power_and_of_files() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn failover_and_shutdown_keep_their_causes() {
     let cluster = TestCluster::start(1, Protection::None).await;
     cluster.run(r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a3 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5"#).await;

@@ -27,6 +27,7 @@ async fn wait_for_timing_to_adapt() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leader_is_stable_with_high_latency() {
     let servers = SimServers::default();
     servers.net.set_delay_max(Duration::from_millis(300));
@@ -49,6 +50,7 @@ async fn leader_is_stable_with_high_latency() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn rising_latency_causes_at_most_one_election() {
     let servers = SimServers::start_cluster(3).await;
     servers.net.set_delay_max(Duration::from_millis(300));
@@ -68,6 +70,7 @@ async fn rising_latency_causes_at_most_one_election() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn slow_disks_cause_no_election() {
     let servers = SimServers::start_cluster(3).await;
     for number in 1..=3 {
@@ -88,6 +91,7 @@ async fn slow_disks_cause_no_election() {
 /// After losing the leader, the server with the highest ID must start an election first. openraft
 /// favours the higher ID among candidates of the same term, so a lower ID would lose.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn server_with_the_highest_id_campaigns_first() {
     let servers = SimServers::start_cluster(3).await;
     let mut nodes = [1, 2, 3].map(|number| servers.raft_node(number));

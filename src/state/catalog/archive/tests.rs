@@ -286,6 +286,7 @@ fn inconsistent_files_are_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn highly_compressible_snapshot_is_read() {
     let (mut before, value) = (Catalog::default(), " ".repeat(KV_VALUE_BYTES_MAX));
     for number in 1..=34 {

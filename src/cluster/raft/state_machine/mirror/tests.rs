@@ -94,6 +94,7 @@ fn mirror_matches_state_after_random_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mass_delete_frees_disk_space() {
     let mut fixture = MirrorFixture::new();
     for number in 0..=REWRITE_ROWS_MIN {

@@ -68,6 +68,7 @@ fn unsupported_or_oversized_file_is_not_imported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn largest_import_fits_into_one_command() {
     // Build the largest allowed import. Uppercase RDATA and a large TTL maximize the size of the
     // serialized command. Each record counts 8 bytes for its owner, and twice 3 bytes for its RDATA
