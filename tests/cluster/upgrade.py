@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster one agent at a time and rolls it back, while clients write, read and query DNS.
+"""Upgrades a cluster one agent at a time and rolls it back, while clients write, read and query DNS. A second
+upgrade then checks that a failover hold of the old version stays in effect.
 
     cargo build
     tests/cluster/upgrade.py --old "$(tests/cluster/build-old COMMIT)" --lictor target/debug/lictor
@@ -95,6 +96,27 @@ class Rollout:
             self.replace(agent, binary)
             self.verify(agent, f"{agent.name} is {version}")
 
+    def upgrade_with_hold(self, binary):
+        """A replaced primary stays out of DNS until it is released. Its conversion prevents a rollback to 0.10.0."""
+        first = self.cluster.servers[0]
+        for number, status in [(1, "passing"), (2, "passing"), (1, "critical"), (1, "passing")]:
+            must(first, "PUT", "catalog/register", {
+                "Node": f"db{number}", "Address": f"192.0.2.{number}",
+                "Service": {"Service": "pg", "Priority": number, "Failback": False},
+                "Check": {"Name": "ready", "ServiceID": "pg", "Status": status},
+            })
+        if must(first, "GET", "health/service/pg")[0]["Service"].get("Failback") is not False:
+            print("the old version has no failover holds")
+            return
+        for agent in self.agents:
+            self.replace(agent, binary)
+            self.wait_for_addresses("pg", {"192.0.2.2"})
+        self.verify(first, "all agents are new again")
+        self.wait_for_addresses("pg", {"192.0.2.2"})
+        release = ["maint", f"-http-addr={first.address}:{first.http}", "-disable", "-node=db1", "-service=pg"]
+        subprocess.run([binary, *release], check=True)
+        self.wait_for_addresses("pg", {"192.0.2.1"})
+
     def replace(self, agent, binary):
         agent.shut_down(PATIENCE)
         if agent.process.returncode != 0:
@@ -150,9 +172,12 @@ class Rollout:
         return bool(first) and all(other == first for other in others)
 
     def wait_for_dns(self):
-        expected = (0, {agent.address for agent in self.agents})
+        self.wait_for_addresses("web", {agent.address for agent in self.agents})
+
+    def wait_for_addresses(self, service, addresses):
+        name = f"{service}.service.consul"
         for agent in self.agents:
-            until(lambda agent=agent: ask(agent, "web.service.consul") == expected, f"all instances at {agent.name}")
+            until(lambda agent=agent: ask(agent, name) == (0, addresses), f"{addresses} for {name} at {agent.name}")
 
     def finish(self):
         """Stops the clients, and returns everything that went wrong."""
@@ -226,6 +251,7 @@ def upgrade_and_roll_back(old, new, seed, directory):
         # The servers go first again, so that new client agents also meet old servers.
         rollout.change_servers(old, "old")
         rollout.change_client_agents(old, "old")
+        rollout.upgrade_with_hold(new)
         return rollout.finish()
 
 

@@ -8,11 +8,13 @@ pub(crate) fn check_release_files(kind: &str, run: impl Fn(&Path, &str) -> Vec<S
     let entries = fs_err::read_dir(root.join(kind)).unwrap().map(|entry| entry.unwrap().path());
     let paths: Vec<_> = entries.filter(|it| it.extension().is_some_and(|it| it == kind)).collect();
     assert!(!paths.is_empty());
+    let corrected = fs_err::read_to_string(root.join("corrected.txt")).unwrap();
     let mut report = Vec::new();
     for path in paths {
         let name = path.strip_prefix(&root).unwrap().display();
         for error in run(&path, &fs_err::read_to_string(&path).unwrap()) {
-            if !CORRECTED.contains(&format!("\n{name}:{} ", error.split(':').next().unwrap())) {
+            let place = format!("{name}:{} ", error.split(':').next().unwrap());
+            if !corrected.lines().any(|line| line.starts_with(&place)) {
                 report.push(format!("{name}:{error}"));
             }
         }
@@ -23,5 +25,3 @@ pub(crate) fn check_release_files(kind: &str, run: impl Fn(&Path, &str) -> Vec<S
         report.join("\n")
     );
 }
-
-const CORRECTED: &str = include_str!("../previous-release/corrected.txt");

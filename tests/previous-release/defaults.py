@@ -1,5 +1,6 @@
 """defaults.py OLD NEW: checks that no default has changed. The configuration tests show only what differs from them."""
 
+import os
 import sys
 import tempfile
 from pathlib import Path
@@ -7,7 +8,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from support import SERVER, Agent, until  # noqa: E402
 
-CORRECTED = Path(__file__).with_name("corrected.txt").read_text()
+CORRECTED = Path(os.environ["LICTOR_RELEASE_TESTS"], "corrected.txt").read_text().splitlines()
 VARYING = {"DataDir", "NodeID", "Revision"}
 
 
@@ -25,7 +26,7 @@ def find_changes(old, new, path):
     if isinstance(old, dict) and isinstance(new, dict):
         for key in old.keys() - VARYING:
             yield from find_changes(old[key], new.get(key), f"{path}/{key}")
-    elif old != new and f"\n{path} " not in CORRECTED:
+    elif old != new and not any(line.startswith(f"{path} ") for line in CORRECTED):
         yield f"{path} was {old!r}, and is {new!r}"
 
 

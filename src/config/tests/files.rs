@@ -38,12 +38,13 @@ fn config_files_match_golden_output() {
 #[ignore = "needs the files that tests/previous-release/run extracts"]
 fn files_of_previous_release_load() {
     let dir = PathBuf::from(std::env::var_os("LICTOR_RELEASE_TESTS").unwrap()).join("config");
-    let corrected = include_str!("../../../tests/previous-release/corrected.txt");
+    let corrected = fs::read_to_string(dir.with_file_name("corrected.txt")).unwrap();
     let mut count = 0;
     for entry in fs::read_dir(&dir).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let Ok(expected) = fs::read_to_string(dir.join(format!("{name}.txt"))) else { continue };
-        if name.starts_with("bad_") || corrected.contains(&format!("\nconfig/{name} ")) {
+        let place = format!("config/{name} ");
+        if name.starts_with("bad_") || corrected.lines().any(|line| line.starts_with(&place)) {
             continue;
         }
         let sources =
