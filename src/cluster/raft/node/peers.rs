@@ -188,17 +188,17 @@ impl RaftNode {
         let triggered = consensus.raft.trigger().transfer_leader(target.id).await;
         triggered.map_err(|error| restart_required_error(&error.to_string()))?;
         let mut metrics = consensus.metrics_rx.clone();
-        let transferred = async {
-            while consensus.is_leader_and_leader_id().0 && metrics.changed().await.is_ok() {}
-        };
-        match timeout(
-            LEADERSHIP_TRANSFER_TIMEOUT + consensus.timing.election_timeout_min(),
-            transferred,
-        )
-        .await
-        {
-            Ok(()) => Ok(LeaderResponse::Done { index: 0, result: () }),
-            Err(_elapsed) => {
+        // If the target does not campaign in time, this server does, and may be elected again.
+        let ended = metrics.wait_until(|it| match it.state {
+            ServerState::Leader => cluster.term < it.current_term,
+            state => state != ServerState::Candidate,
+        });
+        let time_limit = LEADERSHIP_TRANSFER_TIMEOUT + consensus.timing.election_timeout_min();
+        match timeout(time_limit, ended).await {
+            Ok(Ok(now)) if now.state != ServerState::Leader => {
+                Ok(LeaderResponse::Done { index: 0, result: () })
+            }
+            _ => {
                 let message =
                     format!("failed to transfer leadership: {} did not take over", target.node);
                 Err(ProposeError::Peers(message))

@@ -355,6 +355,20 @@ async fn leadership_can_be_transferred() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
+async fn transfer_to_a_dead_server_succeeds_only_if_the_leader_changes() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    let dead = leader % 3 + 1;
+    let transfer = PeerChange::Lead(Some(servers.raft_node(dead).id()));
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    servers.kill(dead);
+    let result = servers.raft_node(leader).change_raft_peers(&Principal::Agent, transfer).await;
+    assert_eq!(result.is_ok(), servers.wait_for_leader().await != leader, "{result:?}");
+    servers.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn membership_change_waits_for_the_first_commit_of_a_new_leader() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
