@@ -70,9 +70,6 @@ pub(in crate::raft) fn openraft_config(
         enable_elect: false,
         // Without pre-vote, a server that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),
-        // A leader that has lost its quorum but still reaches one voter must not keep that voter
-        // from helping to elect a new leader (openraft#2080).
-        quorum_loss_probe_interval: Some(to_millis(2 * timing.election_timeout_max())),
         // A restarted leader would otherwise campaign without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         // Disable openraft's automatic snapshots. A snapshot is a sync of the on-disk catalog, so

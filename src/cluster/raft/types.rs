@@ -48,6 +48,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
 
 pub(in crate::raft) type Raft =
     openraft::Raft<TypeConfig, crate::raft::state_machine::StateMachine>;
+pub(in crate::raft) type MetricsReceiver =
+    openraft::alias::WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>;
 /// A log index and the leader that wrote the entry.
 pub(in crate::raft) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 /// The term and leader part of a [`LogId`].

@@ -2,6 +2,7 @@
 
 mod coalesce;
 pub(in crate::raft) mod message;
+mod quorum_loss;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -27,6 +28,7 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::config::RaftTiming;
@@ -34,6 +36,7 @@ use crate::raft::network::coalesce::CommitCoalescer;
 use crate::raft::network::message::{
     AppendMessage, AppendReply, RaftEnvelope, SnapshotChunk, VoteMessage, VoteReply, decode, encode,
 };
+use crate::raft::network::quorum_loss::HeartbeatPauses;
 use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::retention::SnapshotTransfers;
 use crate::raft::state_machine::CatalogSnapshot;
@@ -49,6 +52,7 @@ pub(in crate::raft) struct PeerNetwork {
     pub(in crate::raft) cluster: Arc<ClusterIdStore>,
     transport: Arc<dyn RpcTransport>,
     timing: RaftTiming,
+    pub(in crate::raft) heartbeat_pauses: HeartbeatPauses,
     /// Set when a peer rejects a vote request because this server was removed from the cluster.
     pub(in crate::raft) is_removed: Arc<watch::Sender<bool>>,
     /// The current server addresses by Raft ID. They override the addresses in the Raft membership.
@@ -71,6 +75,7 @@ impl PeerNetwork {
             cluster,
             transport,
             timing: RaftTiming::new(1),
+            heartbeat_pauses: HeartbeatPauses::default(),
             is_removed,
             addresses: Arc::default(),
             transfers: Arc::default(),
@@ -79,9 +84,9 @@ impl PeerNetwork {
         }
     }
 
-    /// Returns this RPC client with the timing of a new openraft instance.
-    pub(in crate::raft) fn with_timing(self, timing: RaftTiming) -> Self {
-        Self { timing, ..self }
+    /// Returns this RPC client for a new openraft instance.
+    pub(in crate::raft) fn for_new_instance(self, timing: RaftTiming) -> Self {
+        Self { timing, heartbeat_pauses: HeartbeatPauses::default(), ..self }
     }
 
     /// Returns an RPC client whose calls carry no cluster ID, so that any cluster accepts them.
@@ -152,7 +157,12 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
         let network = self.clone();
         let append_call =
             (RpcMethod::Append, APPEND_TIMEOUT.max(self.timing.election_timeout_max()));
-        PeerConnection { network, target: (target, node.address), append_call }
+        PeerConnection {
+            network,
+            target: (target, node.address),
+            append_call,
+            created: Instant::now(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> PeerConnection {
@@ -168,6 +178,8 @@ pub(in crate::raft) struct PeerConnection {
     target: (u64, SocketAddr),
     /// The RPC method and the timeout for `append_entries`.
     append_call: (RpcMethod, Duration),
+    /// openraft creates new clients whenever this server becomes the leader.
+    created: Instant,
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerConnection {
@@ -179,6 +191,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> PeerResult<AppendResult<TypeConfig>> {
+        if self.append_call.0 == RpcMethod::Heartbeat
+            && self.network.heartbeat_pauses.is_paused(self.network.timing, self.created)
+        {
+            let message = "heartbeats are paused, because this leader has no quorum";
+            return Err(RPCError::Unreachable(Unreachable::from_string(message)));
+        }
         let committed = request.leader_commit.map_or(0, |id| id.index);
         self.network.announced_commit_index.fetch_max(committed, Ordering::Release);
         let message = AppendMessage::from_request(&request);

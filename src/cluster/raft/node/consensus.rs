@@ -7,7 +7,7 @@ use lictor_base::util::lock::lock;
 use lictor_state::publish::ViewPublisher;
 use openraft::StorageHelper;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::type_config::alias::WatchReceiverOf;
+use openraft::metrics::RaftServerMetrics;
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,9 +25,7 @@ use crate::raft::node::start::{RaftStorage, consensus_error};
 use crate::raft::stall::STALL_THRESHOLD_MIN;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
-use crate::raft::types::{PeerNode, Raft, TypeConfig};
-
-pub(super) type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
+use crate::raft::types::{MetricsReceiver, PeerNode, Raft, TypeConfig};
 
 /// A running openraft instance with its storage and tasks. The node replaces it if a bug stops
 /// openraft.
@@ -64,11 +62,13 @@ impl Consensus {
         let voters: Vec<u64> =
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
-        let network = network.with_timing(timing);
+        let network = network.for_new_instance(timing);
+        let heartbeat_pauses = network.heartbeat_pauses.clone();
         let is_removed = Arc::clone(&network.is_removed);
         let transfers = Arc::clone(&network.transfers);
         let built = Raft::build(id, config, network, log.clone(), machine).await;
         let raft = built.map_err(consensus_error)?;
+        heartbeat_pauses.observe(raft.metrics());
         raft.run();
         let (command_queue, commands) = CommandQueue::new();
         let stopped = CancellationToken::new();
@@ -137,6 +137,16 @@ impl Consensus {
     /// Spawns a task that is aborted when this openraft instance stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         lock(&self.tasks).spawn(in_current_sim_process(task));
+    }
+
+    /// Returns a future that completes once the vote, the role or the leader differs from now. It
+    /// yields `false` if openraft stops first.
+    pub(super) fn watch_election(&self) -> impl Future<Output = bool> + use<> {
+        // The other metrics change with each request or each message from the leader.
+        let select = |it: &RaftServerMetrics<TypeConfig>| (it.vote, it.state, it.current_leader);
+        let mut metrics = self.raft.server_metrics();
+        let known = select(&metrics.borrow_and_update());
+        async move { metrics.wait_until(move |it| select(it) != known).await.is_ok() }
     }
 
     /// Returns whether this server is the leader, and the leader's Raft ID according to openraft.

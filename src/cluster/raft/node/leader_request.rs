@@ -294,19 +294,15 @@ impl RaftNode {
     /// Waiting is better than failing immediately: an election takes less than a second, and the
     /// client would retry anyway.
     pub(super) async fn wait_for_leader(&self, deadline: Instant) -> Result<(), ProposeError> {
-        // Watch `server_metrics`, which change only with the leader. The full metrics change on
-        // every request, so two waiting requests would keep waking each other.
-        let mut metrics = self.inner.consensus.load().raft.server_metrics();
-        // Mark the current value as seen, because a new receiver reports it as changed.
-        drop(metrics.borrow_and_update());
+        let election = self.inner.consensus.load().watch_election();
         let retry = Instant::now() + LEADER_RETRY_INTERVAL;
-        // Wake up periodically even if the metrics do not change. A leader whose lease expired
-        // while its process was suspended regains the lease without any change to these metrics.
-        let changed = timeout_at(retry.min(deadline), metrics.changed()).await;
+        // Wake up periodically too. A leader whose lease expired while its process was suspended
+        // regains the lease without an election.
+        let is_running = timeout_at(retry.min(deadline), election).await.unwrap_or(true);
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
-        if matches!(changed, Ok(Err(_))) {
+        if !is_running {
             // openraft has stopped. Sleep until the next retry, since it will restart shortly.
             tokio::time::sleep_until(retry.min(deadline)).await;
         }

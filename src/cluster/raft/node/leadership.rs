@@ -5,21 +5,17 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use lictor_state::cluster::Leadership;
-use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::metrics::RaftServerMetrics;
 use tokio::time::sleep;
 
 use crate::raft::node::{RaftNode, RaftNodeInner};
-use crate::raft::types::{TypeConfig, Vote};
 
 /// Runs until the node is dropped.
 pub(super) async fn track_leadership(inner: Weak<RaftNodeInner>) {
     let mut is_settled = false;
     loop {
         let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
-        let mut elections = node.consensus().raft.server_metrics();
-        let known = election_state(&elections.borrow_and_update());
+        let election = node.consensus().watch_election();
         let current = node.leadership();
         node.inner.leadership.send_if_modified(|it| std::mem::replace(it, current) != current);
         let mut remaining = node.report_leader_loss();
@@ -34,8 +30,8 @@ pub(super) async fn track_leadership(inner: Weak<RaftNodeInner>) {
         let delay = if is_settled && current.is_some() { remaining } else { Duration::ZERO };
         is_settled = tokio::select! {
             biased;
-            result = elections.wait_until(|it| election_state(it) != known) => {
-                if result.is_err() {
+            is_running = election => {
+                if !is_running {
                     // openraft has stopped, and may restart.
                     sleep(CHECK_INTERVAL_MIN).await;
                 }
@@ -44,11 +40,6 @@ pub(super) async fn track_leadership(inner: Weak<RaftNodeInner>) {
             () = sleep(delay.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)) => true,
         };
     }
-}
-
-/// Returns the metrics that an election changes. Others change with each message from the leader.
-fn election_state(metrics: &RaftServerMetrics<TypeConfig>) -> (Vote, ServerState, Option<u64>) {
-    (metrics.vote, metrics.state, metrics.current_leader)
 }
 
 impl RaftNode {

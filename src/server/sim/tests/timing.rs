@@ -116,3 +116,22 @@ async fn restarted_cluster_elects_a_leader_when_the_lease_expires() {
     assert!((500..700).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
     servers.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn pending_write_completes_as_soon_as_the_quorum_returns() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    servers.kill(followers[0]);
+    servers.kill(followers[1]);
+    let restart = async {
+        // The leader has now paused its heartbeats.
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        tokio::join!(servers.start(followers[0]), servers.start(followers[1]));
+    };
+    let started = Instant::now();
+    let (written, ()) = tokio::join!(servers.set_key(leader, "pending"), restart);
+    written.unwrap();
+    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+    servers.stop().await;
+}
