@@ -28,7 +28,6 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::config::RaftTiming;
@@ -36,7 +35,7 @@ use crate::raft::network::coalesce::CommitCoalescer;
 use crate::raft::network::message::{
     AppendMessage, AppendReply, RaftEnvelope, SnapshotChunk, VoteMessage, VoteReply, decode, encode,
 };
-use crate::raft::network::quorum_loss::HeartbeatPauses;
+use crate::raft::network::quorum_loss::{DeferredMetrics, HeartbeatPauses};
 use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::retention::SnapshotTransfers;
 use crate::raft::state_machine::CatalogSnapshot;
@@ -52,7 +51,7 @@ pub(in crate::raft) struct PeerNetwork {
     pub(in crate::raft) cluster: Arc<ClusterIdStore>,
     transport: Arc<dyn RpcTransport>,
     timing: RaftTiming,
-    pub(in crate::raft) heartbeat_pauses: HeartbeatPauses,
+    pub(in crate::raft) metrics: DeferredMetrics,
     /// Set when a peer rejects a vote request because this server was removed from the cluster.
     pub(in crate::raft) is_removed: Arc<watch::Sender<bool>>,
     /// The current server addresses by Raft ID. They override the addresses in the Raft membership.
@@ -75,7 +74,7 @@ impl PeerNetwork {
             cluster,
             transport,
             timing: RaftTiming::new(1),
-            heartbeat_pauses: HeartbeatPauses::default(),
+            metrics: Arc::default(),
             is_removed,
             addresses: Arc::default(),
             transfers: Arc::default(),
@@ -86,7 +85,7 @@ impl PeerNetwork {
 
     /// Returns this RPC client for a new openraft instance.
     pub(in crate::raft) fn for_new_instance(self, timing: RaftTiming) -> Self {
-        Self { timing, heartbeat_pauses: HeartbeatPauses::default(), ..self }
+        Self { timing, metrics: Arc::default(), ..self }
     }
 
     /// Returns an RPC client whose calls carry no cluster ID, so that any cluster accepts them.
@@ -157,17 +156,13 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
         let network = self.clone();
         let append_call =
             (RpcMethod::Append, APPEND_TIMEOUT.max(self.timing.election_timeout_max()));
-        PeerConnection {
-            network,
-            target: (target, node.address),
-            append_call,
-            created: Instant::now(),
-        }
+        PeerConnection { network, target: (target, node.address), append_call, pauses: None }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> PeerConnection {
         let append_call = (RpcMethod::Heartbeat, self.timing.heartbeat_interval());
-        PeerConnection { append_call, ..self.new_client(target, node).await }
+        let pauses = Some(HeartbeatPauses::new(Arc::clone(&self.metrics)));
+        PeerConnection { append_call, pauses, ..self.new_client(target, node).await }
     }
 }
 
@@ -178,8 +173,8 @@ pub(in crate::raft) struct PeerConnection {
     target: (u64, SocketAddr),
     /// The RPC method and the timeout for `append_entries`.
     append_call: (RpcMethod, Duration),
-    /// openraft creates new clients whenever this server becomes the leader.
-    created: Instant,
+    /// Set only in a client for heartbeats.
+    pauses: Option<HeartbeatPauses>,
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerConnection {
@@ -191,13 +186,13 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> PeerResult<AppendResult<TypeConfig>> {
-        if self.append_call.0 == RpcMethod::Heartbeat
-            && self.network.heartbeat_pauses.is_paused(self.network.timing, self.created)
+        let committed = request.leader_commit.map_or(0, |id| id.index);
+        if let Some(pauses) = &mut self.pauses
+            && !pauses.admit(committed, self.network.timing)
         {
             let message = "heartbeats are paused, because this leader has no quorum";
             return Err(RPCError::Unreachable(Unreachable::from_string(message)));
         }
-        let committed = request.leader_commit.map_or(0, |id| id.index);
         self.network.announced_commit_index.fetch_max(committed, Ordering::Release);
         let message = AppendMessage::from_request(&request);
         let reply = self.network.call(self.target, self.append_call, message).await;

@@ -10,33 +10,40 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 
 use crate::raft::config::RaftTiming;
+use crate::raft::node::lease::{VoterRole, time_since_quorum_ack};
 use crate::raft::types::MetricsReceiver;
 
-/// Decides when the heartbeats of one openraft instance pause. Clones share the same state.
-#[derive(Clone, Default)]
-pub(in crate::raft) struct HeartbeatPauses(Arc<OnceLock<MetricsReceiver>>);
+/// The metrics of one openraft instance, which exist only after it has been built with its network.
+pub(super) type DeferredMetrics = Arc<OnceLock<MetricsReceiver>>;
+
+/// Decides when the heartbeats to one follower pause.
+pub(super) struct HeartbeatPauses {
+    metrics: DeferredMetrics,
+    commit_index: u64,
+    /// When the commit index last advanced, or when the heartbeats began.
+    last_progress: Instant,
+}
 
 impl HeartbeatPauses {
-    /// Supplies the metrics, which exist only after openraft has been built with its network.
-    pub(in crate::raft) fn observe(&self, metrics: MetricsReceiver) {
-        self.0.get_or_init(|| metrics);
+    pub(super) fn new(metrics: DeferredMetrics) -> Self {
+        Self { metrics, commit_index: 0, last_progress: Instant::now() }
     }
 
-    /// `leading_since` applies until a quorum has acknowledged the leader for the first time.
-    pub(super) fn is_paused(&self, timing: RaftTiming, leading_since: Instant) -> bool {
-        let Some(metrics) = self.0.get() else { return false };
+    /// Returns whether to send a heartbeat that announces `commit_index`.
+    pub(super) fn admit(&mut self, commit_index: u64, timing: RaftTiming) -> bool {
+        // A commit shows that the quorum is back, even if its replies were too late to renew the lease.
+        if self.commit_index < commit_index {
+            (self.commit_index, self.last_progress) = (commit_index, Instant::now());
+        }
+        let Some(metrics) = self.metrics.get() else { return true };
         let metrics = metrics.borrow_watched();
-        let silence = match metrics.last_quorum_acked {
-            Some(acked) => acked.into_inner().elapsed(),
-            None => leading_since.elapsed(),
-        };
-        is_paused_after(silence, timing)
-            && metrics.membership_config.voter_ids().any(|voter| voter != metrics.id)
+        let silence = time_since_quorum_ack(&metrics).min(self.last_progress.elapsed());
+        !is_paused_after(silence, timing)
+            || VoterRole::from_metrics(&metrics, metrics.id) == VoterRole::SoleVoter
     }
 }
 

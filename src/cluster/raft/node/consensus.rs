@@ -63,12 +63,12 @@ impl Consensus {
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
         let network = network.for_new_instance(timing);
-        let heartbeat_pauses = network.heartbeat_pauses.clone();
+        let network_metrics = Arc::clone(&network.metrics);
         let is_removed = Arc::clone(&network.is_removed);
         let transfers = Arc::clone(&network.transfers);
         let built = Raft::build(id, config, network, log.clone(), machine).await;
         let raft = built.map_err(consensus_error)?;
-        heartbeat_pauses.observe(raft.metrics());
+        network_metrics.get_or_init(|| raft.metrics());
         raft.run();
         let (command_queue, commands) = CommandQueue::new();
         let stopped = CancellationToken::new();

@@ -142,14 +142,14 @@ fn is_current_term_entry_visible(metrics: &RaftMetrics<TypeConfig>, published_in
 }
 
 /// Returns the time since the leader sent the last request that a quorum acknowledged.
-fn time_since_quorum_ack(metrics: &RaftMetrics<TypeConfig>) -> Duration {
+pub(in crate::raft) fn time_since_quorum_ack(metrics: &RaftMetrics<TypeConfig>) -> Duration {
     let acked = metrics.last_quorum_acked.map(SerdeInstant::into_inner);
     acked.map_or(Duration::MAX, |acked| acked.elapsed())
 }
 
 /// Whether a server is the only voter, one of several voters, or a non-voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum VoterRole {
+pub(in crate::raft) enum VoterRole {
     SoleVoter,
     OneOfSeveral,
     NonVoter,
@@ -158,7 +158,7 @@ pub(super) enum VoterRole {
 impl VoterRole {
     /// Determines the role of server `id`. This runs on every read, so it avoids openraft's
     /// `voter_ids`, which builds a new list each time.
-    pub(super) fn from_metrics(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Self {
+    pub(in crate::raft) fn from_metrics(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Self {
         let voters = || metrics.membership_config.get_joint_config().iter().flatten();
         match (voters().any(|voter| *voter == id), voters().all(|voter| *voter == id)) {
             (true, true) => Self::SoleVoter,

@@ -21,7 +21,7 @@ mod levels;
 
 mod command_queue;
 
-mod lease;
+pub(in crate::raft) mod lease;
 
 mod rpc_handler;
 

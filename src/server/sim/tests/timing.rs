@@ -135,3 +135,18 @@ async fn pending_write_completes_as_soon_as_the_quorum_returns() {
     assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
     servers.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn late_commit_resumes_the_heartbeats() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    servers.set_key(leader, "before").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let pause = |number| servers.process(number).unwrap().pause(Duration::from_millis(650));
+    let (first, second) = (pause(leader % 3 + 1), pause((leader + 1) % 3 + 1));
+    tokio::join!(first, second, servers.set_key(leader, "pending")).2.unwrap();
+    let resumed = Instant::now();
+    servers.set_key(leader, "next").await.unwrap();
+    assert!(resumed.elapsed() < Duration::from_millis(150), "{:?}", resumed.elapsed());
+    servers.stop().await;
+}
