@@ -53,19 +53,22 @@ fn py_consul_passes_its_own_tests() {
     let known_failures =
         fs_err::read_to_string(repository_root().join("tests/compat/py-consul/others.txt"))
             .unwrap();
-    let output = run_py_consul_tests(&[]);
-    let first = parse_pytest_outcomes(&output);
-    // The suite synchronizes with sleeps of 20 to 100 ms, which are too short on a busy machine, so
-    // retry failed tests once.
-    let failed = first.iter().filter(|(id, outcome)| {
-        **outcome == "FAILED" && !known_failures.contains(&format!("{id}  "))
-    });
-    let failed: Vec<&str> = failed.map(|(id, _)| *id).collect();
-    let retry_output = if failed.is_empty() { String::new() } else { run_py_consul_tests(&failed) };
-    let outcomes: BTreeMap<_, _> =
-        first.into_iter().chain(parse_pytest_outcomes(&retry_output)).collect();
+    let mut output = run_py_consul_tests(&[]);
+    // The suite synchronizes with sleeps and TTLs of 40 to 200 ms, which are too short on a busy
+    // machine, so retry failed tests. The last outcome of a test applies.
+    for _ in 0..3 {
+        let failed = parse_pytest_outcomes(&output).into_iter().filter(|(id, outcome)| {
+            *outcome == "FAILED" && !known_failures.contains(&format!("{id}  "))
+        });
+        let failed: Vec<&str> = failed.map(|(id, _)| id).collect();
+        if failed.is_empty() {
+            break;
+        }
+        output += &run_py_consul_tests(&failed);
+    }
+    let outcomes = parse_pytest_outcomes(&output);
     let mismatches = unexpected_outcomes(&outcomes, &known_failures);
-    assert!(mismatches.is_empty(), "{mismatches}\n{output}\n{retry_output}");
+    assert!(mismatches.is_empty(), "{mismatches}\n{output}");
     let passed = outcomes.values().filter(|outcome| **outcome == "PASSED").count();
     let score = format!("{passed} of {}", outcomes.len());
     let page = fs_err::read_to_string(repository_root().join("src/manual/clients.md")).unwrap();

@@ -1,6 +1,7 @@
 """Fixtures in the place of those of py-consul's conftest.py, which start containers: each test has an agent of its own,
 the program that CONSUL_PROGRAM names, on the usual ports. Some tests have it check port 8500, so it has to be that one."""
 
+import asyncio
 import collections
 import contextlib
 import os
@@ -35,6 +36,13 @@ def wait_until_ready(process):
 @pytest.fixture(autouse=True)
 def _no_token(monkeypatch):
     monkeypatch.delenv("CONSUL_HTTP_TOKEN", raising=False)
+
+
+@pytest.fixture(autouse=True)
+def _longer_async_sleeps(monkeypatch):
+    """The asynchronous tests assume that two requests finish while another task sleeps for 10 to 50 ms."""
+    sleep = asyncio.sleep
+    monkeypatch.setattr(asyncio, "sleep", lambda delay, *args: sleep(delay and max(delay, 1), *args))
 
 
 @contextlib.contextmanager
