@@ -1,8 +1,8 @@
 //! Tracks whether a server has loaded its catalog, and the catalog's age: the time since the last
 //! contact with the Raft leader. DNS consults Raft for it at most once per millisecond.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
@@ -22,16 +22,19 @@ pub(crate) struct CatalogAge {
     age_ms: AtomicU64,
     /// The millisecond for which `age_ms` is valid.
     measured_at: AtomicU64,
-    /// After a restart, DNS queries wait for the catalog to be loaded from disk, but only until
-    /// this deadline.
-    load_deadline: Instant,
+    /// When a restarted server should have published its catalog, even without a leader.
+    load_due: Instant,
+    /// When queries stop waiting for the catalog. It is set once `load_due` is seen to have passed,
+    /// so that a process that was suspended still has time to publish.
+    load_deadline: OnceLock<Instant>,
 }
 
 impl CatalogAge {
     pub(super) fn new(reader: &ViewReader, proposer: Option<Arc<dyn Proposer>>) -> Self {
-        let load_deadline = Instant::now() + STORED_CATALOG_WAIT_MAX;
+        let load_due = Instant::now() + STORED_CATALOG_WAIT_MAX - LOAD_GRACE;
+        let load_deadline = OnceLock::new();
         let (age_ms, measured_at) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
-        Self { reader: reader.clone(), proposer, age_ms, measured_at, load_deadline }
+        Self { reader: reader.clone(), proposer, age_ms, measured_at, load_due, load_deadline }
     }
 
     pub(super) fn get(&self, now: Now) -> Duration {
@@ -55,21 +58,30 @@ impl CatalogAge {
     pub(in crate::dns) fn is_loading_catalog_after_restart(&self, view: &View) -> bool {
         let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
         !view.is_ready()
-            && Instant::now() < self.load_deadline
+            && Instant::now() < self.next_load_deadline()
             && self.proposer.as_ref().is_some_and(is_member)
     }
 
     /// After a restart, waits until the catalog has been loaded from disk or `load_deadline`
     /// passes. A late answer is better for the DNS client than SERVFAIL.
     pub(in crate::dns) async fn wait_until_catalog_loaded(&self) {
-        if self.load_deadline <= Instant::now() {
+        if self.next_load_deadline() <= Instant::now() {
             return;
         }
         // Any topic works here, because every waiter is woken when the catalog first becomes
         // available.
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
-        if self.is_loading_catalog_after_restart(&self.reader.load()) {
-            let _ = timeout_at(self.load_deadline, published.changed()).await;
+        while self.is_loading_catalog_after_restart(&self.reader.load())
+            && timeout_at(self.next_load_deadline(), published.changed()).await.is_err()
+        {}
+    }
+
+    fn next_load_deadline(&self) -> Instant {
+        match Instant::now() {
+            now if now < self.load_due => self.load_due,
+            now => *self.load_deadline.get_or_init(|| now + LOAD_GRACE),
         }
     }
 }
+
+const LOAD_GRACE: Duration = Duration::from_millis(500);
