@@ -83,6 +83,7 @@ pub(in crate::raft) fn openraft_config(
         api_channel_size: Some(4_096),
         notification_channel_size: Some(4_096),
         max_append_entries: Some(1_024),
+        // `quorum_loss_probe_interval` stays unset: `network::quorum_loss` explains why.
         ..Config::default()
     };
     config.validate()

@@ -64,7 +64,7 @@ pub(crate) fn run_http_file(
     if errors.is_empty() {
         return Ok(());
     }
-    if std::env::var_os("UPDATE_EXPECT").is_some() && https.is_none() {
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
         return fs_err::write(path, rewritten).map_err(|error| error.to_string());
     }
     Err(errors.iter().map(|error| format!("{}:{error}\n", path.display())).collect())
@@ -466,6 +466,10 @@ fn check_file(path: &Path) {
 
 /// Runs a file over HTTP/2 and through a client agent, which must give the same responses.
 fn check_variants(path: &Path) {
+    if ["UPDATE_EXPECT", "LICTOR_HTTP_ADDR"].iter().any(|name| std::env::var_os(name).is_some()) {
+        // `check_file` may be rewriting the file, or testing another program.
+        return;
+    }
     let (agent, https) = start_with_https(path);
     run_http_file(path, agent.http, Some(https))
         .unwrap_or_else(|errors| panic!("over HTTP/2:\n{errors}"));
