@@ -10,7 +10,7 @@ use imbl::ordmap::DiffItem;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::AGENT_CALLS_MAX;
+use lictor_base::model::limits::{AGENT_CALLS_MAX, RERUN_WAIT_MAX};
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
@@ -26,6 +26,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::AgentClock;
 use crate::events::{EventOutcome, SharedEventLog};
+use crate::lifecycle::{Phase, is_evaluated_by_agent};
 use crate::local::ExistingChecks;
 use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
@@ -33,7 +34,7 @@ use crate::schedule::LateChecks;
 use crate::sync::fields::FieldMask;
 use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
-use crate::{AgentError, AgentOptions, FileDefinitions, LocalView, sync};
+use crate::{AgentError, AgentOptions, FileDefinitions, LocalCheck, LocalView, sync};
 
 /// A handle to the running agent. Clones refer to the same agent.
 #[derive(Clone)]
@@ -152,7 +153,7 @@ impl Agent {
             tokens,
             clock,
             baseline: None,
-            starting: None,
+            synced_since: None,
             log: Mutex::default(),
             field_mask,
             refused: Mutex::default(),
@@ -261,7 +262,7 @@ impl Agent {
     }
 
     /// Registers a check. On return it is persisted and, if there is a leader, in the catalog,
-    /// unless its first run takes longer than [`RESULT_WAIT_MAX`].
+    /// unless its first run takes longer than `RESULT_WAIT_MAX`.
     ///
     /// # Errors
     /// Returns [`AgentError::ServiceMissing`], [`AgentError::RemoteScriptsDisabled`] or
@@ -377,6 +378,12 @@ impl Agent {
     /// until the sync task has tried to write the change to the catalog.
     async fn execute_and_await_sync(&self, action: AgentAction) -> Result<(), AgentError> {
         let before = (!matches!(action, AgentAction::UpdateTtl { .. })).then(|| self.local());
+        let wait_max = match action {
+            AgentAction::ServiceMaintenance(_, None) | AgentAction::NodeMaintenance(None) => {
+                RERUN_WAIT_MAX
+            }
+            _ => RESULT_WAIT_MAX,
+        };
         let (done, reply) = oneshot::channel();
         self.requests
             .send(ActionRequest {
@@ -391,7 +398,7 @@ impl Agent {
             return Ok(());
         };
         if let Some(before) = before {
-            generation = self.wait_for_pending_results(&before).await;
+            generation = self.wait_for_first_runs(&before, wait_max).await;
         }
         let mut progress = self.progress.clone();
         let attempted = progress.wait_for(|progress| generation <= progress.attempted);
@@ -401,26 +408,36 @@ impl Agent {
         Ok(())
     }
 
-    /// Waits up to [`RESULT_WAIT_MAX`] for the checks that have become pending since `before`.
-    /// Returns the generation that contains their results.
-    async fn wait_for_pending_results(&self, before: &LocalView) -> Generation {
-        let mut watcher = self.watch_local_view();
+    /// Waits up to `wait_max` for the checks that have started since `before`, unless their instance
+    /// is new. Returns the generation that contains their results.
+    async fn wait_for_first_runs(&self, before: &LocalView, wait_max: Duration) -> Generation {
         let after = self.local();
         let changed = before.checks.diff(&after.checks).filter_map(|difference| match difference {
-            DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } => Some(id),
+            DiffItem::Add(id, check) | DiffItem::Update { new: (id, check), .. } => {
+                let owner = check.definition.service_id.as_ref();
+                let is_existing = owner.is_none_or(|id| before.services.contains_key(id));
+                (is_existing && is_evaluated_by_agent(&check.definition)).then_some(id)
+            }
             DiffItem::Remove(..) => None,
         });
         let changed: Vec<&CheckId> = changed.collect();
-        let results = async {
-            for id in &changed {
-                while self.local().checks.get(*id).is_some_and(|check| check.pending.is_some()) {
-                    watcher.changed().await;
-                }
-            }
-        };
+        let runs = self.wait_while(&changed, |it| {
+            !it.life.has_run && (it.life.is_pending() || it.awaits_first_result())
+        });
         // A timeout is not an error: the result of a slow check is synced when it arrives.
-        let _ = tokio::time::timeout(RESULT_WAIT_MAX, results).await;
+        let _ = tokio::time::timeout(wait_max, runs).await;
+        let new_addresses = self.wait_while(&changed, |it| it.life.phase == Phase::Moved);
+        let _ = tokio::time::timeout(CATALOG_WAIT_MAX, new_addresses).await;
         *self.generation.borrow()
+    }
+
+    async fn wait_while(&self, checks: &[&CheckId], condition: fn(&LocalCheck) -> bool) {
+        let mut watcher = self.watch_local_view();
+        for id in checks {
+            while self.local().checks.get(*id).is_some_and(|check| condition(check)) {
+                watcher.changed().await;
+            }
+        }
     }
 }
 
@@ -433,6 +450,6 @@ fn shutting_down_error() -> AgentError {
 /// unhealthy.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How long a request that adds a check or ends maintenance waits for the results that it needs, so
-/// that the caller's next read usually shows the change.
-pub const RESULT_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a request that adds a check waits for its result, so that the caller's next read usually
+/// shows the change.
+const RESULT_WAIT_MAX: Duration = Duration::from_millis(500);

@@ -20,8 +20,9 @@
 //!   concurrently, each with a timeout. Files, the API and containers each have reserved slots.
 //!
 //! Terms: each run of a `Probe` yields a `ProbeResult`. The check takes that status once its
-//! `StatusThreshold` of consecutive results is reached. `AdoptedTags` are tags that another client
-//! wrote to the catalog and that the agent copies into its own definition.
+//! `StatusThreshold` of consecutive results is reached, unless its `Lifecycle` gives the target
+//! time to start. `AdoptedTags` are tags that another client wrote to the catalog and that the agent
+//! copies into its own definition.
 //!
 //! This crate contains neither Raft nor the JSON of the HTTP API. Only `probe` opens sockets, and
 //! only `program` spawns processes. All modules are free of I/O except `task`, `sync::task`,
@@ -31,7 +32,7 @@ mod handle;
 
 mod local;
 
-mod pending;
+mod lifecycle;
 
 mod task;
 
@@ -79,6 +80,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
+use lictor_base::model::address::Address;
 use lictor_base::model::check::Check;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
@@ -88,12 +90,12 @@ use lictor_base::model::node::Meta;
 use lictor_state::acl::Denial;
 use lictor_state::catalog::command::NodeAttributes;
 
-use self::pending::PendingResult;
+use self::lifecycle::{Lifecycle, Phase};
 
 pub use self::change_log::CheckStatusChange;
 pub use self::containers::ContainerFeed;
 pub use self::external::{ExternalMonitor, ExternalRun};
-pub use self::handle::{Agent, LocalViewWatcher, RESULT_WAIT_MAX};
+pub use self::handle::{Agent, LocalViewWatcher};
 pub use self::probe::external::{ExternalProber, ExternalResult};
 pub use self::probe::handler::WatchHandlerRunner;
 pub use self::schedule::LateChecks;
@@ -206,6 +208,12 @@ pub struct LocalService {
     pub origin: DefinitionSource,
 }
 
+impl LocalService {
+    fn endpoint(&self) -> (Option<&Address>, u16) {
+        (self.definition.address.as_ref(), self.definition.port)
+    }
+}
+
 impl PartialEq for LocalService {
     fn eq(&self, other: &Self) -> bool {
         let is_same = Arc::ptr_eq(&self.definition, &other.definition)
@@ -225,10 +233,7 @@ pub struct LocalCheck {
     /// Whether this critical check was passing or warning earlier. The catalog records the same,
     /// but forgets it when the agent leaves the cluster.
     pub has_passed_before: bool,
-    /// Whether the check is critical only because it has had no result since it was registered.
-    awaits_first_result: bool,
-    /// Set while `status` is not based on a current result.
-    pending: Option<PendingResult>,
+    life: Lifecycle,
 }
 
 impl LocalCheck {
@@ -236,22 +241,30 @@ impl LocalCheck {
     /// from `status` only while the check awaits a result.
     #[must_use]
     pub fn effective_status(&self) -> HealthStatus {
-        match self.pending {
-            None => self.status,
-            Some(PendingResult::Added) => HealthStatus::Passing,
-            Some(PendingResult::Required | PendingResult::Expired) => HealthStatus::Critical,
+        match self.life.phase {
+            Phase::Settled | Phase::Starting => self.status,
+            Phase::Added => HealthStatus::Passing,
+            Phase::Moved | Phase::Returning | Phase::Unknown => HealthStatus::Critical,
         }
     }
 
-    fn is_awaiting_result(&self) -> bool {
-        self.awaits_first_result || self.pending.is_some()
+    /// Returns whether the check is critical only because its target may still be starting.
+    fn awaits_first_result(&self) -> bool {
+        self.life.phase == Phase::Starting && self.status == HealthStatus::Critical
+    }
+
+    /// Returns whether a periodic check is healthy by a result from before the agent started.
+    fn is_resumed(&self) -> bool {
+        self.life.is_booting
+            && self.life.phase == Phase::Settled
+            && self.status != HealthStatus::Critical
+            && self.definition.probe.timing().is_some()
     }
 
     fn set_status(&mut self, status: HealthStatus) {
         let has_passed = self.status != HealthStatus::Critical || self.has_passed_before;
         self.has_passed_before = has_passed && status == HealthStatus::Critical;
         self.status = status;
-        self.awaits_first_result = false;
     }
 }
 
@@ -265,9 +278,6 @@ pub struct LocalView {
     pub checks: OrdMap<CheckId, Arc<LocalCheck>>,
     /// The catalog's checks for current and ending cluster maintenance that this view accounts for.
     cluster_maintenance: OrdMap<CheckId, Arc<Check>>,
-    /// The checks that could cause a failover, and whose target has not responded since the agent
-    /// started.
-    starting_checks: imbl::OrdSet<CheckId>,
     authors: change_log::authors::RecentAuthors,
     node_meta: Arc<Meta>,
     discard_check_output: bool,

@@ -13,9 +13,10 @@ use lictor_base::model::time::Now;
 use tokio_util::sync::CancellationToken;
 
 use crate::damping::FlapDamper;
+use crate::lifecycle::Lifecycle;
 use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId};
 use crate::threshold::{ResultStreak, StatusThreshold};
-use crate::{CheckConcurrency, DefinitionSource, LocalCheck, LocalView};
+use crate::{CheckConcurrency, LocalCheck, LocalView};
 
 /// The scheduling and runtime state of all local checks.
 #[derive(Debug)]
@@ -88,10 +89,6 @@ impl CheckTracker {
                 let lane = ProbeLane::from_probe(&check.definition.probe);
                 let queue = QueueId { lane, source: check.origin };
                 self.schedule.insert(id, timing.interval, queue, now);
-                // A container has just started, and its server may need a moment to listen.
-                if check.origin == DefinitionSource::Container {
-                    self.schedule.start_warmup(id);
-                }
             }
             None => self.schedule.remove(id),
         }
@@ -143,40 +140,40 @@ impl CheckTracker {
         runs
     }
 
-    /// Records that a run has finished. Returns the check's new status, or `None` if the run was
-    /// cancelled or stale, or no threshold was reached.
+    /// Records that a run has finished, and schedules any retry. Returns the result of
+    /// [`Lifecycle::finish_run`], or `None` if the run was cancelled or stale.
     pub(crate) fn finish_run(
         &mut self,
         due: &DueRun,
-        status: Option<HealthStatus>,
+        result: Option<(&LocalCheck, HealthStatus)>,
+        now: Now,
         wall_time: Now,
-    ) -> Option<HealthStatus> {
+    ) -> Option<(Lifecycle, Option<HealthStatus>)> {
         if !self.schedule.finish_run(due) {
             return None;
         }
-        if status.is_some_and(|status| status != HealthStatus::Critical) {
-            self.schedule.end_warmup(&due.id);
-        }
         let run = self.checks.get_mut(&due.id)?;
         run.cancel = None;
-        let status = status?;
+        let (check, result) = result?;
         run.last_result_at = Some(wall_time);
-        run.threshold.record_result(status)
+        let (life, status) = Lifecycle::finish_run(check, &mut run.threshold, result, now);
+        let lane = ProbeLane::from_probe(&check.definition.probe);
+        if let Some(retry) = life.next_retry(lane, now.since(due.started), now) {
+            self.schedule.run_by(&due.id, retry);
+        }
+        Some((life, status))
     }
 
-    /// Runs a periodic check now, instead of any run in progress.
-    pub(crate) fn rerun(&mut self, id: &CheckId, now: Now) {
-        self.checks.get_mut(id).into_iter().for_each(TrackedCheck::cancel_run);
+    /// Forgets a check's results, and runs it now instead of any run in progress.
+    pub(crate) fn restart(&mut self, id: &CheckId, now: Now) {
+        let Some(run) = self.checks.get_mut(id) else { return };
+        run.cancel_run();
+        run.threshold.streak = ResultStreak::Empty;
         self.schedule.restart(id, now);
     }
 
-    /// Treats a check's target as a process that is starting: the next failure applies regardless
-    /// of thresholds, and the check is retried quickly until it succeeds.
-    pub(crate) fn expect_new_process(&mut self, id: &CheckId) {
-        if let Some(run) = self.checks.get_mut(id).filter(|run| run.critical_since.is_none()) {
-            run.threshold.streak = ResultStreak::Empty;
-        }
-        self.schedule.start_warmup(id);
+    pub(crate) fn run_now(&mut self, id: &CheckId, now: Now) {
+        self.schedule.run_by(id, now);
     }
 
     /// Returns the wall-clock time of each check's latest probe result, and its streak.
@@ -186,14 +183,12 @@ impl CheckTracker {
             .filter_map(|(id, run)| Some((id, run.last_result_at?, run.threshold.streak)))
     }
 
-    /// Restores an item of [`Self::last_results`] after a restart.
+    /// Restores an item of [`Self::last_results`] after a restart. The check then waits for its
+    /// regular run.
     pub(crate) fn resume_last_result(&mut self, id: &CheckId, at: Now, streak: ResultStreak) {
         let Some(run) = self.checks.get_mut(id) else { return };
         (run.last_result_at, run.threshold.streak) = (Some(at), streak);
-        // Quick retries would use up `failures_before_critical` in a fraction of its time.
-        if run.critical_since.is_none() {
-            self.schedule.end_warmup(id);
-        }
+        self.schedule.skip_first_run(id);
     }
 
     /// Restarts a TTL check's timer after an update.

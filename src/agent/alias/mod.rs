@@ -23,6 +23,7 @@ use lictor_state::catalog::View;
 
 use crate::alias::tokens::AliasPermissions;
 pub(crate) use crate::alias::tokens::AliasTokens;
+use crate::lifecycle::Phase;
 use crate::{LocalCheck, LocalView};
 
 /// The status and output of an alias check.
@@ -107,17 +108,16 @@ pub(crate) fn reevaluate_alias_checks(
     let mut is_changed = false;
     for (id, state) in states {
         let Some(check) = local.checks.get_mut(&id) else { continue };
-        let pending = check.pending.filter(|_| state.is_provisional);
-        if check.pending != pending
-            || check.status != state.status
-            || check.output != state.output
-            || check.awaits_first_result != state.awaits_first_result
+        let phase = match (state.is_provisional, state.awaits_first_result) {
+            (true, _) => check.life.phase,
+            (false, true) => Phase::Starting,
+            (false, false) => Phase::Settled,
+        };
+        if check.life.phase != phase || check.status != state.status || check.output != state.output
         {
             let check = Arc::make_mut(check);
             check.set_status(state.status);
-            check.output = state.output;
-            check.pending = pending;
-            check.awaits_first_result = state.awaits_first_result;
+            (check.output, check.life.phase) = (state.output, phase);
             is_changed = true;
         }
     }
@@ -187,7 +187,7 @@ impl<'a> MirroredCheck<'a> {
             local: Some(check),
             is_service_check: check.definition.service_id.is_some(),
             status: check.status,
-            awaits_first_result: check.awaits_first_result,
+            awaits_first_result: check.awaits_first_result(),
             name: &check.definition.name,
             output: &check.output,
             is_hidden: false,
@@ -233,11 +233,10 @@ impl<'a> AliasResolver<'a> {
                 Err(AliasError::NodeUnavailable) => (check.status, check.output.clone()),
                 Err(AliasError::TokenUnavailable) => (check.status, UNRESOLVED_OUTPUT.to_owned()),
             };
-            let awaits_first_result = is_provisional && check.awaits_first_result;
-            return AliasState { status, output, is_provisional, awaits_first_result };
+            return AliasState { status, output, is_provisional, awaits_first_result: false };
         }
         let count = targets.len();
-        targets.retain(|target| target.local.is_none_or(|check| check.pending.is_none()));
+        targets.retain(|target| target.local.is_none_or(|check| !check.life.is_pending()));
         let state = combine_into_worst_status(&targets);
         // While a mirrored check awaits its result, the others can only make the alias worse.
         match self.local.checks.get(root) {
@@ -245,7 +244,7 @@ impl<'a> AliasResolver<'a> {
                 status: alias.status,
                 output: alias.output.clone(),
                 is_provisional: true,
-                awaits_first_result: alias.awaits_first_result,
+                awaits_first_result: false,
             },
             Some(_) | None => state,
         }

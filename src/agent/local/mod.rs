@@ -12,7 +12,7 @@ use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::service::TaggedAddress;
 
-use crate::pending::is_evaluated_by_agent;
+use crate::lifecycle::{Lifecycle, Phase, is_evaluated_by_agent};
 use crate::sync::AdoptedTags;
 use crate::{
     AgentError, DefinitionSource, FileDefinitions, LocalCheck, LocalService, LocalView,
@@ -174,32 +174,15 @@ pub(crate) fn upsert_check(
     let definition = reuse_arc_if_equal(before.map(|check| &check.definition), definition);
     let status = status.unwrap_or(HealthStatus::Critical);
     let has_passed_before = before.is_some_and(|check| check.has_passed_before);
-    let pending =
-        before.and_then(|check| check.pending).filter(|_| is_evaluated_by_agent(&definition));
-    let awaits_first_result =
-        before.map_or_else(|| starts_without_result(&definition), |it| it.awaits_first_result);
-    let after = LocalCheck {
-        definition,
-        origin,
-        status,
-        output,
-        has_passed_before,
-        awaits_first_result,
-        pending,
-    };
+    let mut life = before.map_or_else(|| Lifecycle::new(&definition), |check| check.life);
+    if life.is_pending() && !is_evaluated_by_agent(&definition) {
+        life.phase = Phase::Starting;
+    }
+    let after = LocalCheck { definition, origin, status, output, has_passed_before, life };
     if before.is_none_or(|before| **before != after) {
         local.checks.insert(id, Arc::new(after));
     }
     Ok(())
-}
-
-/// Returns whether a new check is critical only until its first result. Since a TTL check may get no
-/// update for long, an explicit initial status counts as its result.
-fn starts_without_result(definition: &CheckDefinition) -> bool {
-    match definition.initial_status {
-        None => true,
-        Some(status) => status == HealthStatus::Critical && definition.probe.timing().is_some(),
-    }
 }
 
 /// Removes a service and its checks.
@@ -235,7 +218,17 @@ pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), Ag
     }
 }
 
-/// Sets a check's status and output, and returns what changed.
+/// Returns whether the state has changed.
+pub(crate) fn set_lifecycle(local: &mut LocalView, id: &CheckId, life: Lifecycle) -> bool {
+    let is_changed = local.checks.get(id).is_some_and(|check| check.life != life);
+    if is_changed && let Some(check) = local.checks.get_mut(id) {
+        Arc::make_mut(check).life = life;
+    }
+    is_changed
+}
+
+/// Sets a check's status and output, and returns what changed. This settles a check whose results
+/// come from outside the agent.
 pub(crate) fn set_check_result(
     local: &mut LocalView,
     id: &CheckId,
@@ -243,19 +236,22 @@ pub(crate) fn set_check_result(
     output: String,
 ) -> CheckChange {
     let Some(check) = local.checks.get_mut(id) else { return CheckChange::Unchanged };
-    if check.status == status && check.output == output && !check.is_awaiting_result() {
+    let is_first = check.life.phase != Phase::Settled && !is_evaluated_by_agent(&check.definition);
+    if check.status == status && check.output == output && !is_first {
         return CheckChange::Unchanged;
     }
     let change = match status {
         _ if check.status != status => CheckChange::Status,
-        _ if check.is_awaiting_result() => CheckChange::Confirmed,
+        _ if is_first => CheckChange::Confirmed,
         HealthStatus::Passing => CheckChange::Output,
         _ => CheckChange::FailureOutput,
     };
     let check = Arc::make_mut(check);
     check.set_status(status);
     check.output = output;
-    check.pending = None;
+    if is_first {
+        check.life.phase = Phase::Settled;
+    }
     change
 }
 

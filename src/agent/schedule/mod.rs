@@ -3,8 +3,7 @@
 //!
 //! A check's first run is due at once. A hash of the seed and the check ID places the second within
 //! the first interval, and later runs keep that offset. Checks with the same interval therefore stay
-//! spread across it. A run is skipped if the previous one is still in progress. A check can also
-//! start with a warm-up, in which it is retried at growing intervals.
+//! spread across it. A run is skipped if the previous one is still in progress.
 //!
 //! Checks that spawn a process and checks that probe over the network have separate limits
 //! (`ProbeLane`), so that hung checks of one kind cannot block the other kind. `lane` shares each
@@ -71,8 +70,6 @@ struct ScheduleEntry {
     /// The time of the next run.
     due: Now,
     queue: QueueId,
-    /// During the warm-up, the delay that follows the next run.
-    warmup_delay: Option<Duration>,
     /// Runs with an ID up to this one started before the check was last redefined, so their results
     /// are discarded.
     last_stale_run: RunId,
@@ -84,6 +81,7 @@ pub(crate) struct DueRun {
     pub(crate) id: CheckId,
     /// Identifies the run when the caller passes it to `finish_run`.
     pub(crate) run_id: RunId,
+    pub(crate) started: Now,
 }
 
 impl CheckSchedule {
@@ -113,7 +111,6 @@ impl CheckSchedule {
                 phase,
                 due: now,
                 queue,
-                warmup_delay: None,
                 last_stale_run: self.last_run_id,
             },
         );
@@ -126,11 +123,17 @@ impl CheckSchedule {
         }
     }
 
-    /// Retries a check at growing intervals after its next run, until [`Self::end_warmup`] is
-    /// called or they reach its own interval.
-    pub(crate) fn start_warmup(&mut self, id: &CheckId) {
-        if let Some(entry) = self.entries.get_mut(id) {
-            entry.warmup_delay = Some(WARMUP_DELAY_MIN);
+    /// Adds a run at `due`, unless the next one is earlier.
+    pub(crate) fn run_by(&mut self, id: &CheckId, due: Now) {
+        if self.entries.get(id).is_some_and(|entry| due < entry.due) {
+            self.set_due(id, due);
+        }
+    }
+
+    /// Omits the immediate run of a check that has just been inserted.
+    pub(crate) fn skip_first_run(&mut self, id: &CheckId) {
+        if let Some(entry) = self.entries.get(id) {
+            self.set_due(id, entry.phase);
         }
     }
 
@@ -140,12 +143,6 @@ impl CheckSchedule {
         let queue = &mut self.queue_mut(queue).due;
         queue.remove(&(before, id.clone()));
         queue.insert((due, id.clone()));
-    }
-
-    pub(crate) fn end_warmup(&mut self, id: &CheckId) {
-        if let Some(entry) = self.entries.get_mut(id) {
-            entry.warmup_delay = None;
-        }
     }
 
     /// Records which source now defines a check, without changing its next run.
@@ -178,13 +175,11 @@ impl CheckSchedule {
     fn collect_due_runs(&mut self, lane: ProbeLane, now: Now, runs: &mut Vec<DueRun>) {
         while let Some((_, id)) = self.lane_mut(lane).pop_due(now) {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
-            entry.due = match entry.warmup_delay {
-                Some(delay) => now.after(delay),
-                None if now < entry.phase => entry.phase,
-                None => next_aligned_run_time(entry.phase, entry.interval, now),
+            entry.due = if now < entry.phase {
+                entry.phase
+            } else {
+                next_aligned_run_time(entry.phase, entry.interval, now)
             };
-            let longer = entry.warmup_delay.map(|delay| delay + delay / 4);
-            entry.warmup_delay = longer.filter(|delay| *delay < entry.interval);
             let (next, queue) = ((entry.due, id.clone()), entry.queue);
             self.queue_mut(queue).due.insert(next);
             if self.running.contains_key(&id) {
@@ -194,7 +189,7 @@ impl CheckSchedule {
             self.running
                 .insert(id.clone(), ActiveRun { id: self.last_run_id, queue, started: now });
             self.queue_mut(queue).running += 1;
-            runs.push(DueRun { id, run_id: self.last_run_id });
+            runs.push(DueRun { id, run_id: self.last_run_id, started: now });
         }
     }
 
@@ -275,8 +270,6 @@ impl Hasher for FnvHasher {
         self.0
     }
 }
-
-const WARMUP_DELAY_MIN: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests;

@@ -289,7 +289,7 @@ pub(crate) async fn write_check_states(
                 output: check.output.clone(),
                 until: expiries.get(id).copied(),
                 has_passed_before: check.has_passed_before,
-                awaits_first_result: check.awaits_first_result,
+                awaits_first_result: check.awaits_first_result(),
                 last_run: runs.remove(id),
             };
             (id, state)

@@ -29,7 +29,7 @@ pub(crate) mod log;
 
 mod preview;
 
-pub(crate) mod startup;
+mod startup;
 
 mod principal;
 
@@ -55,9 +55,10 @@ use lictor_state::catalog::command::{
 use lictor_state::catalog::fields::VersionedField;
 use lictor_state::catalog::state::NodeEntry;
 
+use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
-use crate::sync::withhold::{RemovalFilter, is_registration_withheld};
+use crate::sync::withhold::{RemovalFilter, has_failed_rerun, is_registration_withheld};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -152,8 +153,9 @@ impl SyncScope {
 
     /// Clears the set of locally re-registered services after a successful sync, so that tags
     /// overridden in the catalog take precedence again.
-    pub(crate) fn clear_reregistered_services(&mut self) {
-        self.reregistered.clear();
+    pub(crate) fn clear_reregistered_services(&mut self, local: &LocalView) {
+        let unwritten = self.moved_services(local);
+        self.reregistered.retain(|id| unwritten.contains(id));
     }
 
     /// Selects the checks of `scope` that only the catalog has. The command that removes one may name
@@ -166,10 +168,18 @@ impl SyncScope {
         local: &LocalView,
     ) {
         let is_unsettled = |id: &&CheckId| match local.checks.get(*id) {
-            Some(check) => check.pending.is_some(),
+            Some(check) => check.life.is_pending(),
             None => entry.checks.contains_key(*id),
         };
         self.checks.extend(scope.checks.iter().filter(is_unsettled).cloned());
+        self.services.extend(scope.moved_services(local).into_iter().cloned());
+    }
+
+    /// Returns the services whose new address briefly waits for a check of this scope.
+    fn moved_services<'a>(&self, local: &'a LocalView) -> BTreeSet<&'a ServiceId> {
+        let checks = self.checks.iter().filter_map(|id| local.checks.get(id));
+        let moved = checks.filter(|check| check.life.phase == Phase::Moved);
+        moved.filter_map(|check| check.definition.service_id.as_ref()).collect()
     }
 
     pub(crate) fn from_checks(checks: &BTreeSet<CheckId>) -> Self {
@@ -230,7 +240,7 @@ pub(crate) fn plan_sync(
             Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
     let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
-    let services = scope.services.iter();
+    let (services, moved) = (scope.services.iter(), scope.moved_services(desired.local));
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
         let catalog_tags = before.filter(|_| !scope.reregistered.contains(id));
@@ -251,12 +261,12 @@ pub(crate) fn plan_sync(
             let is_reregistered = scope.reregistered.contains(id);
             before.eq_case_sensitive(if is_reregistered { &service } else { &storable })
         });
-        if is_same {
+        let is_existing = before.is_some_and(|before| before.name == service.name);
+        if is_same || (is_existing && moved.contains(id)) {
             continue;
         }
         // The checks share the service's command, so that a new instance is never healthy without
         // them. Maintenance of an existing one must take effect even if that command is denied.
-        let is_existing = before.is_some_and(|before| before.name == service.name);
         let (separate, own) =
             checks.remove(&Some(id.clone())).into_iter().flatten().partition(|check| {
                 is_existing && is_service_maintenance_check(desired.local, &check.id)
@@ -397,12 +407,16 @@ fn plan_deregistrations(
         |target| Command::Deregister(Deregistration { node: desired.node.clone(), target });
     plan.commands.extend(services.map(remove));
     let filter = RemovalFilter::new(local);
+    let mut ends_node_maintenance = false;
     for check in checks.filter(|check| !filter.is_withheld(check)) {
-        if check.is_maintenance() && check.service.is_none() {
-            let register = |check| build_register_command(desired, None, None, vec![check]);
-            plan.commands.extend(filter.plan_instance_maintenance(entry).into_iter().map(register));
-        }
+        ends_node_maintenance |= check.is_maintenance() && check.service.is_none();
         plan.final_commands.push(remove(DeregistrationTarget::Check(check.id.clone())));
+    }
+    let mut own = scope.checks.iter().filter_map(|id| local.checks.get(id));
+    if ends_node_maintenance || own.any(|check| has_failed_rerun(check)) {
+        let checks = filter.plan_ending_maintenance(entry, ends_node_maintenance).into_iter();
+        plan.commands
+            .extend(checks.map(|it| build_register_command(desired, None, None, vec![it])));
     }
 }
 
@@ -443,10 +457,11 @@ fn to_catalog_service(
 
 fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
-    let status = if local.pending.is_some() { HealthStatus::Critical } else { local.status };
-    let looks_new = status == HealthStatus::Critical
-        && !local.has_passed_before
-        && (local.output.is_empty() || local.awaits_first_result);
+    let status = if local.life.is_pending() { HealthStatus::Critical } else { local.status };
+    let looks_new = local.awaits_first_result()
+        || (status == HealthStatus::Critical
+            && !local.has_passed_before
+            && local.output.is_empty());
     CheckRegistration {
         id: definition.id.clone(),
         name: definition.name.clone(),
@@ -457,7 +472,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         kind: definition.probe.kind().to_owned(),
         definition: None,
         has_passed: local.has_passed_before.then_some(true),
-        has_result: looks_new.then(|| !local.is_awaiting_result()),
+        has_result: looks_new.then_some(local.life.phase == Phase::Settled),
         settings: definition.probe.check_settings(),
     }
 }

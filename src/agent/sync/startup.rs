@@ -1,97 +1,69 @@
-//! Recognizes a primary with `failback = false` that fails only because its machine is booting, or
-//! because it gets a new ID.
-//!
-//! After a power cut, the catalog still has the health from before it. A standby that starts sooner
-//! than its primary would therefore take over, unless the agent first asks the cluster to wait.
+//! Finds the writes of a sync that concern a process or a machine that may still be starting.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use lictor_base::model::health::HealthStatus;
+use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::limits::PRIMARY_RETURN_TIME;
-use lictor_base::model::name::ServiceId;
-use lictor_base::model::time::Now;
+use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_state::catalog::Command;
-use lictor_state::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
+use lictor_state::catalog::command::{CheckRegistration, Deregistration, DeregistrationTarget};
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::LocalView;
 
-/// The primaries that this agent had when it first reached a leader.
-pub(crate) struct StartingPrimaries {
-    services: BTreeSet<ServiceId>,
-    until: Now,
-    /// Until a sync has reached the leader, any failure may date from before the start.
-    pub(super) has_synced: bool,
-}
-
-impl StartingPrimaries {
-    /// Uses both sources, because a server's catalog may still be loading, and a container that has
-    /// not started has no local definition.
-    pub(super) fn new(entry: Option<&NodeEntry>, local: &LocalView, now: Now) -> Self {
-        let stored =
-            entry.into_iter().flat_map(|it| &it.services).map(|(id, it)| (id, it.failback));
-        let defined = local.services.iter().map(|(id, it)| (id, it.definition.failback));
-        let services = stored
-            .chain(defined)
-            .filter(|(_, failback)| !failback.0)
-            .map(|(id, _)| id.clone())
-            .collect();
-        Self { services, until: now.after(PRIMARY_RETURN_TIME), has_synced: false }
-    }
-
-    /// Returns the requests that must precede the `commands` of a sync.
-    pub(super) fn plan_requests(
-        &self,
-        commands: &[Command],
-        local: &LocalView,
-        now: Now,
-    ) -> Vec<Command> {
-        let services = self.services.iter().filter(|_| now < self.until || !self.has_synced);
-        let requests = services.filter_map(|id| {
-            let node = commands.iter().find_map(|command| match command {
-                Command::Deregister(Deregistration {
-                    node,
-                    target: DeregistrationTarget::Service(removed),
-                }) => (removed == id && !self.has_synced).then_some(node),
-                Command::Register(registration) => {
-                    let is_starting = registration.checks.iter().any(|check| {
-                        check.status == HealthStatus::Critical
-                            && check.service_id.as_ref().is_none_or(|owner| owner == id)
-                            && (!self.has_synced || local.starting_checks.contains(&check.id))
-                    });
-                    is_starting.then_some(&registration.node)
-                }
-                _ => None,
-            })?;
-            Some(FailoverAction::AwaitStartup(node.clone(), id.clone()).into())
-        });
-        requests.collect()
-    }
-}
-
-/// Returns the requests for the primaries that `commands` remove only because their ID has changed.
-pub(super) fn plan_requests_for_new_ids(
-    commands: &[Command],
-    entry: Option<&NodeEntry>,
+/// Returns the primaries with `failback = false` that `commands` would fail only because they are
+/// starting or get a new ID. Unless the agent first asks the cluster to wait, a standby takes over.
+///
+/// `synced_for` is the time since the first sync. Before that, any failure may date from before the
+/// agent started.
+pub(super) fn find_starting_primaries<'a>(
+    commands: &'a [Command],
+    entry: &'a NodeEntry,
     local: &LocalView,
-) -> Vec<Command> {
-    let requests =
-        commands.iter().filter_map(|command| {
-            let Command::Deregister(Deregistration {
-                node,
-                target: DeregistrationTarget::Service(id),
-            }) = command
-            else {
-                return None;
-            };
-            let stored = &entry?.services;
-            let old = stored.get(id).filter(|it| !it.failback.0)?;
+    synced_for: Option<Duration>,
+) -> BTreeSet<&'a ServiceId> {
+    let is_starting = |check: &&CheckRegistration| {
+        let is_booting = local.checks.get(&check.id).is_some_and(|it| it.life.is_booting);
+        let is_new = check.has_result == Some(false)
+            && entry.checks.get(&check.id).is_none_or(|it| it.status != Critical);
+        check.status == Critical
+            && (is_new || synced_for.is_none_or(|time| is_booting && time < PRIMARY_RETURN_TIME))
+    };
+    let primary = |id: &ServiceId| entry.services.get(id).filter(|it| !it.failback.0);
+    let mut services = BTreeSet::new();
+    for command in commands {
+        for check in command.registrations().flat_map(|it| &it.checks).filter(is_starting) {
+            match &check.service_id {
+                Some(id) => services.extend([id]),
+                None => services.extend(entry.services.keys()),
+            }
+        }
+        if let Command::Deregister(Deregistration { target, .. }) = command
+            && let DeregistrationTarget::Service(id) = target
+            && let Some(old) = primary(id)
+        {
             let has_new_id = local.services.values().map(|it| &it.definition).any(|new| {
-                new.name == old.name
-                    && new.priority == old.priority
-                    && !stored.contains_key(&new.id)
+                (&new.name, new.priority) == (&old.name, old.priority)
+                    && !entry.services.contains_key(&new.id)
             });
-            has_new_id.then(|| FailoverAction::AwaitStartup(node.clone(), id.clone()).into())
-        });
-    requests.collect()
+            services.extend((has_new_id || synced_for.is_none()).then_some(id));
+        }
+    }
+    services.retain(|id| primary(id).is_some());
+    services
+}
+
+/// Returns the checks that have not run since the agent started, although `commands` must
+/// register them or their instance, as after a leave.
+pub(super) fn find_unverified_checks(commands: &[Command], local: &LocalView) -> Vec<CheckId> {
+    let written = super::SyncScope::from_commands(commands);
+    let checks = local.checks.iter().filter(|(id, check)| {
+        let owner = check.definition.service_id.as_ref();
+        check.life.is_booting
+            && !check.life.has_run
+            && (written.checks.contains(*id)
+                || owner.is_some_and(|id| written.services.contains(id)))
+    });
+    checks.map(|(id, _)| id.clone()).collect()
 }

@@ -11,9 +11,10 @@ use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
+use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
-use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
+use lictor_state::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, CommandLevel};
@@ -29,7 +30,7 @@ use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::repair::RepairSchedule;
-use crate::sync::startup::{StartingPrimaries, plan_requests_for_new_ids};
+use crate::sync::startup::{find_starting_primaries, find_unverified_checks};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
@@ -73,7 +74,7 @@ pub(crate) struct CatalogSyncer {
     /// The state at the previous sync. `None` if the node was not in the catalog then.
     pub(crate) baseline: Option<Box<SyncBaseline>>,
     /// `None` until the first sync with a leader.
-    pub(crate) starting: Option<StartingPrimaries>,
+    pub(crate) synced_since: Option<Now>,
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) field_mask: FieldMask,
     pub(crate) refused: Mutex<RefusedRegistrations>,
@@ -211,29 +212,38 @@ impl CatalogSyncer {
             // Plan again, because removing a service also removes its unchanged checks.
             (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
         }
-        let SyncPlan { node_registration, commands, final_commands, deferred_outputs, adopted } =
-            plan;
-        self.request_local_tag_update(&adopted);
         lock(&self.refused_items).clear();
-        // Without a leader, even an empty plan proves nothing: the view may have been loaded from
-        // disk, or may lack a write that is still to be committed.
-        if !self.proposer.leader_contact().has_leader
-            && !self.proposer.is_view_from_previous_cluster()
-        {
-            return SyncReport { outcome: SyncOutcome::NoLeader, deferred_outputs, scope };
-        }
-        let mut outcome = SyncOutcome::InSync;
-        if let Some(command) = node_registration {
+        let is_switching = self.proposer.is_view_from_previous_cluster();
+        let (mut outcome, is_node_written) =
+            (SyncOutcome::InSync, plan.node_registration.is_some());
+        if !self.proposer.leader_contact().has_leader && !is_switching {
+            // Even an empty plan proves nothing: the view may have been loaded from disk, or may
+            // lack a write that is still to be committed.
+            outcome = SyncOutcome::NoLeader;
+        } else if let Some(command) = plan.node_registration.take() {
             outcome = self.propose_and_log_command(command).await;
-            // Stop if there is no leader, or if the node could not be registered and is not in the
-            // catalog. If it is in the catalog, continue despite the refusal: a token without
-            // `node:write` may still register services, and the servers register the node
-            // themselves when its agent joins.
-            if outcome == SyncOutcome::NoLeader
-                || (outcome == SyncOutcome::Refused && !self.is_node_registered())
-            {
-                return SyncReport { outcome, deferred_outputs, scope };
+            if outcome == SyncOutcome::InSync && !self.reader.load().is_ready() && !is_switching {
+                outcome = SyncOutcome::NoLeader;
             }
+            // That write may have waited for an election, while checks passed and the catalog loaded.
+            if outcome == SyncOutcome::InSync || self.synced_since.is_none() {
+                (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
+            }
+        }
+        let SyncPlan { commands, final_commands, deferred_outputs, adopted, .. } = plan;
+        self.request_local_tag_update(&adopted);
+        // If the node is in the catalog, continue despite a refusal: a token without `node:write` may
+        // still register services, and the servers register the node themselves when its agent joins.
+        if outcome == SyncOutcome::NoLeader
+            || (outcome == SyncOutcome::Refused && !self.is_node_registered())
+        {
+            return SyncReport { outcome, deferred_outputs, scope };
+        }
+        if self.synced_since.is_none() || is_node_written {
+            self.send_to_agent(AgentAction::RunChecks(find_unverified_checks(
+                &commands,
+                &self.local.load(),
+            )));
         }
         let mut result = self.request_time_for_starting_primaries(&commands).await;
         if result != SyncOutcome::NoLeader {
@@ -241,30 +251,28 @@ impl CatalogSyncer {
         }
         // Continue even if a command was refused, since the rest may concern other services.
         if result != SyncOutcome::NoLeader {
-            self.starting.iter_mut().for_each(|it| it.has_synced = true);
+            self.synced_since.get_or_insert(self.clock.now());
             result =
                 worst_outcome(result, self.propose_commands_concurrently(final_commands).await);
         }
         if result == SyncOutcome::InSync
             && let Some(compared) = &mut self.baseline
         {
-            compared.pending.clear_reregistered_services();
+            compared.pending.clear_reregistered_services(&compared.local);
         }
         let outcome = worst_outcome(outcome, result);
         SyncReport { outcome, deferred_outputs, scope }
     }
 
-    async fn request_time_for_starting_primaries(&mut self, commands: &[Command]) -> SyncOutcome {
-        let (entry, now) = (self.baseline.as_ref().map(|it| &*it.entry), self.clock.now());
-        let local = self.local.load_full();
-        let starting =
-            self.starting.get_or_insert_with(|| StartingPrimaries::new(entry, &local, now));
-        let mut requests = starting.plan_requests(commands, &local, now);
-        requests.extend(plan_requests_for_new_ids(commands, entry, &local));
-        for request in requests {
-            if self.proposer.command_level() < CommandLevel::FAILOVER {
-                break;
-            }
+    async fn request_time_for_starting_primaries(&self, commands: &[Command]) -> SyncOutcome {
+        let is_supported = CommandLevel::FAILOVER <= self.proposer.command_level();
+        let Some(planned) = self.baseline.as_ref().filter(|_| is_supported) else {
+            return SyncOutcome::InSync;
+        };
+        let synced_for = self.synced_since.map(|since| self.clock.now().since(since));
+        for id in find_starting_primaries(commands, &planned.entry, &planned.local, synced_for) {
+            let request =
+                FailoverAction::AwaitStartup(self.options.node.clone(), id.clone()).into();
             let principal = self.principal_selector().select(&request).await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
             if self.proposer.propose(&principal, request).await.is_err_and(|it| is_transient(&it)) {
@@ -322,8 +330,8 @@ impl CatalogSyncer {
         self.baseline = entry.map(|entry| {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));
-            pending.copy_reregistered_services_from(&scope);
             pending.add_unsettled_checks(&scope, &entry, &local);
+            pending.copy_reregistered_services_from(&scope);
             Box::new(SyncBaseline { local, entry, pending })
         });
         (plan, scope)
@@ -378,21 +386,23 @@ impl CatalogSyncer {
     /// Asks the agent task to update local services with the tags that were overridden in the
     /// catalog (`enable_tag_override`).
     fn request_local_tag_update(&mut self, adopted: &[AdoptedTags]) {
-        if adopted.is_empty() {
-            return;
-        }
-        let (Some(requests), Some(compared)) = (self.requests.upgrade(), &mut self.baseline) else {
-            return;
-        };
-        let (done, _) = oneshot::channel();
-        let action = AgentAction::AdoptTags(adopted.to_vec());
-        let (acl, author) = (Authorizer::allow_all(), Author::default());
         // If the channel is full, the next sync finds the same tags and retries.
-        if requests.try_send(ActionRequest { action, acl, author, done }).is_ok() {
+        if !adopted.is_empty()
+            && self.send_to_agent(AgentAction::AdoptTags(adopted.to_vec()))
+            && let Some(compared) = &mut self.baseline
+        {
             // Also apply the tags to the baseline for the next sync. That sync would otherwise see
             // a changed definition and assume that the service was re-registered on this agent.
             local::apply_catalog_tag_overrides(&mut compared.local, adopted);
         }
+    }
+
+    /// Returns whether the agent task's channel has accepted the action.
+    fn send_to_agent(&self, action: AgentAction) -> bool {
+        let (acl, author, (done, _)) =
+            (Authorizer::allow_all(), Author::default(), oneshot::channel());
+        let request = ActionRequest { action, acl, author, done };
+        self.requests.upgrade().is_some_and(|requests| requests.try_send(request).is_ok())
     }
 
     async fn propose_and_log_command(&self, command: Command) -> SyncOutcome {

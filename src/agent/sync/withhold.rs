@@ -1,15 +1,18 @@
-//! Decides which writes must wait for the result of a [pending](crate::pending) check.
+//! Decides which writes must wait for the result of a [pending](crate::lifecycle) check.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use lictor_base::model::check::Check;
+use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::marker::{AWAITED_CHECK_PREFIX, ENDING_MAINTENANCE_NAME};
-use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::marker::{
+    AWAITED_CHECK_PREFIX, ENDING_MAINTENANCE_NAME, FAILED_RERUN_INFIX,
+};
+use lictor_base::model::name::ServiceId;
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
 
+use crate::lifecycle::Phase;
 use crate::{LocalCheck, LocalView};
 
 /// Returns whether the registration of `check` must wait for its result. A new instance is
@@ -23,7 +26,7 @@ pub(super) fn is_registration_withheld(
         let both = entry.services.get(id).zip(local.services.get(id));
         both.is_some_and(|(stored, own)| stored.name == own.definition.name)
     };
-    check.pending.is_some()
+    check.life.is_pending()
         && match &check.definition.service_id {
             Some(id) => is_in_catalog(id),
             // A server without services of its own still has the service `consul`.
@@ -36,9 +39,9 @@ pub(super) fn is_registration_withheld(
 /// place are pending.
 pub(super) struct RemovalFilter<'a> {
     local: &'a LocalView,
-    /// One pending check of each owner. Computed on demand, because it takes a scan of all checks
-    /// and most syncs remove none.
-    pending: OnceCell<BTreeMap<Option<&'a ServiceId>, &'a CheckId>>,
+    /// One pending check of each owner, preferably one that has failed its rerun. Computed on
+    /// demand, because it takes a scan of all checks and most syncs remove none.
+    pending: OnceCell<BTreeMap<Option<&'a ServiceId>, &'a LocalCheck>>,
 }
 
 impl<'a> RemovalFilter<'a> {
@@ -50,9 +53,7 @@ impl<'a> RemovalFilter<'a> {
         if check.status == HealthStatus::Passing {
             return false;
         }
-        // The agent task must see the end of cluster maintenance first, to start the reruns.
-        let seen = self.local.cluster_maintenance.get(&check.id);
-        if is_handed_over(check) && seen.is_none_or(|seen| **seen != *check) {
+        if self.is_unseen_handover(check) {
             return true;
         }
         let pending = self.pending();
@@ -63,29 +64,65 @@ impl<'a> RemovalFilter<'a> {
                     check.is_maintenance()
                         && !pending.is_empty()
                         && pending.len() == self.local.services.len()
+                        && !pending.values().any(|it| has_failed_rerun(it))
                 }
             }
     }
 
-    /// Returns the checks that exclude the pending instances once the node's maintenance check is
-    /// removed, so that a slow check delays no other instance.
-    pub(super) fn plan_instance_maintenance(&self, entry: &NodeEntry) -> Vec<CheckRegistration> {
-        let checks = self.pending().iter().filter_map(|(owner, id)| {
-            let service = entry.services.get((*owner)?)?;
-            let notes = format!("{AWAITED_CHECK_PREFIX}`{id}`");
-            CheckRegistration::for_maintenance(Some(&service.id), ENDING_MAINTENANCE_NAME, notes)
+    /// Returns the maintenance checks that report failed reruns. If `replaces_node_maintenance`,
+    /// every pending instance gets one, so that a slow check delays no other instance.
+    pub(super) fn plan_ending_maintenance(
+        &self,
+        entry: &NodeEntry,
+        replaces_node_maintenance: bool,
+    ) -> Vec<CheckRegistration> {
+        let checks = self.pending().iter().filter_map(|(owner, awaited)| {
+            let owner = match owner {
+                Some(id) => Some(&entry.services.get(*id)?.id),
+                None => None,
+            };
+            let has_failed = has_failed_rerun(awaited);
+            let mut notes = format!("{AWAITED_CHECK_PREFIX}`{}`", awaited.definition.id);
+            if has_failed {
+                let output = redacted_first_line(&awaited.output);
+                notes.extend([
+                    FAILED_RERUN_INFIX,
+                    if output.is_empty() { "" } else { ": " },
+                    &output,
+                ]);
+            }
+            let check = CheckRegistration::for_maintenance(owner, ENDING_MAINTENANCE_NAME, notes)?;
+            let is_needed = match entry.checks.get(&check.id) {
+                Some(stored)
+                    if stored.is_cluster_maintenance() || self.is_unseen_handover(stored) =>
+                {
+                    false
+                }
+                Some(stored) => has_failed && !stored.reports_failed_rerun(),
+                None => has_failed || replaces_node_maintenance,
+            };
+            (is_needed && !self.local.checks.contains_key(&check.id)).then_some(check)
         });
-        let exists =
-            |id: &CheckId| entry.checks.contains_key(id) || self.local.checks.contains_key(id);
-        checks.filter(|check| !exists(&check.id)).collect()
+        checks.collect()
     }
 
-    fn pending(&self) -> &BTreeMap<Option<&'a ServiceId>, &'a CheckId> {
+    /// The agent task must see the end of cluster maintenance first, to start the reruns.
+    fn is_unseen_handover(&self, check: &Check) -> bool {
+        let seen = self.local.cluster_maintenance.get(&check.id);
+        is_handed_over(check) && seen.is_none_or(|seen| **seen != *check)
+    }
+
+    fn pending(&self) -> &BTreeMap<Option<&'a ServiceId>, &'a LocalCheck> {
         self.pending.get_or_init(|| {
-            let pending = self.local.checks.iter().filter(|(_, check)| check.pending.is_some());
-            pending.map(|(id, check)| (check.definition.service_id.as_ref(), id)).collect()
+            let pending = || self.local.checks.values().filter(|check| check.life.is_pending());
+            let failed_last = pending().chain(pending().filter(|check| has_failed_rerun(check)));
+            failed_last.map(|check| (check.definition.service_id.as_ref(), &**check)).collect()
         })
     }
+}
+
+pub(super) fn has_failed_rerun(check: &LocalCheck) -> bool {
+    check.life.phase == Phase::Returning && check.life.has_run
 }
 
 /// Returns whether the servers have registered `check` to make this agent rerun an instance's checks.

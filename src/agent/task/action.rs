@@ -16,7 +16,7 @@ use crate::sync::task::Generation;
 use crate::task::authorize::LocalAuthorizer;
 use crate::task::results::PublishTo;
 use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphaned_checks};
-use crate::{AgentError, DefinitionSource, LocalView, maintenance, pending, store};
+use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
 
 impl AgentTask {
     /// Executes an action. If the caller should wait for a catalog sync, returns the generation
@@ -31,6 +31,12 @@ impl AgentTask {
         // Fast path: TTL updates are by far the most frequent request, and change no definition.
         if let AgentAction::UpdateTtl { id, status, output } = action {
             return self.update_ttl(&id, status, output);
+        }
+        if let AgentAction::RunChecks(ids) = action {
+            for id in &ids {
+                self.tracker.run_now(id, self.clock.now());
+            }
+            return Ok(None);
         }
         if let AgentAction::AdoptTags(adopted) = action {
             // Tags overridden in the catalog are not persisted locally. After a restart, the sync
@@ -92,7 +98,9 @@ impl AgentTask {
                 )?;
             }
             AgentAction::DeregisterCheck(id) => local::remove_check(&mut after, &id)?,
-            AgentAction::UpdateTtl { .. } | AgentAction::AdoptTags(_) => {}
+            AgentAction::UpdateTtl { .. }
+            | AgentAction::AdoptTags(_)
+            | AgentAction::RunChecks(_) => {}
             AgentAction::ServiceMaintenance(id, reason) => {
                 self.apply_service_maintenance(&mut after, &id, reason)?;
             }
@@ -133,10 +141,9 @@ impl AgentTask {
         let now = self.clock.now();
         self.log.log_definition_changes(&self.local, &after, author.source, now);
         after.record_author(&self.local, &author, now);
-        pending::mark_added_checks(&self.local, &mut after);
         let before = std::mem::replace(&mut self.local, after);
         self.tracker.reconcile_with_local_view(&self.local, now);
-        self.rerun_after_agent_maintenance(&before);
+        self.start_changed_checks(&before);
         self.refresh_alias_checks();
         Ok(self.publish_local_view(PublishTo::Catalog))
     }
@@ -152,6 +159,9 @@ impl AgentTask {
         let ttl = check.definition.probe.ttl();
         let ttl = ttl.ok_or_else(|| AgentError::NotTtl(id.to_string()))?;
         let output = truncate_output(output, self.output_bytes_max(&check.definition));
+        let mut life = check.life;
+        life.is_booting = false;
+        local::set_lifecycle(&mut self.local, id, life);
         self.tracker.renew_ttl(id, self.clock.now());
         // Persist the check's new expiry time even if its status is unchanged, so that the
         // remaining TTL survives a crash. The write is delayed, so that many TTL updates need only
@@ -159,7 +169,6 @@ impl AgentTask {
         self.schedule_persisting_check_states(
             (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
         );
-        self.local.starting_checks.remove(id);
         let change = self.apply_and_log_result(id, status, output);
         let generation = self.publish_view_after_check_change(change);
         // The caller waits for the catalog only if the status changed.

@@ -7,17 +7,15 @@ mod authorize;
 
 mod containers;
 
-mod expiry;
-
 mod late_checks;
 
-mod rerun;
+mod starts;
 
 mod results;
 
 mod recovery;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +42,7 @@ use crate::alias;
 use crate::change_log::{ChangeLog, warn_about_service_name};
 use crate::clock::AgentClock;
 use crate::containers::{ContainerFeed, ContainerList, apply_containers, build_loopback_problems};
+use crate::lifecycle::Phase;
 use crate::local::{self, ExistingChecks, OrphanedCheck};
 use crate::probe::{ProbeResult, Prober};
 use crate::reap::{self, REAP_INTERVAL};
@@ -90,6 +89,8 @@ pub(crate) enum AgentAction {
     Reload(Box<FileDefinitions>),
     /// Updates local services with tags that were overridden in the catalog.
     AdoptTags(Vec<AdoptedTags>),
+    /// Runs checks before their regular time.
+    RunChecks(Vec<CheckId>),
 }
 
 pub(crate) struct AgentTask {
@@ -115,10 +116,11 @@ pub(crate) struct AgentTask {
     /// The most recently started background write of the check states.
     states_write: Option<JoinHandle<Result<(), AgentError>>>,
     boot_id: String,
-    /// When the checks with an expired result become critical in the catalog.
-    expiry_due: Option<Now>,
-    /// The checks whose status still rests on a result from before the agent started.
-    resumed_checks: BTreeSet<CheckId>,
+    /// When each check's old result is dropped, earliest first, and whether that happens only if the
+    /// node has failed.
+    old_results: VecDeque<(Now, CheckId, bool)>,
+    /// When each recently registered or moved instance begins to count as established.
+    established_at: BTreeMap<ServiceId, Now>,
     /// Wakes when this node's catalog entry changes, which may end its cluster maintenance.
     own_node: TopicWaiter,
     /// When to next look for services to deregister because a check has been critical for too long
@@ -196,8 +198,8 @@ impl AgentTask {
             states_due: None,
             states_write: None,
             boot_id: boot_id(),
-            expiry_due: None,
-            resumed_checks: BTreeSet::new(),
+            old_results: VecDeque::new(),
+            established_at: BTreeMap::new(),
             reap_due: now.after(REAP_INTERVAL),
             reader,
             proposer,
@@ -211,7 +213,7 @@ impl AgentTask {
         // Expire overdue TTL checks before the view is first published, so that readers never see a
         // persisted status whose TTL ran out while the agent was down.
         task.resume_ttl_checks(&states);
-        task.resume_or_expire_results(&states);
+        task.resume_or_start_checks(&states);
         task.refresh_cluster_maintenance();
         task.refresh_alias_checks();
         task.publish_local_view(PublishTo::Catalog);
@@ -272,7 +274,7 @@ impl AgentTask {
         let fixed = [
             Some(self.reap_due),
             self.states_due,
-            self.expiry_due,
+            self.old_results.front().map(|(due, ..)| *due),
             self.tracker.next_deadline(),
             self.log.next_deadline(),
             self.late_checks.next_deadline(),
@@ -306,12 +308,13 @@ impl AgentTask {
     /// for too long, persists check states, and logs summaries of suppressed lines.
     async fn run_due_timers(&mut self) {
         let now = self.clock.now();
-        let change = self.expire_ttl_checks(now).max(self.fail_expired_checks_if_due(now));
+        let change = self.expire_ttl_checks(now).max(self.drop_old_results_if_due(now));
         self.publish_view_after_check_change(change);
         if self.reap_due <= now {
             self.reap_due = now.after(REAP_INTERVAL);
             self.reap_critical_services(now).await;
             self.local.forget_old_authors(now);
+            self.established_at.retain(|_, at| now < *at);
             // Whether a loopback address is a problem depends on the size of the cluster.
             if !build_loopback_problems(&self.containers.peek()).is_empty() {
                 self.refresh_containers().await;
@@ -442,7 +445,8 @@ fn restore_local_view(
         local::set_check_result(&mut view, &id, state.status, state.output);
         if let Some(check) = view.checks.get_mut(&id).map(Arc::make_mut) {
             check.has_passed_before |= state.has_passed_before;
-            check.awaits_first_result = state.awaits_first_result;
+            check.life.phase =
+                if state.awaits_first_result { Phase::Starting } else { Phase::Settled };
         }
     }
     // If a server's catalog has a status for a check, prefer it to the persisted one. The catalog is

@@ -11,10 +11,10 @@ use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::reply::Topic;
 
+use crate::lifecycle::result_lifetime;
 use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
 use crate::sync::task::Generation;
-use crate::task::expiry::result_lifetime;
 use crate::task::{AgentTask, FinishedRun, STATES_WRITE_DELAY};
 use crate::{alias, history};
 
@@ -31,23 +31,17 @@ impl AgentTask {
     pub(super) fn handle_probe_results(&mut self, batch: &mut Vec<FinishedRun>) {
         let mut change = CheckChange::Unchanged;
         for FinishedRun { due, result } in batch.drain(..) {
-            let probe_status = result.as_ref().map(|result| result.status);
-            let status = self.tracker.finish_run(&due, probe_status, wall_time());
-            if probe_status.is_some_and(|status| status != HealthStatus::Critical) {
-                self.local.starting_checks.remove(&due.id);
-            }
-            let Some((result, check)) = result.zip(self.local.checks.get(&due.id)) else {
+            let check = self.local.checks.get(&due.id).map(Arc::as_ref);
+            let probed = check.zip(result.as_ref().map(|result| result.status));
+            let outcome = self.tracker.finish_run(&due, probed, self.clock.now(), wall_time());
+            let (Some(check), Some(result), Some((life, status))) = (check, result, outcome) else {
                 continue;
             };
-            if result.status != HealthStatus::Critical {
-                self.resumed_checks.remove(&due.id);
-            }
-            // The warning of `failures_before_warning` must not return an instance to DNS.
-            let status =
-                status.filter(|status| check.pending.is_none() || *status == result.status);
             // Persist the time of an unchanged result too, so that it is still valid after a crash.
-            if let Some(lifetime) = result_lifetime(&check.definition) {
-                self.schedule_persisting_check_states(lifetime / 3);
+            self.schedule_persisting_check_states(result_lifetime(&check.definition) / 3);
+            if local::set_lifecycle(&mut self.local, &due.id, life) {
+                change = change.max(CheckChange::Confirmed);
+                self.schedule_persisting_check_states(STATES_WRITE_DELAY);
             }
             if let Some(status) = status {
                 change = change.max(self.apply_and_log_result(&due.id, status, result.output));

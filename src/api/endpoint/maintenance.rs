@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use axum::response::Response;
-use lictor_agent::RESULT_WAIT_MAX;
 use lictor_base::model::check::{Check, maintenance_reason};
-use lictor_base::model::limits::MAINTENANCE_REASON_BYTES_MAX;
+use lictor_base::model::limits::{MAINTENANCE_REASON_BYTES_MAX, RERUN_WAIT_MAX};
 use lictor_base::model::maintenance::{
     Maintenance, MaintenanceKind, MaintenanceReport, MaintenanceTarget,
 };
@@ -104,7 +103,7 @@ async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> 
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
     }
     // A timeout is not an error: an instance with a slow check returns later.
-    let _ = tokio::time::timeout(RESULT_WAIT_MAX, wait_for_agents(&api, &target)).await;
+    let _ = tokio::time::timeout(RERUN_WAIT_MAX, wait_for_agents(&api, &target)).await;
     json(call.pretty, &has_ended)
 }
 
@@ -113,7 +112,11 @@ async fn wait_for_agents(api: &Api, target: &MaintenanceTarget) {
     let reader = &api.services.reader;
     let mut checks = reader.register_waiter(vec![Topic::Checks]);
     let is_ending = |view: &View| {
-        view.instances_of(target).iter().any(|it| it.checks().any(|it| it.is_ending_maintenance()))
+        view.instances_of(target).iter().any(|instance| {
+            instance.checks().any(|it| it.is_ending_maintenance())
+                && !instance.checks().any(|it| it.reports_failed_rerun())
+                && view.node(instance.node.name.folded()).is_some_and(|it| !it.is_marked_failed())
+        })
     };
     while is_ending(&reader.load()) {
         checks.changed().await;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::health::{HealthSeverity, HealthStatus};
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::marker::{
-    AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME,
+    AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, FAILED_RERUN_INFIX,
     NO_MAINTENANCE_REASON, TERMINATING_POD_OUTPUT, UNREADY_POD_OUTPUT,
 };
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
@@ -48,8 +48,8 @@ pub struct Check {
     /// use [`Check::has_passed`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_passed_before: bool,
-    /// Whether the check has had a result. An agent sets this only for a critical check that has
-    /// never passed, and omits `Some(true)` if the output shows it.
+    /// `Some(false)` while the target of a critical check may still be starting. An agent omits
+    /// `Some(true)` if the output or an earlier pass shows that the check has had a result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_result: Option<bool>,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
@@ -74,13 +74,13 @@ impl Check {
         self.status != HealthStatus::Critical || self.has_passed_before
     }
 
-    /// Returns whether the check is critical only because it has had no result yet. This ends after
-    /// a fixed time, because the first result may never arrive.
+    /// Returns whether the check is critical only because its target may be starting. This ends
+    /// after a fixed time, because the first result may never arrive.
     #[must_use]
     pub fn is_in_first_run(&self, now: Now) -> bool {
         let is_periodic = self.settings.as_ref().is_some_and(|it| !it.interval.is_empty())
             || self.definition.as_ref().is_some_and(|it| !it.interval.is_zero());
-        let looks_new = is_periodic && self.output.is_empty();
+        let looks_new = is_periodic && self.output.is_empty() && !self.has_passed();
         let time_max = match (self.has_result, self.kind.as_str()) {
             (Some(false), _) => FIRST_RUN_MAX,
             // Older agents and external monitors do not set `has_result`, so assume that their
@@ -89,7 +89,7 @@ impl Check {
             (None, _) if looks_new => FIRST_RUN_MAX,
             (Some(true) | None, _) => return false,
         };
-        !self.has_passed() && now.since(self.status_since) < time_max
+        self.status == HealthStatus::Critical && now.since(self.status_since) < time_max
     }
 
     /// Returns whether this is the check of a new pod that has never been ready.
@@ -147,6 +147,12 @@ impl Check {
     #[must_use]
     pub fn is_ending_maintenance(&self) -> bool {
         self.name == ENDING_MAINTENANCE_NAME && self.is_maintenance()
+    }
+
+    /// Returns whether maintenance is still ending because a rerun has failed.
+    #[must_use]
+    pub fn reports_failed_rerun(&self) -> bool {
+        self.is_ending_maintenance() && self.notes.contains(FAILED_RERUN_INFIX)
     }
 
     /// Returns whether this is the `serfHealth` check of a node that was restored from a snapshot
@@ -268,7 +274,7 @@ pub struct CheckedService {
     pub tags: Vec<Tag>,
 }
 
-/// How long a new check may lack a result before it counts as failed.
+/// How long a deployed process may take to pass its checks before it counts as failed.
 pub const FIRST_RUN_MAX: Duration = Duration::from_secs(30);
 
 const UNMARKED_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);

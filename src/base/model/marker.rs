@@ -23,6 +23,9 @@ pub const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a d
 /// Starts the notes of a check with which an agent withholds an instance.
 pub const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";
 
+/// Follows the ID in those notes once the awaited check has run.
+pub const FAILED_RERUN_INFIX: &str = ", which has failed so far";
+
 /// The reason of a maintenance record that version 0.10.0 stored for a failover.
 pub const HOLD_REASON: &str = "it failed and a standby took over (failback = false)";
 
@@ -91,6 +94,7 @@ mod tests {
         assert_eq!(ENDING_MAINTENANCE_NAME, "Ending Maintenance Mode");
         assert_eq!(NO_MAINTENANCE_REASON, "but no reason was provided. This is a default message.");
         assert_eq!(AWAITED_CHECK_PREFIX, "waiting for the result of check ");
+        assert_eq!(FAILED_RERUN_INFIX, ", which has failed so far");
         assert_eq!(FAILOVER_NOTES_SUFFIX, "(failback = false)");
         assert_eq!(HOLD_REASON, "it failed and a standby took over (failback = false)");
         assert_eq!(KUBERNETES_VERSION_PREFIX, "Written at resource version ");

@@ -2,7 +2,7 @@ mod persistence;
 
 mod panics;
 
-mod pending;
+mod lifecycle;
 
 mod selection_fields;
 

@@ -88,3 +88,10 @@ pub const PRIMARY_RETURN_TIME: Duration = Duration::from_secs(30);
 
 /// How long the cluster remembers the failovers of a service that has no instances.
 pub const FAILOVER_RETENTION: Duration = Duration::from_secs(7 * 86_400);
+
+/// How long the catalog retains the old result of a check after a reboot or a change of address. A
+/// healthy target usually responds sooner, and then loses neither its DNS records nor its sessions.
+pub const OLD_RESULT_TIME: Duration = Duration::from_secs(1);
+
+/// How long a request that ends maintenance waits for the checks. It exceeds their default timeouts.
+pub const RERUN_WAIT_MAX: Duration = Duration::from_secs(45);

@@ -7,6 +7,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
+use lictor_base::model::marker::ENDING_MAINTENANCE_NAME;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState,
@@ -315,6 +316,18 @@ impl StatusReport {
 }
 
 impl ServiceStatusReport {
+    /// Returns whether the name does not resolve, and an instance is still starting.
+    pub(super) fn awaits_first_instance(&self) -> bool {
+        let is_starting = |instance: &InstanceStatusReport| {
+            instance.has_caveat(CaveatKind::Starting)
+                || instance
+                    .checks
+                    .iter()
+                    .any(|it| it.is_starting || it.name == ENDING_MAINTENANCE_NAME)
+        };
+        self.instances.iter().all(|it| !it.in_dns) && self.instances.iter().any(is_starting)
+    }
+
     fn evaluate(&self, failing_open: &[FailOpenReport]) -> ServiceHealth<'_> {
         let mut health = ServiceHealth::new(&self.service, fails_open(failing_open, &self.service));
         for instance in &self.instances {

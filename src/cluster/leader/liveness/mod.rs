@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use lictor_base::model::cluster::member::PingOutcome;
 use lictor_base::model::limits::{
-    CLOSED_PORT_EXTRA_TIME, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME,
+    CLOSED_PORT_EXTRA_TIME, OLD_RESULT_TIME, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME,
 };
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -308,7 +308,7 @@ const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// The time that a returning agent gets to replace the check results from before its failure. It
 /// exceeds the time for which a restarted agent withholds an expired result.
-const RESYNC_TIME: Duration = Duration::from_millis(1_500);
+const RESYNC_TIME: Duration = OLD_RESULT_TIME.saturating_add(Duration::from_millis(500));
 
 /// Minimum interval between two pings of an agent, and between two queries of the servers.
 const PROBE_INTERVAL: Duration = Duration::from_millis(400);

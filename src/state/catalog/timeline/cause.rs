@@ -52,7 +52,9 @@ impl<'a> InstanceState<'a> {
             Self::Failed(check) if check.is_serf_health() => {
                 ("its node failed".to_owned(), &check.output)
             }
-            Self::Failed(check) if check.is_in_first_run(check.status_since) => {
+            Self::Failed(check)
+                if check.output.is_empty() && check.is_in_first_run(check.status_since) =>
+            {
                 (STARTING_OUTPUT.to_owned(), "")
             }
             Self::Failed(check) if check.output.is_empty() => {
@@ -148,7 +150,7 @@ fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, St
             }
         }
         (InstanceState::InDns, InstanceState::Failed(check))
-            if check.is_in_first_run(check.status_since) =>
+            if !check.has_passed() && check.is_in_first_run(check.status_since) =>
         {
             format!("check `{}` was added", check.id)
         }

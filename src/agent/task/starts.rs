@@ -1,0 +1,278 @@
+//! Derives the events of [`crate::lifecycle`] from the stored results, from changed definitions and
+//! from the node's catalog entry.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use lictor_base::model::check::{Check, maintenance_check_ids};
+use lictor_base::model::definition::Probe;
+use lictor_base::model::health::HealthStatus::Critical;
+use lictor_base::model::limits::OLD_RESULT_TIME;
+use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::time::Now;
+use lictor_base::supervise::process::wall_time;
+
+use crate::LocalView;
+use crate::lifecycle::{Lifecycle, Phase, StartEvent, is_evaluated_by_agent, result_lifetime};
+use crate::local::{self, CheckChange};
+use crate::store::{PersistedCheckState, PersistedRun};
+use crate::sync::withhold::is_handed_over;
+use crate::task::results::PublishTo;
+use crate::task::{AgentTask, STATES_WRITE_DELAY};
+use crate::threshold::ResultStreak;
+
+/// The owners of checks: service IDs, and `None` for the node.
+type CheckOwners = BTreeSet<Option<ServiceId>>;
+
+impl AgentTask {
+    /// Resumes the checks that have a valid stored result, and starts the others.
+    pub(super) fn resume_or_start_checks(
+        &mut self,
+        states: &BTreeMap<CheckId, PersistedCheckState>,
+    ) {
+        let (guards, wall) = (find_primary_guards(&self.local), wall_time());
+        for (id, check) in &self.local.checks.clone() {
+            let (definition, mut life) = (&check.definition, check.life);
+            let is_periodic = definition.probe.timing().is_some();
+            life.is_booting = is_periodic || definition.probe.ttl().is_some();
+            local::set_lifecycle(&mut self.local, id, life);
+            // The result lies in the future if the clock was set back.
+            let is_recent =
+                |at: Now| wall.since(at).max(at.since(wall)) <= result_lifetime(definition);
+            let event =
+                match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
+                    Some(run) if is_recent(run.at) && run.boot_id == self.boot_id => {
+                        self.tracker.resume_last_result(id, run.at, run.streak);
+                        continue;
+                    }
+                    Some(_) => StartEvent::Expired,
+                    None => StartEvent::Booted,
+                };
+            self.start_check(id, event, guards.contains(&definition.service_id));
+        }
+    }
+
+    /// Returns the latest run of each periodic check, for persisting.
+    pub(super) fn last_runs(&self) -> BTreeMap<CheckId, PersistedRun> {
+        let runs = self.tracker.last_results().filter_map(|(id, at, streak)| {
+            let at = match self.local.checks.get(id)?.life.phase {
+                Phase::Settled => at,
+                Phase::Starting | Phase::Added => return None,
+                Phase::Moved | Phase::Returning | Phase::Unknown => Now(0),
+            };
+            Some((id.clone(), PersistedRun { at, boot_id: self.boot_id.clone(), streak }))
+        });
+        runs.collect()
+    }
+
+    /// Starts the checks whose definition differs from `before`, or whose maintenance has ended.
+    pub(super) fn start_changed_checks(&mut self, before: &LocalView) {
+        let (after, now) = (self.local.clone(), self.clock.now());
+        let moved = self.record_new_addresses(before, now);
+        // These take a scan of all definitions, which the registration of an instance must not.
+        let guards = LazyCell::new(|| find_primary_guards(&after));
+        let failing = LazyCell::new(|| find_failing_owners(before));
+        let mut ended = CheckOwners::new();
+        for difference in before.checks.diff(&after.checks) {
+            let (old, new) = match difference {
+                DiffItem::Add(_, new) => (None, &new.definition),
+                DiffItem::Update { old, new } => (Some(&old.1.definition), &new.1.definition),
+                DiffItem::Remove(_, old) => {
+                    let is_maintenance = old.definition.probe == Probe::Maintenance;
+                    ended.extend(is_maintenance.then(|| old.definition.service_id.clone()));
+                    continue;
+                }
+            };
+            if old.is_some_and(|old| Arc::ptr_eq(old, new)) || !is_evaluated_by_agent(new) {
+                continue;
+            }
+            let (owner, id) = (&new.service_id, new.service_id.as_ref());
+            let is_young =
+                id.and_then(|id| self.established_at.get(id)).is_some_and(|at| now < *at);
+            let event = match old {
+                _ if moved.contains(owner) && old.is_none_or(|it| it.probe != new.probe) => {
+                    StartEvent::Moved
+                }
+                Some(_) => StartEvent::Changed,
+                None if is_young || (id.is_some() && failing.contains(owner)) => StartEvent::New,
+                None => StartEvent::Added,
+            };
+            let is_primary = id
+                .and_then(|id| after.services.get(id))
+                .is_some_and(|it| !it.definition.failback.0);
+            if is_primary && event != StartEvent::Changed && is_in_maintenance(&after, id) {
+                // A critical check would make the standby that serves meanwhile wait for the primary.
+                self.start_check(&new.id, StartEvent::MaintenanceEnded, true);
+            } else {
+                self.start_check(
+                    &new.id,
+                    event,
+                    is_primary || (event == StartEvent::Added && guards.contains(owner)),
+                );
+            }
+        }
+        self.start_checks_after_maintenance(&ended);
+    }
+
+    /// Notes the instances that are new or have another address or port, and returns the latter.
+    fn record_new_addresses(&mut self, before: &LocalView, now: Now) -> CheckOwners {
+        let mut moved = CheckOwners::new();
+        for difference in before.services.diff(&self.local.services) {
+            let id = match difference {
+                DiffItem::Add(id, _) => id,
+                DiffItem::Update { old: (id, old), new: (_, new) }
+                    if old.endpoint() != new.endpoint() =>
+                {
+                    moved.insert(Some(id.clone()));
+                    id
+                }
+                DiffItem::Update { .. } | DiffItem::Remove(..) => continue,
+            };
+            self.established_at.insert(id.clone(), now.after(ESTABLISHED_AFTER));
+        }
+        moved
+    }
+
+    pub(super) fn handle_own_node_change(&mut self) {
+        let mut is_changed = self.refresh_cluster_maintenance();
+        if self.is_own_node_failed() {
+            // A stored result would now return an instance to DNS, instead of keeping it there.
+            for (id, _) in self.local.checks.clone().iter().filter(|(_, it)| it.is_resumed()) {
+                self.start_check(id, StartEvent::Expired, false);
+                is_changed |= self.drop_old_result(id);
+            }
+        }
+        if is_changed {
+            self.refresh_alias_checks();
+            self.publish_local_view(PublishTo::Catalog);
+        }
+    }
+
+    /// Starts the checks whose cluster maintenance has ended, and returns whether any has.
+    pub(super) fn refresh_cluster_maintenance(&mut self) -> bool {
+        let current = self.load_cluster_maintenance();
+        let differences = self.local.cluster_maintenance.diff(&current);
+        let ended = differences.filter_map(|difference| match difference {
+            DiffItem::Add(_, check) | DiffItem::Update { new: (_, check), .. } => {
+                check.is_ending_maintenance().then_some(check)
+            }
+            // The servers remove a node's check themselves, and older ones also an instance's.
+            DiffItem::Remove(id, check) => (check.is_cluster_maintenance()
+                && !self.local.checks.contains_key(id))
+            .then_some(check),
+        });
+        let ended: CheckOwners = ended.map(|it| Some(it.service.as_ref()?.id.clone())).collect();
+        self.local.cluster_maintenance = current;
+        self.start_checks_after_maintenance(&ended);
+        !ended.is_empty()
+    }
+
+    fn load_cluster_maintenance(&self) -> OrdMap<CheckId, Arc<Check>> {
+        let view = self.reader.load();
+        let Some(entry) = view.node(self.options.node.folded()) else { return OrdMap::new() };
+        // Maintenance checks begin with an underscore, so the scan can end before the letters.
+        let checks = entry.checks.iter().take_while(|(id, _)| id.folded() < "a");
+        let checks = checks.filter(|(_, it)| it.is_cluster_maintenance() || is_handed_over(it));
+        checks.map(|(id, check)| (id.clone(), Arc::clone(check))).collect()
+    }
+
+    /// Starts the periodic checks of `owners`. The node includes all of its instances.
+    fn start_checks_after_maintenance(&mut self, owners: &CheckOwners) {
+        if owners.is_empty() {
+            return;
+        }
+        let guards = find_primary_guards(&self.local);
+        for (id, check) in &self.local.checks.clone() {
+            let owner = &check.definition.service_id;
+            if check.definition.probe.timing().is_some()
+                && (owners.contains(&None) || owners.contains(owner))
+            {
+                self.start_check(id, StartEvent::MaintenanceEnded, guards.contains(owner));
+            }
+        }
+    }
+
+    fn start_check(&mut self, id: &CheckId, event: StartEvent, guards_primary: bool) {
+        let check = self.local.checks.get(id).filter(|it| is_evaluated_by_agent(&it.definition));
+        let (Some(check), now) = (check, self.clock.now()) else { return };
+        let life = Lifecycle::start(check, event, guards_primary, now);
+        local::set_lifecycle(&mut self.local, id, life);
+        if event == StartEvent::Expired {
+            self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
+        }
+        self.tracker.restart(id, now);
+        self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+        let output = match (event, life.phase) {
+            (StartEvent::Expired, _) if !self.local.discard_check_output => EXPIRED_OUTPUT,
+            (StartEvent::Expired, _) | (StartEvent::Moved, Phase::Moved) => "",
+            _ => return,
+        };
+        local::set_check_result(&mut self.local, id, Critical, output.to_owned());
+        self.tracker.record_status(id, Critical, now);
+        // A failover is permanent, so a check that could cause one waits for its result.
+        let waits = guards_primary && event == StartEvent::Expired;
+        self.old_results.push_back((now.after(OLD_RESULT_TIME), id.clone(), waits));
+    }
+
+    /// Releases the critical status of the checks that are too slow to replace their old result.
+    pub(super) fn drop_old_results_if_due(&mut self, now: Now) -> CheckChange {
+        let mut change = CheckChange::Unchanged;
+        while self.old_results.front().is_some_and(|(due, ..)| *due <= now)
+            && let Some((_, id, waits)) = self.old_results.pop_front()
+        {
+            if (!waits || self.is_own_node_failed()) && self.drop_old_result(&id) {
+                change = CheckChange::Confirmed;
+            }
+        }
+        change
+    }
+
+    fn drop_old_result(&mut self, id: &CheckId) -> bool {
+        let life = self.local.checks.get(id).and_then(|check| check.life.drop_old_result());
+        life.is_some_and(|life| local::set_lifecycle(&mut self.local, id, life))
+    }
+
+    fn is_own_node_failed(&self) -> bool {
+        self.reader.load().node(self.options.node.folded()).is_some_and(|it| it.is_marked_failed())
+    }
+}
+
+fn is_in_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
+    maintenance_check_ids(service)
+        .any(|id| local.checks.contains_key(&*id) || local.cluster_maintenance.contains_key(&*id))
+}
+
+fn find_failing_owners(local: &LocalView) -> CheckOwners {
+    let failing = local.checks.values().filter(|it| {
+        it.status == Critical && !it.life.is_pending() && it.definition.probe != Probe::Maintenance
+    });
+    failing.map(|it| it.definition.service_id.clone()).collect()
+}
+
+/// Returns the owners whose checks can fail an instance with `failback = false`.
+fn find_primary_guards(local: &LocalView) -> CheckOwners {
+    let primaries = local.services.iter().filter(|(_, it)| !it.definition.failback.0);
+    let mut owners: CheckOwners = primaries.flat_map(|(id, _)| [Some(id.clone()), None]).collect();
+    let mut count = 0;
+    // Each round follows one more level of aliases.
+    while count < owners.len() {
+        count = owners.len();
+        for check in local.checks.values() {
+            if let Some((_, service)) = check.definition.probe.alias_target()
+                && owners.contains(&check.definition.service_id)
+            {
+                owners.insert(service.cloned());
+            }
+        }
+    }
+    owners
+}
+
+/// A check that follows its instance within this time counts as part of the same registration.
+const ESTABLISHED_AFTER: Duration = Duration::from_secs(5);
+
+const EXPIRED_OUTPUT: &str = "The last result expired while the agent was not running";
