@@ -32,7 +32,7 @@ use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
 use crate::sync::fields::FieldMask;
-use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
+use crate::sync::task::{CatalogSyncer, Generation, LeaveRequest, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
 use crate::{AgentError, AgentOptions, FileDefinitions, LocalCheck, LocalView, sync};
 
@@ -76,9 +76,8 @@ impl LocalViewWatcher {
     }
 }
 
-/// The channel on which `leave` asks the catalog sync task to deregister this node. The value sent
-/// is a second channel, on which that task returns the result.
-type LeaveSender = oneshot::Sender<oneshot::Sender<Result<(), String>>>;
+/// The channel on which `leave` asks the catalog sync task to deregister this node.
+type LeaveSender = oneshot::Sender<LeaveRequest>;
 
 impl Agent {
     /// Loads the persisted state, applies the definitions in `files`, and spawns the check and sync
@@ -354,15 +353,16 @@ impl Agent {
     }
 
     /// Deregisters this node with its services and checks from the catalog, and stops syncing.
+    /// If it `may_return`, the standbys of its primaries wait before they take over.
     ///
     /// # Errors
     /// Returns [`AgentError::Storage`] with the catalog's error message if the deregistration
     /// fails.
-    pub async fn leave(&self) -> Result<(), AgentError> {
+    pub async fn leave(&self, may_return: bool) -> Result<(), AgentError> {
         let leave = lock(&self.leave).take();
         let Some(leave) = leave else { return Ok(()) };
         let (done, reply) = oneshot::channel();
-        if leave.send(done).is_err() {
+        if leave.send(LeaveRequest { may_return, done }).is_err() {
             return Err(shutting_down_error());
         }
         reply.await.unwrap_or(Ok(())).map_err(AgentError::Storage)

@@ -53,15 +53,20 @@ pub(crate) struct FixtureOptions {
     pub(crate) disk: Option<SimDisk>,
     /// Cancelling this token acts as SIGTERM.
     pub(crate) terminate: CancellationToken,
+    /// Cancelling this parent of `terminate` acts as SIGINT instead.
+    pub(crate) interrupt: CancellationToken,
     /// Is called as soon as the agent serves requests.
     pub(crate) on_start: Box<dyn Fn(FixtureAgent) + Send + Sync>,
 }
 
 /// Runs an agent until it exits.
 pub(crate) async fn run(options: FixtureOptions) -> Result<ExitCode, ServerError> {
-    let terminate = stream::once(options.terminate.clone().cancelled_owned());
+    let parent = options.interrupt.clone();
+    let interrupt = stream::once(parent.clone().cancelled_owned());
+    let terminate = stream::once(options.terminate.clone().cancelled_owned())
+        .filter(move |()| std::future::ready(!parent.is_cancelled()));
     let signals = AgentSignals {
-        interrupt: stream::pending().boxed(),
+        interrupt: interrupt.chain(stream::pending()).boxed(),
         terminate: terminate.chain(stream::pending()).boxed(),
         hangup: stream::pending().boxed(),
     };

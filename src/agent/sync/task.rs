@@ -83,14 +83,17 @@ pub(crate) struct CatalogSyncer {
     pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
 }
 
-/// Receives the request to leave the cluster, which carries a channel for the result.
-pub(crate) type LeaveReceiver = oneshot::Receiver<oneshot::Sender<Result<(), String>>>;
+/// The request of [`Agent::leave`](crate::Agent::leave).
+pub(crate) struct LeaveRequest {
+    pub(crate) may_return: bool,
+    pub(crate) done: oneshot::Sender<Result<(), String>>,
+}
 
 /// Syncs until `stop` is cancelled or a leave request arrives. May be called again after a panic,
 /// and then starts with a full sync.
 pub(crate) async fn run(
     syncer: &mut CatalogSyncer,
-    leave: &mut LeaveReceiver,
+    leave: &mut oneshot::Receiver<LeaveRequest>,
     stop: &CancellationToken,
 ) {
     syncer.baseline = None;
@@ -114,9 +117,9 @@ pub(crate) async fn run(
             // Poll shutdown and leave first, so that a stream of changes cannot starve them.
             () = stop.cancelled() => break,
             result = &mut *leave, if is_leave_open => match result {
-                Ok(done) => {
+                Ok(LeaveRequest { may_return, done }) => {
                     // The receiver has been dropped if the caller stopped waiting.
-                    let _ = done.send(syncer.deregister_node().await);
+                    let _ = done.send(syncer.deregister_node(may_return).await);
                     break;
                 }
                 // All `Agent` handles were dropped, so no leave request can arrive. The
@@ -469,10 +472,13 @@ impl CatalogSyncer {
     }
 
     /// Deregisters the local node, with its services and checks, from the catalog.
-    async fn deregister_node(&self) -> Result<(), String> {
+    async fn deregister_node(&self, may_return: bool) -> Result<(), String> {
         let node = self.options.node.clone();
-        let target = DeregistrationTarget::Node;
-        let command = Command::Deregister(Deregistration { node, target });
+        let command = if may_return && CommandLevel::TAKEOVER <= self.proposer.command_level() {
+            FailoverAction::Leave(node).into()
+        } else {
+            Command::Deregister(Deregistration { node, target: DeregistrationTarget::Node })
+        };
         match self.proposer.propose_from(Author::default(), &Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),

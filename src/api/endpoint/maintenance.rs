@@ -95,9 +95,14 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
 /// Responds with whether the target had a record or a hold.
 async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
-    // The flag prevents the rollback of a server, so set it only if it has an effect.
-    let awaits_checks = !api.services.reader.load().instances_to_recheck(&target).is_empty();
-    let end = MaintenanceEnd { target: target.clone(), only_if_expired: false, awaits_checks };
+    // The flags prevent the rollback of a server, so set them only if they have an effect.
+    let view = || api.services.reader.load();
+    let end = MaintenanceEnd {
+        target: target.clone(),
+        only_if_expired: false,
+        awaits_checks: !view().instances_to_recheck(&target).is_empty(),
+        deletes_unused_record: view().is_last_hold_of_unused_service(&target),
+    };
     let has_ended = api.propose(&call, Command::MaintenanceEnd(end)).await?;
     if !has_ended && !api.services.reader.load().is_registered(&target) {
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));

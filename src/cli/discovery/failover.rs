@@ -83,7 +83,11 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
     let reports = fetch_reports(&client, &ApiRequest::get(LIST_CONTEXT, PATH))?;
     flags.print(&reports, output, |reports| {
         let rows = reports.iter().flat_map(|report| {
-            report.instances.iter().map(|it| {
+            let unused = report
+                .instances
+                .is_empty()
+                .then(|| row(&[&report.service_name, "-", "-", "-", "-"]));
+            unused.into_iter().chain(report.instances.iter().map(|it| {
                 let priority = it.priority.map_or("-".to_owned(), |it| it.0.to_string());
                 row(&[
                     &report.service_name,
@@ -92,7 +96,7 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
                     &priority,
                     it.role.as_str(),
                 ])
-            })
+            }))
         });
         render_with_header(&["Service", "Node", "Instance", "Priority", "Role"], rows)
     })?;

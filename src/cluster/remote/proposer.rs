@@ -304,6 +304,7 @@ pub async fn handle_client_request(
 fn changes_reserved_node(command: &Command, view: &lictor_state::catalog::View) -> bool {
     let deregistered = match command {
         Command::Deregister(deregistration) => Some(&deregistration.node),
+        Command::Failover(FailoverUpdate { action: FailoverAction::Leave(node) }) => Some(node),
         _ => None,
     };
     let mut nodes = command.registrations().map(|it| &it.node).chain(deregistered);
@@ -328,7 +329,9 @@ fn is_proposed_by_client_agents(command: &Command) -> bool {
             | Command::SessionCreate(_)
             | Command::SessionDestroy(_)
             | Command::Transact(_)
-            | Command::Failover(FailoverUpdate { action: FailoverAction::AwaitStartup(..) })
+            | Command::Failover(FailoverUpdate {
+                action: FailoverAction::AwaitStartup(..) | FailoverAction::Leave(_)
+            })
     )
 }
 

@@ -42,7 +42,12 @@ fn plan_due_commands(view: &View, level: CommandLevel, now: Now) -> Vec<Command>
     let ends = expired.map(|record| {
         let awaits_checks = !view.instances_to_recheck(&record.target).is_empty();
         let target = record.target.clone();
-        Command::MaintenanceEnd(MaintenanceEnd { target, only_if_expired: true, awaits_checks })
+        Command::MaintenanceEnd(MaintenanceEnd {
+            target,
+            only_if_expired: true,
+            awaits_checks,
+            deletes_unused_record: false,
+        })
     });
     let due = view.failover_records().into_iter().filter(|(_, it)| it.is_review_due(now));
     let actions = due

@@ -2,6 +2,7 @@
 //! sessions. The `leader` module computes the commands, and this loop proposes them periodically
 //! and after catalog changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,17 +118,15 @@ impl LeaderDuties {
         let stale_imports = commands_to_mark_imports_stale(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
-            let member = serf_health_change_in_command(&command);
+            let changes = serf_health_changes_in_command(&command);
             // The earlier proposals may have waited through a partition or an election.
-            if let Some((member, _)) = &member
-                && verdicts.get(member).is_some_and(|it| self.liveness.verdict(member) != Some(*it))
-            {
-                continue;
-            }
-            if term.propose(command).await
-                && let Some((member, status)) = member
-            {
-                log_member_change(&member, status);
+            let is_outdated = changes.keys().any(|member| {
+                verdicts.get(member).is_some_and(|it| self.liveness.verdict(member) != Some(*it))
+            });
+            if !is_outdated && term.propose(command).await {
+                for (member, status) in changes {
+                    log_member_change(&member, status);
+                }
             }
         }
         for command in forgotten.into_iter().chain(tokens).chain(stale_imports) {
@@ -179,13 +178,12 @@ fn commands_to_mark_imports_stale(view: &View) -> Vec<Command> {
 
 /// If `command` sets a gossip member's `serfHealth` check, returns the member's name and the new
 /// status.
-fn serf_health_change_in_command(command: &Command) -> Option<(NodeName, HealthStatus)> {
-    let (Command::Register(registration) | Command::Welcome(registration)) = command else {
-        return None;
-    };
-    let mut checks = registration.checks.iter();
-    let health = checks.find(|check| check.id.as_str() == SERF_HEALTH)?;
-    Some((registration.node.clone(), health.status))
+fn serf_health_changes_in_command(command: &Command) -> BTreeMap<NodeName, HealthStatus> {
+    let changes = command.registrations().filter_map(|registration| {
+        let health = registration.checks.iter().find(|check| check.id.as_str() == SERF_HEALTH)?;
+        Some((registration.node.clone(), health.status))
+    });
+    changes.collect()
 }
 
 /// Logs a member's new health, using the same messages as Consul.

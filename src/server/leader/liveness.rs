@@ -18,6 +18,7 @@ use lictor_cluster::leader::{
     LivenessJudge, LivenessPlan, LivenessTimeouts, NodeSources, Verdict, Verdicts,
 };
 use lictor_cluster::remote::{decode_message, encode_message};
+use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -46,6 +47,8 @@ enum ProbeResult {
     Contacts(ContactAges),
     /// A server is too old to report its callers.
     OlderServer,
+    /// The proposal of a takeover has ended.
+    Proposed,
 }
 
 type RunningProbes<'a> = FuturesUnordered<BoxFuture<'a, ProbeResult>>;
@@ -58,16 +61,24 @@ impl LeaderTask for LivenessMonitor {
         let (mut judge, mut probes) = (LivenessJudge::new(self.timeouts), RunningProbes::new());
         let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
         let mut suspects = pool.watch_suspects();
+        let mut failovers = term.reader.register_waiter(vec![Topic::Maintenance]);
         while let Some(cluster) = self.status_with_quorum().filter(|it| it.term == term.number) {
-            let nodes = NodeSources {
-                view: &term.reader.load(),
-                members: &pool.members(),
-                suspects: &suspects.borrow_and_update(),
-                absent: &absent.borrow_and_update(),
-                peers: &cluster.peers,
+            let mut plan = {
+                let sources = NodeSources {
+                    view: &term.reader.load(),
+                    members: &pool.members(),
+                    suspects: &suspects.borrow_and_update(),
+                    absent: &absent.borrow_and_update(),
+                    peers: &cluster.peers,
+                };
+                judge.poll(self.now(), sources.list_nodes(), sources.list_departures())
+            };
+            for action in plan.takeovers.drain(..) {
+                probes.push(Box::pin(async move {
+                    term.propose(action.into()).await;
+                    ProbeResult::Proposed
+                }));
             }
-            .list_nodes();
-            let plan = judge.poll(self.now(), nodes);
             self.start_probes(&plan, &cluster, &probes);
             let delay = plan.next_poll.map(|delay| delay.saturating_sub(POLL_INTERVAL_MIN));
             self.publish(term.number, plan);
@@ -77,6 +88,7 @@ impl LeaderTask for LivenessMonitor {
                     biased;
                     () = pool.changed() => {}
                     Ok(()) = suspects.changed() => {}
+                    () = failovers.changed() => {}
                     Ok(()) = absent.changed() => {}
                     () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
                 }
@@ -190,6 +202,7 @@ impl LivenessMonitor {
         while let Some(result) = probes.next().await {
             match result {
                 ProbeResult::Ping(name, outcome) => judge.record_ping(self.now(), &name, outcome),
+                ProbeResult::Proposed => {}
                 ProbeResult::OlderServer => judge.record_older_server(),
                 ProbeResult::Contacts(ages) => judge.record_contacts(self.now(), &ages),
             }

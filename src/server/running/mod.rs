@@ -226,13 +226,18 @@ impl RunningAgent {
         }
     }
 
-    async fn shutdown_gracefully(mut self, is_leave: bool, left: Option<oneshot::Sender<()>>) {
+    async fn shutdown_gracefully(mut self, mut is_leave: bool, left: Option<oneshot::Sender<()>>) {
         notify::send_stopping();
         tracing::info!(leaves = is_leave, "stopping");
         self.shutdown.leader.cancel();
         self.watches.stop().await;
-        if is_leave && let Err(error) = self.agent.leave().await {
+        let has_primary = self.agent.local().services.values().any(|it| !it.definition.failback.0);
+        // A signal, unlike a request, is also part of a restart.
+        let may_return = has_primary && left.is_none();
+        if is_leave && let Err(error) = self.agent.leave(may_return).await {
             tracing::warn!(error = %error, "failed to record in the catalog that this agent is leaving");
+            // After a leave through gossip alone, a standby would take over at once.
+            is_leave = !may_return;
         }
         self.cluster.step_down(is_leave).await;
         // Ignore a failed send: the HTTP client may have disconnected.

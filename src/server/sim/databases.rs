@@ -66,7 +66,7 @@ impl DatabaseWorkload {
         let has_evidence = script.steps.iter().any(|step| may_deregister(&step.action));
         let (mut tasks, mut rng) = (JoinSet::new(), Rng::with_seed(script.seed));
         let databases =
-            [("reliable-db", true), ("failing-db", false)].map(|(name, is_reliable)| {
+            [(RELIABLE_DATABASE, true), ("failing-db", false)].map(|(name, is_reliable)| {
                 let database = Arc::new(Database {
                     name,
                     is_reliable,
@@ -259,6 +259,8 @@ fn may_deregister(action: &ScriptAction) -> bool {
         ScriptAction::NodeAction(Deregister | ForceLeave | StartEmpty | Stop | WipeDisk, _)
     )
 }
+
+pub(super) const RELIABLE_DATABASE: &str = "reliable-db";
 
 const PORT: u16 = 5432;
 

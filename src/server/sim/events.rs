@@ -41,6 +41,7 @@ pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
         0 => builder.isolate_for_long(),
         1 => builder.replace_all_servers(),
         2 | 3 => builder.disturb_quiet_cluster(),
+        4 => builder.restart_on_signals(),
         _ => {}
     }
 }
@@ -110,6 +111,24 @@ impl EventBuilder<'_> {
             0 => self.add(ScriptAction::RestoreSnapshot, 0),
             1 => self.restart(NodeAction::Kill, Some(NodeAction::ForceLeave)),
             _ => self.add_to_random_node(NodeAction::Deregister),
+        }
+    }
+
+    /// Restarts the machine of the primaries, or the whole site in a random order.
+    fn restart_on_signals(&mut self) {
+        let mut nodes = self.nodes();
+        self.add(ScriptAction::Heal, 0);
+        self.add(ScriptAction::NodeAction(NodeAction::Start, nodes.clone()), 0);
+        self.at += Duration::from_secs(5);
+        if self.rng.bool() {
+            nodes.retain(|node| *node == NodeSelector::Agent(1));
+        }
+        for action in [NodeAction::Interrupt, NodeAction::Start] {
+            self.rng.shuffle(&mut nodes);
+            for node in &nodes {
+                self.add(ScriptAction::NodeAction(action, vec![*node]), 500);
+            }
+            self.at += Duration::from_secs(2);
         }
     }
 

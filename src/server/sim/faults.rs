@@ -62,6 +62,7 @@ impl Simulation {
             }
             (NodeAction::WipeDisk, _) => hosts.wipe_disk(host),
             (NodeAction::Stop, Some(process)) => process.terminate.cancel(),
+            (NodeAction::Interrupt, Some(process)) => process.interrupt.cancel(),
             (NodeAction::Pause(time), Some(process)) => drop(self.tasks.spawn(process.pause(time))),
             (NodeAction::SkewClock(time), Some(control)) => {
                 control.process.set_clock(|now| now.after(time));
@@ -71,6 +72,7 @@ impl Simulation {
             }
             (
                 NodeAction::Stop
+                | NodeAction::Interrupt
                 | NodeAction::Pause(_)
                 | NodeAction::SkewClock(_)
                 | NodeAction::RewindClock(_),

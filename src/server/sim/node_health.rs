@@ -18,6 +18,7 @@ use lictor_state::cluster::Proposer as _;
 use serde_json::json;
 use tokio::time::sleep;
 
+use crate::sim::databases::RELIABLE_DATABASE;
 use crate::sim::hosts::{HostId, Hosts};
 use crate::sim::script::Expectation;
 use crate::sim::servers::SimServer;
@@ -46,6 +47,7 @@ struct NodeHistory {
     has_failed: bool,
     has_session: bool,
     had_primary: bool,
+    was_held: bool,
     /// The members that this agent has ever listed as failed.
     seen_failed: BTreeSet<NodeName>,
 }
@@ -86,6 +88,8 @@ impl HealthMonitor {
         };
         let wrong = match expectation {
             Expectation::NeverFailed => find(&|node| node.has_failed),
+            Expectation::Held => find(&|node| !node.was_held),
+            Expectation::NeverHeld => find(&|node| node.was_held),
             Expectation::Failed => find(&|node| !node.is_failed),
             Expectation::StableMembers => {
                 find(&|node| node.seen_failed.iter().any(|name| names.contains(name.as_str())))
@@ -144,6 +148,11 @@ impl HealthMonitor {
         node: &mut NodeHistory,
         view: &View,
     ) -> Option<&'static str> {
+        node.was_held |= view.maintenance_and_holds().any(|it| {
+            it.is_failover
+                && it.service().is_some_and(|it| it.as_str() == RELIABLE_DATABASE)
+                && it.target.node().is_some_and(|it| it.as_str() == host.to_string())
+        });
         let entry = view.node(&host.to_string()).filter(|it| it.serf_health().is_some())?;
         // After a move or a wipe, the catalog still describes the agent's predecessor.
         let is_same_agent = entry.node.address.ip() == Some(self.hosts.ip(host))

@@ -44,6 +44,8 @@ pub(crate) struct ProcessControl {
     pub(super) started: Instant,
     /// Cancelling this token acts as SIGTERM.
     pub(super) terminate: CancellationToken,
+    /// Cancelling this parent of `terminate` acts as SIGINT instead.
+    pub(super) interrupt: CancellationToken,
     /// Cancelled once the agent serves requests.
     serving: CancellationToken,
     /// Cancelled once the process has exited or was killed.
@@ -63,11 +65,13 @@ pub(crate) struct AgentHandle {
 
 impl AgentProcess {
     pub(super) fn start(machine: Machine, seed: u64, sim_start: Instant) -> Self {
+        let interrupt = CancellationToken::new();
         let control = Arc::new(ProcessControl {
             process: SimProcess::new(&machine.name, seed, sim_start),
             machine,
             started: Instant::now(),
-            terminate: CancellationToken::new(),
+            terminate: interrupt.child_token(),
+            interrupt,
             serving: CancellationToken::new(),
             ended: CancellationToken::new(),
             exit_code: OnceLock::new(),
@@ -81,6 +85,7 @@ impl AgentProcess {
             host: host.clone(),
             disk: disk.clone(),
             terminate: control.terminate.clone(),
+            interrupt: control.interrupt.clone(),
             on_start: Box::new(move |started| {
                 drop(slot.upgrade().map(|slot| slot.set(started)));
                 serving.cancel();

@@ -106,6 +106,9 @@ pub(super) enum ScriptAction {
 pub(super) enum Expectation {
     /// `never-failed`: their `serfHealth` has never been critical.
     NeverFailed,
+    /// The instance of the reliable database on each node has been replaced.
+    Held,
+    NeverHeld,
     /// `failed`: their `serfHealth` is critical now.
     Failed,
     /// `stable-members`: their member lists have never shown one of them as failed.
@@ -124,6 +127,8 @@ pub(super) enum NodeAction {
     StartEmpty,
     /// Shuts down the node gracefully, without leaving the cluster.
     Stop,
+    /// Like `stop`, but a client agent leaves the cluster.
+    Interrupt,
     /// Kills the node, losing any data that was not fsynced.
     Kill,
     /// `power-off a1`: kills the node without closing its ports. Its machine is silent until `start`.
@@ -190,6 +195,7 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("force-leave", NodeAction::ForceLeave),
     ("deregister", NodeAction::Deregister),
     ("stop", NodeAction::Stop),
+    ("interrupt", NodeAction::Interrupt),
     ("kill", NodeAction::Kill),
     ("power-off", NodeAction::PowerOff),
     ("lossy", NodeAction::Lossy),
@@ -215,6 +221,8 @@ const FIREWALL_RULES: &[(&str, FirewallRule)] = &[
 
 const EXPECTATIONS: &[(&str, Expectation)] = &[
     ("never-failed", Expectation::NeverFailed),
+    ("held", Expectation::Held),
+    ("never-held", Expectation::NeverHeld),
     ("failed", Expectation::Failed),
     ("stable-members", Expectation::StableMembers),
     ("problems", Expectation::Problems),
@@ -345,6 +353,7 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         | NodeAction::DropInbound
         | NodeAction::BlockUdp
         | NodeAction::Stop
+        | NodeAction::Interrupt
         | NodeAction::WipeDisk
         | NodeAction::SkewClock(_)
         | NodeAction::RewindClock(_)

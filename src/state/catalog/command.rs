@@ -23,6 +23,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::service::Service;
 use lictor_base::model::session::SessionId;
+use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
@@ -345,6 +346,9 @@ pub struct MaintenanceEnd {
     /// Whether the instances stay excluded until their agents have rerun their checks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_checks: bool,
+    /// Whether releasing the last hold of a service without instances deletes its failover record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_unused_record: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -364,6 +368,10 @@ pub enum FailoverAction {
     /// Records that a recovery may have lost failovers of any service.
     MarkUnconfirmed,
     Confirm(ServiceName),
+    /// Deregisters a node whose agent may only be restarting. Its standbys wait for `TakeOver`.
+    Leave(NodeName),
+    /// Ends the wait that a `Leave` began at the given time.
+    TakeOver(ServiceName, Now),
 }
 
 impl From<FailoverAction> for Command {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstance};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_RETURN_TIME};
+use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME};
 use lictor_base::model::maintenance::{Failback, Maintenance, MaintenanceTarget};
 use lictor_base::model::marker::{FAILOVER_NOTES_SUFFIX, HOLD_REASON};
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
@@ -63,6 +63,9 @@ pub(in crate::catalog) enum Grace {
     Startup { until: Now },
     /// Instances with a worse priority than that of the failed primary stay out of DNS.
     Waiting { until: Now, priority: Priority },
+    /// Like `Waiting`, after the primary's agent has left on a signal. Only the leader ends this,
+    /// because the whole site may be shutting down, and the standby's stored health then means nothing.
+    Departed { since: Now, priority: Priority },
 }
 
 impl Grace {
@@ -96,6 +99,16 @@ impl FailoverRecord {
         }
     }
 
+    /// Starts the wait for a primary on `node`. A standby that already stands in keeps serving.
+    pub(in crate::catalog) fn await_return(&mut self, node: &NodeName, since: Now) {
+        if self.serving.iter().any(|(key, it)| key.0 == *node && !it.failback.0)
+            && matches!(self.grace, None | Some(Grace::Startup { .. }))
+        {
+            let priority = self.serving.values().map(|it| it.priority).max();
+            self.grace = priority.map(|priority| Grace::Departed { since, priority });
+        }
+    }
+
     pub(in crate::catalog) fn is_expired(&self, now: Now) -> bool {
         self.unused_since.is_some_and(|since| FAILOVER_RETENTION <= now.since(since))
     }
@@ -115,7 +128,11 @@ impl FailoverRecord {
     }
 
     fn waits_until(&self, service: &Service) -> Option<Now> {
-        let Grace::Waiting { until, priority } = self.grace? else { return None };
+        let (until, priority) = match self.grace? {
+            Grace::Waiting { until, priority } => (until, priority),
+            Grace::Departed { since, priority } => (since.after(PRIMARY_FAILURE_TIME), priority),
+            Grace::Outage | Grace::Startup { .. } => return None,
+        };
         (priority < service.priority).then_some(until)
     }
 }
@@ -150,6 +167,44 @@ impl Catalog {
             record.serving.iter().filter(move |(_, it)| is_permanent && Some(it.priority) < worst)
         });
         nodes.map(|((node, _), _)| node).collect()
+    }
+
+    /// Returns the services that wait for `FailoverAction::TakeOver`, each with the start of the wait
+    /// and the node that has left.
+    pub fn departed_primaries(&self) -> impl Iterator<Item = (&ServiceName, Now, &NodeName)> {
+        self.failovers.iter().filter_map(|(name, record)| {
+            let Grace::Departed { since, .. } = record.grace? else { return None };
+            let (node, _) =
+                record.serving.keys().min_by_key(|(node, id)| self.instance(node, id).is_some())?;
+            Some((name, since, node))
+        })
+    }
+
+    /// Returns the other nodes with an agent whose instances could take over from those on `node`.
+    #[must_use]
+    pub fn standby_nodes(&self, node: &NodeName) -> BTreeSet<NodeName> {
+        let served =
+            self.failovers.iter().filter(|(_, it)| it.serving.keys().any(|key| key.0 == *node));
+        let standbys = served.flat_map(|(name, record)| {
+            self.instances_by_key(name).filter(|(key, it)| {
+                key.0 != *node
+                    && self.is_available(it)
+                    && record.held_since(key, &it.service).is_none()
+                    && it
+                        .checks()
+                        .any(|it| it.is_leader_managed() && !it.is_restored_node_awaiting_agent())
+            })
+        });
+        standbys.map(|(key, _)| key.0.clone()).collect()
+    }
+
+    /// Returns whether `target` has the last hold of a service without instances.
+    #[must_use]
+    pub fn is_last_hold_of_unused_service(&self, target: &MaintenanceTarget) -> bool {
+        self.service_holding(target).is_some_and(|name| {
+            !self.services.contains_key(name)
+                && self.failovers.get(name).is_some_and(|it| it.replaced.len() == 1)
+        })
     }
 
     #[must_use]

@@ -8,7 +8,10 @@
 use lictor_base::model::health::HealthStatus;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::command::{CommitRestore, Registration};
+use crate::catalog::command::{
+    CommitRestore, Deregistration, DeregistrationTarget, FailoverAction, FailoverUpdate,
+    Registration,
+};
 use crate::catalog::fields::{FieldFallback, VersionedField};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::{Command, legacy};
@@ -39,8 +42,10 @@ impl CommandLevel {
     pub const FAILOVER: Self = Self(8);
     /// Adds whether a new check has had a result.
     pub const FIRST_RESULT: Self = Self(9);
+    /// Adds the wait for a primary whose agent has left, and the deletion of a failover record.
+    pub const TAKEOVER: Self = Self(10);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::FIRST_RESULT;
+    pub const CURRENT: Self = Self::TAKEOVER;
 }
 
 impl Command {
@@ -89,6 +94,10 @@ impl Command {
             | Self::JoinTokenRevoke(_)
             | Self::Enrol(_)
             | Self::MachineRemove(_) => CommandLevel::ENROLMENT,
+            Self::Failover(FailoverUpdate {
+                action: FailoverAction::Leave(_) | FailoverAction::TakeOver(..),
+            }) => CommandLevel::TAKEOVER,
+            Self::MaintenanceEnd(end) if end.deletes_unused_record => CommandLevel::TAKEOVER,
             Self::Failover(_) => CommandLevel::FAILOVER,
             Self::Restore(restore) if restore.has_failovers => {
                 restore.level.into_iter().fold(CommandLevel::FAILOVER, Ord::max)
@@ -148,6 +157,15 @@ impl Command {
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
         legacy::downgrade(&mut command, level);
+        match &mut command {
+            _ if CommandLevel::TAKEOVER <= level => {}
+            Self::MaintenanceEnd(end) => end.deletes_unused_record = false,
+            Self::Failover(FailoverUpdate { action: FailoverAction::Leave(node) }) => {
+                let (node, target) = (node.clone(), DeregistrationTarget::Node);
+                command = Self::Deregister(Deregistration { node, target });
+            }
+            _ => {}
+        }
         match &mut command {
             _ if CommandLevel::FAILOVER <= level => {}
             Self::MaintenanceStart(start) => start.keeps_later_end = false,

@@ -592,10 +592,10 @@ async fn leave_deregisters_node_permanently() {
         ..HarnessOptions::default()
     });
     harness.wait_until("synced", |harness| harness.format_catalog().contains("web")).await;
-    harness.agent.leave().await.unwrap();
+    harness.agent.leave(false).await.unwrap();
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.agent.register_service(service("late", Vec::new()), false).await.unwrap();
-    harness.agent.leave().await.unwrap();
+    harness.agent.leave(false).await.unwrap();
     advance_time(seconds(300)).await;
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.shutdown().await;

@@ -55,7 +55,7 @@ async fn sync_task_recovers_from_panic() {
     harness.agent.register_service(service("web", Vec::new()), false).await.unwrap();
     assert!(!harness.cluster.should_panic.load(Ordering::SeqCst));
     check(&harness.format_catalog(), &expect!["service web:80"]);
-    harness.agent.leave().await.unwrap();
+    harness.agent.leave(false).await.unwrap();
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.shutdown().await;
 }

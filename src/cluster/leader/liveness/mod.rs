@@ -13,7 +13,9 @@ mod nodes;
 
 mod silence;
 
-use std::collections::BTreeMap;
+mod takeover;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -23,10 +25,13 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::command::FailoverAction;
 
 use self::nodes::{GossipOpinion, NodeRole};
 pub use self::nodes::{NodeSources, ObservedNode};
 use self::silence::{ClientCensus, SilenceDetector};
+pub use self::takeover::Departure;
+use self::takeover::TakeoverTimers;
 
 /// The leader's inquiries during one uninterrupted period with a quorum. Times are monotonic.
 #[derive(Debug)]
@@ -34,6 +39,7 @@ pub struct LivenessJudge {
     timeouts: LivenessTimeouts,
     inquiries: BTreeMap<NodeName, Inquiry>,
     silence: SilenceDetector,
+    takeovers: TakeoverTimers,
     last_poll: Option<Now>,
     next_contact_query: Now,
     /// Whether some server is too old to report its callers.
@@ -55,6 +61,8 @@ pub enum Verdict {
     /// The agent calls a server, but does not answer pings.
     AliveOverRpc,
     Failed,
+    /// The node must fail in the same write as all others with this verdict.
+    FailedTogether,
 }
 
 pub type Verdicts = BTreeMap<NodeName, Verdict>;
@@ -63,6 +71,8 @@ pub type Verdicts = BTreeMap<NodeName, Verdict>;
 #[derive(Debug, Default)]
 pub struct LivenessPlan {
     pub verdicts: Verdicts,
+    /// The commands that end the wait for primaries that have left.
+    pub takeovers: Vec<FailoverAction>,
     /// The agents to ping. The caller passes each outcome to [`LivenessJudge::record_ping`].
     pub pings: Vec<(NodeName, SocketAddr)>,
     /// The callers about which to ask every server, for [`LivenessJudge::record_contacts`].
@@ -83,6 +93,8 @@ struct Inquiry {
     since: Now,
     /// Whether the agent may first have to find a server, and so gets `RECONNECT_TIME` in addition.
     may_be_reconnecting: bool,
+    /// Whether all client agents were silent during this doubt, as after a power cut.
+    may_be_booting: bool,
     ping_sent_at: Option<Now>,
     is_ping_running: bool,
     last_ping: Option<PingOutcome>,
@@ -99,6 +111,7 @@ impl LivenessJudge {
             timeouts,
             inquiries: BTreeMap::new(),
             silence: SilenceDetector::default(),
+            takeovers: TakeoverTimers::default(),
             last_poll: None,
             may_miss_calls: false,
             next_contact_query: Now::default(),
@@ -106,22 +119,38 @@ impl LivenessJudge {
     }
 
     /// Updates the inquiries from the current `nodes`, and returns the verdicts and the next probes.
-    pub fn poll(&mut self, now: Now, nodes: Vec<ObservedNode>) -> LivenessPlan {
+    pub fn poll(
+        &mut self,
+        now: Now,
+        nodes: Vec<ObservedNode>,
+        departures: Vec<Departure>,
+    ) -> LivenessPlan {
         let last_poll = self.last_poll.replace(now);
         let was_paused = !self.inquiries.is_empty()
             && last_poll.is_some_and(|last| PAUSE_MIN <= now.since(last));
         let has_silence_ended = self.update_silence(now, &nodes);
-        self.update_inquiries(now, nodes);
+        self.update_inquiries(now, nodes, &departures);
         if last_poll.is_none() || was_paused || has_silence_ended {
             // The accusations may result from a network fault that is only now being repaired.
             for inquiry in self.inquiries.values_mut() {
                 inquiry.since = now;
                 inquiry.may_be_reconnecting |= has_silence_ended || inquiry.node.is_accused();
+                inquiry.may_be_booting |= has_silence_ended;
             }
+        }
+        if was_paused {
+            self.takeovers = TakeoverTimers::default();
         }
         let mut plan = LivenessPlan::default();
         self.add_verdicts(now, &mut plan);
+        self.takeovers.delay_failures(now, &self.inquiries, &mut plan);
         self.add_probes(now, &mut plan);
+        if !departures.is_empty() {
+            plan.next_poll = Some(POLL_INTERVAL);
+        }
+        let is_isolated = self.silence.is_total();
+        plan.takeovers =
+            self.takeovers.plan_takeovers(now, &self.inquiries, departures, is_isolated);
         plan
     }
 
@@ -164,12 +193,15 @@ impl LivenessJudge {
             && self.silence.update(now, census, self.timeouts.failure * 2 / 3)
     }
 
-    /// Keeps an inquiry for each disputed node, and for the witnesses: undisputed client agents
-    /// whose responses show that the servers are not isolated.
-    fn update_inquiries(&mut self, now: Now, nodes: Vec<ObservedNode>) {
+    /// Keeps an inquiry for each disputed node, for the standbys that may take over, and for the
+    /// witnesses: undisputed client agents whose responses show that the servers are not isolated.
+    fn update_inquiries(&mut self, now: Now, nodes: Vec<ObservedNode>, departures: &[Departure]) {
         let mut previous = std::mem::take(&mut self.inquiries);
+        let standbys =
+            nodes.iter().map(|it| &it.standbys).chain(departures.iter().map(|it| &it.standbys));
+        let standbys: BTreeSet<NodeName> = standbys.flatten().cloned().collect();
         let (mut witnesses, disputed): (Vec<_>, Vec<_>) =
-            nodes.into_iter().partition(ObservedNode::is_undisputed);
+            nodes.into_iter().partition(|it| it.is_undisputed() && !standbys.contains(&it.name));
         let witness_count = match self.silence.duration(now) {
             None => 0,
             Some(silence) if silence < WIDE_SEARCH_AFTER => WITNESSES,
@@ -181,7 +213,7 @@ impl LivenessJudge {
         for node in disputed.into_iter().chain(witnesses.into_iter().rev().take(witness_count)) {
             let inquiry = match previous.remove(&node.name) {
                 Some(inquiry) if node.is_undisputed() => {
-                    Inquiry { node, may_be_reconnecting: false, ..inquiry }
+                    Inquiry { node, may_be_reconnecting: false, may_be_booting: false, ..inquiry }
                 }
                 Some(inquiry) if inquiry.node.is_marked_failed && !node.is_marked_failed => {
                     Inquiry { node, since: now, ..inquiry }
@@ -238,6 +270,7 @@ impl Inquiry {
         Self {
             since: now,
             may_be_reconnecting: node.opinion == GossipOpinion::Absent,
+            may_be_booting: false,
             ping_sent_at: None,
             is_ping_running: false,
             last_ping: node.gossip_address.is_none().then_some(PingOutcome::Unanswered),
@@ -271,7 +304,8 @@ impl Inquiry {
             PingOutcome::PortClosed => CLOSED_PORT_EXTRA_TIME,
             PingOutcome::Unanswered => Duration::ZERO,
         };
-        let time_min = match (self.node.has_primary, self.may_be_reconnecting) {
+        let may_be_booting = self.may_be_booting || self.node.opinion == GossipOpinion::Absent;
+        let time_min = match (self.node.has_primary, may_be_booting) {
             (false, _) => Duration::ZERO,
             (true, false) => PRIMARY_FAILURE_TIME,
             (true, true) => PRIMARY_RETURN_TIME,

@@ -10,7 +10,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::cluster::RaftPeer;
 
-use crate::leader::admitted_members;
+use crate::leader::{Departure, admitted_members};
 
 /// A node of the catalog that has, or had, an agent.
 #[derive(Clone, Debug)]
@@ -23,6 +23,8 @@ pub struct ObservedNode {
     pub(super) has_old_results: bool,
     /// Whether the node's failure could cause a permanent failover.
     pub(super) has_primary: bool,
+    /// The nodes that could then take over.
+    pub(super) standbys: BTreeSet<NodeName>,
     pub(super) role: NodeRole,
     /// `None` if the node has a host name instead of an IP address.
     pub(super) gossip_address: Option<SocketAddr>,
@@ -75,9 +77,22 @@ impl NodeSources<'_> {
         let primaries = self.view.nodes_with_primaries();
         for node in nodes.iter_mut().filter(|node| node.is_accused()) {
             node.has_primary = !node.is_marked_failed && primaries.contains(&node.name);
+            if node.has_primary {
+                node.standbys = self.view.standby_nodes(&node.name);
+            }
             node.caller_address.take_if(|address| in_use.contains(address));
         }
         nodes
+    }
+
+    #[must_use]
+    pub fn list_departures(&self) -> Vec<Departure> {
+        let departures = self.view.departed_primaries().map(|(service, since, node)| Departure {
+            key: (service.clone(), since),
+            is_absent: self.members.iter().all(|member| member.name != *node),
+            standbys: self.view.standby_nodes(node),
+        });
+        departures.collect()
     }
 
     fn observe_member(&self, member: &Member) -> Option<ObservedNode> {
@@ -102,6 +117,7 @@ impl NodeSources<'_> {
             is_marked_failed: entry.is_marked_failed(),
             has_old_results: has_old_results(entry),
             has_primary: false,
+            standbys: BTreeSet::new(),
             role,
             gossip_address: Some(member.gossip_address()),
             caller_address: Some(caller_address(member)),
@@ -123,6 +139,7 @@ impl NodeSources<'_> {
             is_marked_failed: entry.is_marked_failed(),
             has_old_results: has_old_results(entry),
             has_primary: false,
+            standbys: BTreeSet::new(),
             role: NodeRole::Other,
             gossip_address,
             caller_address: peer.map(|peer| peer.address).or(gossip_address),

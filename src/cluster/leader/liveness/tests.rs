@@ -6,6 +6,7 @@ struct Site {
     now: Now,
     agents: Vec<TestAgent>,
     plan: LivenessPlan,
+    departures: Vec<Departure>,
 }
 
 struct TestAgent {
@@ -24,6 +25,7 @@ impl Site {
                 is_marked_failed: false,
                 has_old_results: false,
                 has_primary: false,
+                standbys: BTreeSet::new(),
                 role: NodeRole::Client,
                 gossip_address: address,
                 caller_address: address,
@@ -31,7 +33,13 @@ impl Site {
             TestAgent { node, ping: PingOutcome::Answered, is_calling: true }
         };
         let (judge, agents) = (LivenessJudge::new(TIMEOUTS), (0..clients).map(agent).collect());
-        let mut site = Self { judge, now: Now(0), agents, plan: LivenessPlan::default() };
+        let mut site = Self {
+            judge,
+            now: Now(0),
+            agents,
+            plan: LivenessPlan::default(),
+            departures: Vec::new(),
+        };
         site.run(100);
         site
     }
@@ -43,12 +51,20 @@ impl Site {
         }
     }
 
+    fn set_standby(&mut self, primary: usize, standby: usize) {
+        self.agents[primary].node.standbys = [self.agents[standby].node.name.clone()].into();
+        self.agents[primary].node.has_primary = true;
+    }
+
     /// Runs the leader, and returns the number of nodes whose `serfHealth` is then critical.
     fn run(&mut self, ms: u64) -> usize {
         for _ in 0..ms / 100 {
             self.now = self.now.after(POLL_INTERVAL);
             let nodes = self.agents.iter().map(|agent| agent.node.clone()).collect();
-            self.plan = self.judge.poll(self.now, nodes);
+            self.plan = self.judge.poll(self.now, nodes, self.departures.clone());
+            if !self.plan.takeovers.is_empty() {
+                self.departures.clear();
+            }
             let agent_at = |address: &SocketAddr| &self.agents[usize::from(address.port())];
             for (name, address) in &self.plan.pings {
                 self.judge.record_ping(self.now, name, agent_at(address).ping);
@@ -58,7 +74,8 @@ impl Site {
                 .record_contacts(self.now, &calling.map(|it| (*it, Duration::ZERO)).collect());
             for TestAgent { node, .. } in &mut self.agents {
                 if let Some(verdict) = self.plan.verdicts.get(&node.name) {
-                    node.is_marked_failed = *verdict == Verdict::Failed;
+                    node.is_marked_failed =
+                        matches!(verdict, Verdict::Failed | Verdict::FailedTogether);
                 }
             }
         }
@@ -104,6 +121,53 @@ fn node_of_a_primary_needs_more_evidence() {
         site.cut_off(0..1, opinion);
         site.agents[0].node.has_primary = true;
         site.assert_failures_after(ms, 1);
+    }
+}
+
+#[test]
+fn election_restarts_the_wait_for_a_primary_without_extending_it() {
+    let mut site = Site::new(5);
+    site.cut_off(0..1, GossipOpinion::Failed);
+    site.set_standby(0, 1);
+    site.run(10_000);
+    site.judge = LivenessJudge::new(TIMEOUTS);
+    assert_eq!([site.run(15_000), site.run(700)], [0, 1]);
+}
+
+#[test]
+fn silent_standby_delays_the_failure_of_its_primary() {
+    let mut site = Site::new(5);
+    site.cut_off(0..1, GossipOpinion::Failed);
+    site.set_standby(0, 1);
+    site.run(14_900);
+    site.cut_off(1..2, GossipOpinion::Alive);
+    site.assert_failures_after(30_100, 1);
+}
+
+#[test]
+fn mutual_standbys_fail_together() {
+    let mut site = Site::new(5);
+    for (primary, standby) in [(0, 1), (1, 0)] {
+        site.cut_off(primary..primary + 1, GossipOpinion::Failed);
+        site.set_standby(primary, standby);
+        site.run(5_000);
+    }
+    assert_eq!([site.run(9_000), site.run(2_000)], [0, 2]);
+    assert!(site.plan.verdicts.values().all(|it| *it == Verdict::FailedTogether));
+}
+
+#[test]
+fn takeover_after_a_leave_needs_time_and_a_living_standby() {
+    for (is_absent, silent, ms) in [(false, 0, 15_000), (true, 0, 30_000), (false, 1, 45_000)] {
+        let mut site = Site::new(5);
+        let key = (lictor_base::model::name::ServiceName::new("db").unwrap(), Now(1));
+        let standbys = [site.agents[0].node.name.clone()].into();
+        site.departures.push(Departure { key, is_absent, standbys });
+        site.cut_off(0..silent, GossipOpinion::Alive);
+        for (ms, waiting) in [(ms, 1), (700, 0)] {
+            site.run(ms);
+            assert_eq!(site.departures.len(), waiting, "{is_absent} {silent}");
+        }
     }
 }
 

@@ -35,13 +35,14 @@ pub fn reconcile(
     verdicts: &Verdicts,
     datacenter: &Datacenter,
 ) -> Vec<Command> {
-    let mut commands = Vec::new();
+    let mut commands = Vec::from_iter(plan_joint_failure(view, verdicts));
     let members = admitted_members(view, members);
     for member in members.iter().filter(|member| is_in_datacenter(member, datacenter)) {
         let entry = view.node(member.name.folded()).map(AsRef::as_ref);
         let is_marked_failed = entry.is_some_and(NodeEntry::is_marked_failed);
         match (member.status, verdicts.get(&member.name)) {
-            (MemberStatus::Alive, None | Some(Verdict::Failed)) if is_marked_failed => {}
+            (MemberStatus::Alive, None | Some(Verdict::Failed | Verdict::FailedTogether))
+                if is_marked_failed => {}
             (MemberStatus::Alive, _) => reconcile_alive_member(member, entry, &mut commands),
             (MemberStatus::Failed, Some(verdict)) => {
                 commands.extend(entry.and_then(|entry| plan_serf_health(entry, *verdict)));
@@ -55,6 +56,24 @@ pub fn reconcile(
         }
     }
     commands
+}
+
+fn plan_joint_failure(view: &View, verdicts: &Verdicts) -> Option<Command> {
+    let failed = verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::FailedTogether);
+    let operations = failed.filter_map(|(name, _)| {
+        let Command::Register(registration) =
+            plan_serf_health(view.node(name.folded())?, Verdict::Failed)?
+        else {
+            return None;
+        };
+        Some(TxnOperation::Register {
+            subject: TxnSubject::Node(name.clone()),
+            registration,
+            cas: None,
+        })
+    });
+    let operations: Vec<_> = operations.collect();
+    (!operations.is_empty()).then_some(Command::Transact(Transaction { operations }))
 }
 
 /// Returns the commands that add `serfHealth` to the nodes that live members have registered. A
@@ -140,6 +159,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
 /// Returns the command that writes a verdict into a node's `serfHealth`, unless it is there already.
 fn plan_serf_health(entry: &NodeEntry, verdict: Verdict) -> Option<Command> {
     let (status, output) = match verdict {
+        Verdict::FailedTogether => return None,
         Verdict::Failed => (HealthStatus::Critical, "Agent not live or unreachable"),
         Verdict::Alive | Verdict::AliveOverRpc if has_agent_owned_serf_health(entry) => {
             return None;

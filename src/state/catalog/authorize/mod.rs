@@ -30,7 +30,9 @@ use lictor_base::model::uuid_text::UuidText;
 pub use self::footprint::{Footprint, predict};
 use crate::acl::stored::SecretHash;
 use crate::acl::{Authorizer, Denial, NamedResource, TokenResolver};
-use crate::catalog::command::{FailoverAction, KvDeleteTree, MaintenanceEnd};
+use crate::catalog::command::{
+    Deregistration, DeregistrationTarget, FailoverAction, KvDeleteTree, MaintenanceEnd,
+};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::{Catalog, Command};
 
@@ -196,7 +198,13 @@ impl WriteAuthorizer {
                 MaintenanceTarget::Instance(node.clone(), id.clone())
             }
             FailoverAction::Confirm(name) => MaintenanceTarget::Service(name.clone()),
+            FailoverAction::Leave(node) => {
+                let (node, target) = (node.clone(), DeregistrationTarget::Node);
+                let command = Command::Deregister(Deregistration { node, target });
+                return self.authorize(catalog, &command).map(drop);
+            }
             FailoverAction::Migrate
+            | FailoverAction::TakeOver(..)
             | FailoverAction::Review(_)
             | FailoverAction::MarkUnconfirmed => {
                 return Err(Denial::Undisclosed);

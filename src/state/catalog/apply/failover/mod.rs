@@ -17,8 +17,10 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 
-use crate::catalog::apply::maintenance;
-use crate::catalog::command::{FailoverAction, FailoverUpdate};
+use crate::catalog::apply::{maintenance, registration};
+use crate::catalog::command::{
+    Deregistration, DeregistrationTarget, FailoverAction, FailoverUpdate,
+};
 use crate::catalog::failover::{FailoverRecord, Grace};
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
@@ -46,7 +48,8 @@ pub(super) fn review_changed_services(
     let is_migrated = !catalog.failovers.is_empty();
     for name in &services.collect::<BTreeSet<_>>() {
         if is_migrated {
-            let record = review::review_service(catalog, name);
+            let record =
+                review::review_service(catalog, name, load(catalog, name).unwrap_or_default());
             store(catalog, revision, name, record, changes);
         } else {
             legacy::hold_failed_primaries(catalog, revision, name, changes);
@@ -66,7 +69,10 @@ pub(super) fn update(
     let names: Vec<ServiceName> = match action {
         FailoverAction::Migrate => Vec::new(),
         FailoverAction::MarkUnconfirmed => catalog.failovers.keys().cloned().collect(),
-        FailoverAction::Review(name) | FailoverAction::Confirm(name) => vec![name.clone()],
+        FailoverAction::Leave(node) => return leave(catalog, revision, node, changes),
+        FailoverAction::TakeOver(name, _)
+        | FailoverAction::Review(name)
+        | FailoverAction::Confirm(name) => vec![name.clone()],
         FailoverAction::AwaitStartup(node, id) => {
             Vec::from_iter(catalog.instance(node, id).map(|it| it.service.name.clone()))
         }
@@ -74,7 +80,12 @@ pub(super) fn update(
     for name in &names {
         let Some(mut record) = load(catalog, name) else { return Reply::CasMismatch };
         match action {
-            FailoverAction::Migrate | FailoverAction::Review(_) => {}
+            FailoverAction::Migrate | FailoverAction::Review(_) | FailoverAction::Leave(_) => {}
+            FailoverAction::TakeOver(_, began) => {
+                record
+                    .grace
+                    .take_if(|it| matches!(it, Grace::Departed { since, .. } if since == began));
+            }
             FailoverAction::MarkUnconfirmed => record.is_unconfirmed = true,
             FailoverAction::Confirm(_) => record.is_unconfirmed = false,
             FailoverAction::AwaitStartup(node, id) => {
@@ -86,6 +97,25 @@ pub(super) fn update(
         changes.rows.insert(RowKey::Failover(name.clone()));
     }
     Reply::Done(revision)
+}
+
+fn leave(
+    catalog: &mut Catalog,
+    revision: Revision,
+    node: &NodeName,
+    changes: &mut Changes,
+) -> Reply {
+    let services = catalog.nodes.get(node).into_iter().flat_map(|entry| entry.services.values());
+    let names: BTreeSet<ServiceName> = services.map(|it| it.name.clone()).collect();
+    let deregistration = Deregistration { node: node.clone(), target: DeregistrationTarget::Node };
+    let reply = registration::deregister(catalog, revision, &deregistration, changes);
+    for name in &names {
+        let Some(mut record) = load(catalog, name) else { continue };
+        record.await_return(node, catalog.tables.clock);
+        // Review before storing, so that no standby gets a check if another primary still serves.
+        store(catalog, revision, name, review::review_service(catalog, name, record), changes);
+    }
+    reply
 }
 
 /// Gives the primaries on a node that is about to be renamed time to register under its new name.
@@ -103,15 +133,19 @@ pub(super) fn await_renamed_node(catalog: &mut Catalog, node: &NodeName, changes
 pub(super) fn release(
     catalog: &mut Catalog,
     target: &MaintenanceTarget,
+    deletes_unused_record: bool,
     changes: &mut Changes,
 ) -> bool {
     let MaintenanceTarget::Instance(node, id) = target else { return false };
     let Some(name) = catalog.service_holding(target).cloned() else { return false };
-    let Some(record) = catalog.failovers.get_mut(&name).map(Arc::make_mut) else { return false };
-    let key = (node.clone(), id.clone());
-    record.replaced.remove(&key);
-    record.released.insert(key);
-    record.decided_at = Some(catalog.tables.clock);
+    if deletes_unused_record && catalog.is_last_hold_of_unused_service(target) {
+        catalog.failovers.remove(&name);
+    } else if let Some(record) = catalog.failovers.get_mut(&name).map(Arc::make_mut) {
+        let key = (node.clone(), id.clone());
+        record.replaced.remove(&key);
+        record.released.insert(key);
+        record.decided_at = Some(catalog.tables.clock);
+    }
     changes.rows.insert(RowKey::Failover(name));
     true
 }

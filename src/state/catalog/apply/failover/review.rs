@@ -11,8 +11,12 @@ use crate::catalog::failover::{FailoverRecord, Grace, InstanceKey, ServingInstan
 use crate::catalog::state::{Catalog, Instance};
 
 /// Returns `None` if the service no longer needs a record.
-pub(super) fn review_service(catalog: &Catalog, name: &ServiceName) -> Option<FailoverRecord> {
-    let (now, record) = (catalog.tables.clock, super::load(catalog, name).unwrap_or_default());
+pub(super) fn review_service(
+    catalog: &Catalog,
+    name: &ServiceName,
+    record: FailoverRecord,
+) -> Option<FailoverRecord> {
+    let now = catalog.tables.clock;
     let mut review = ServiceReview { catalog, name, now, record };
     review.decide();
     let mut record = review.record;
@@ -53,6 +57,13 @@ impl<'a> ServiceReview<'a> {
             return self.continue_with(best, successors, drained);
         }
         let primary = failed.values().filter(|it| !it.failback.0).map(|it| it.priority).min();
+        if matches!(self.record.grace, Some(Grace::Departed { .. })) {
+            if failed.keys().all(|key| self.find(key).is_none()) {
+                return;
+            }
+            // The agent has returned, and its process may still be starting.
+            self.record.grace = Some(Grace::Outage);
+        }
         if self.record.grace.is_none_or(|it| matches!(it, Grace::Startup { .. }))
             && self.were_absent_together(&failed, &successors)
         {
@@ -73,8 +84,9 @@ impl<'a> ServiceReview<'a> {
         let is_running = self.record.grace.is_some_and(|it| it.running_until(self.now).is_some());
         if !is_running {
             let is_down = self.unheld_instances().all(|(_, it)| it.has_failed());
-            self.record.grace =
-                (is_down || self.record.grace == Some(Grace::Outage)).then_some(Grace::Outage);
+            let lasting =
+                self.record.grace.filter(|it| matches!(it, Grace::Outage | Grace::Departed { .. }));
+            self.record.grace = is_down.then_some(Grace::Outage).or(lasting);
         }
     }
 
@@ -105,7 +117,7 @@ impl<'a> ServiceReview<'a> {
     fn grace_end(&self) -> Option<Now> {
         match self.record.grace? {
             Grace::Outage => Some(self.now.after(PRIMARY_RETURN_TIME)),
-            grace @ (Grace::Startup { .. } | Grace::Waiting { .. }) => {
+            grace @ (Grace::Startup { .. } | Grace::Waiting { .. } | Grace::Departed { .. }) => {
                 grace.running_until(self.now)
             }
         }

@@ -87,6 +87,24 @@ fn standby_waits_for_a_primary_whose_node_is_renamed() {
 }
 
 #[test]
+fn only_the_leader_ends_the_wait_for_a_primary_that_has_left() {
+    check("leave a1 => b2; wait 600 => b2; up c3 => b2 c3; up a1; take-over; down a1 => a1");
+    check("leave a1 => b2; take-over; up a1 => a1");
+    check("leave a1 => b2; leave b2; take-over; up b2 => b2; wait 28 => b2; up a1");
+    check("leave a1 => b2; down a1 => b2; take-over => b2; wait 29 => a1");
+    check("start a1 => a1; leave a1; up a1 => a1; end a1");
+    check("up x1; leave a1; down x1 => x1");
+    check("up c3; leave b2; down a1 => a1");
+}
+
+#[test]
+fn last_release_deletes_the_record_of_a_service_without_instances() {
+    assert!(check("remove a1; remove b2; end a1/db").failovers.is_empty());
+    check("up c3; remove a1; remove b2; remove c3; end a1/db; up b2 => b2");
+    check("remove a1; end a1/db; up x1 => x1");
+}
+
+#[test]
 fn record_is_removed_a_week_after_the_last_instance() {
     check("remove a1; remove b2; wait 604799; up a1 => a1");
     check("remove a1; remove b2; wait 604800; up a1");

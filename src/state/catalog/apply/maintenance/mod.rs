@@ -82,7 +82,7 @@ pub(super) fn store(
 pub(super) fn end(
     catalog: &mut Catalog,
     revision: Revision,
-    MaintenanceEnd { target, only_if_expired, awaits_checks }: &MaintenanceEnd,
+    MaintenanceEnd { target, only_if_expired, awaits_checks, deletes_unused_record }: &MaintenanceEnd,
     changes: &mut Changes,
 ) -> Reply {
     let until = catalog.maintenance(target).and_then(|record| record.until);
@@ -91,7 +91,7 @@ pub(super) fn end(
     }
     if catalog.maintenance.remove(target).is_some() {
         changes.rows.insert(RowKey::Maintenance(target.clone()));
-    } else if !failover::release(catalog, target, changes) {
+    } else if !failover::release(catalog, target, *deletes_unused_record, changes) {
         return Reply::CasMismatch;
     }
     if *awaits_checks {

@@ -25,6 +25,9 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
                 Vec::new()
             }
             "restore" => saved.plan_restore("r", None).unwrap(),
+            "take-over" => (catalog.departed_primaries())
+                .map(|(name, since, _)| FailoverAction::TakeOver(name.clone(), since).into())
+                .collect(),
             _ if wait.is_some() => {
                 let due = catalog.failovers.iter().filter(|(_, it)| it.is_review_due(now));
                 due.map(|(name, _)| FailoverAction::Review(name.clone()).into()).collect()
@@ -47,7 +50,8 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
             assert!(Some(CommandLevel::MAINTENANCE) <= catalog.backup_level());
         }
         if !catalog.failovers.is_empty() {
-            assert_eq!(catalog.backup_level(), Some(CommandLevel::FAILOVER));
+            let waiting = catalog.departed_primaries().next().map(|_| CommandLevel::TAKEOVER);
+            assert_eq!(catalog.backup_level(), waiting.or(Some(CommandLevel::FAILOVER)));
         }
     }
     catalog
@@ -79,7 +83,10 @@ fn parse_command(text: &str) -> Value {
             json!({"op": "maintenance_start", "target": target(it), "reason": "", "duration": [2, 0]})
         }
         [verb @ ("end" | "expire"), it] => {
-            json!({"op": "maintenance_end", "target": target(it), "only_if_expired": verb == "expire"})
+            json!({
+                "op": "maintenance_end", "target": target(it), "only_if_expired": verb == "expire",
+                "deletes_unused_record": true,
+            })
         }
         ["start-as", token, seconds, it] => json!({
             "op": "maintenance_start", "target": target(it), "reason": "", "keeps_later_end": true,
@@ -93,6 +100,7 @@ fn parse_command(text: &str) -> Value {
             json!({"op": "register", "node": node, "machine": {"id": "1", "address": "10.0.0.1"}})
         }
         ["migrate"] => json!({"op": "failover", "action": "migrate"}),
+        ["leave", node] => json!({"op": "failover", "action": {"leave": node}}),
         ["boot", node] => json!({"op": "failover", "action": {"await_startup": [node, "db"]}}),
         ["up", node] => register(node, "db", "c", "passing"),
         ["down", node] => register(node, "db", "c", "critical"),

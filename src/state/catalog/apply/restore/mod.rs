@@ -206,6 +206,7 @@ impl Catalog {
             .chain(pki)
             .chain(maintenance)
             .chain(failover)
+            .chain(self.departed_primaries().next().map(|_| CommandLevel::TAKEOVER))
             .max()
             .filter(|level| CommandLevel::SELECTION < *level)
     }
