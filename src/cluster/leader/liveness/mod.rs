@@ -218,6 +218,18 @@ impl LivenessJudge {
                 Some(inquiry) if inquiry.node.is_marked_failed && !node.is_marked_failed => {
                     Inquiry { node, since: now, ..inquiry }
                 }
+                // The address stays taken even if gossip forgets the agent that took it.
+                Some(inquiry)
+                    if node.is_accused()
+                        && node.is_marked_failed
+                        && node.caller_address.and(inquiry.node.caller_address).is_none() =>
+                {
+                    Inquiry {
+                        node: ObservedNode { caller_address: None, ..node },
+                        called_at: None,
+                        ..inquiry
+                    }
+                }
                 Some(inquiry) => Inquiry { node, ..inquiry },
                 None => Inquiry::new(node, now),
             };
@@ -294,7 +306,9 @@ impl Inquiry {
         if has_answered || has_called {
             let verdict = if has_answered { Verdict::Alive } else { Verdict::AliveOverRpc };
             let has_synced = self.connected_since.is_some_and(|it| RESYNC_TIME <= now.since(it));
-            return (has_synced || !self.node.has_old_results).then_some(verdict);
+            // A call may also come from a new agent at that address, which gossip will soon report.
+            let must_wait = self.node.has_old_results || (self.is_settled() && !has_answered);
+            return (has_synced || !must_wait).then_some(verdict);
         }
         let extra_time = match self.last_ping? {
             PingOutcome::Answered => return None,

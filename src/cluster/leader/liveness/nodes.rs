@@ -1,6 +1,6 @@
 //! Lists the nodes whose liveness the leader judges, with their status in gossip and in the catalog.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
@@ -72,15 +72,22 @@ impl NodeSources<'_> {
         let mut nodes: Vec<_> = (members.iter().filter_map(|member| self.observe_member(member)))
             .chain(absent.filter_map(|name| self.observe_absent_agent(name)))
             .collect();
-        let alive = self.members.iter().filter(|member| member.status == MemberStatus::Alive);
-        let in_use: BTreeSet<_> = alive.map(caller_address).collect();
+        let mut callers: BTreeMap<SocketAddr, Vec<&Member>> = BTreeMap::new();
+        for member in self.members {
+            callers.entry(caller_address(member)).or_default().push(member);
+        }
         let primaries = self.view.nodes_with_primaries();
         for node in nodes.iter_mut().filter(|node| node.is_accused()) {
             node.has_primary = !node.is_marked_failed && primaries.contains(&node.name);
             if node.has_primary {
                 node.standbys = self.view.standby_nodes(&node.name);
             }
-            node.caller_address.take_if(|address| in_use.contains(address));
+            // The last calls of an agent that has since left or died must not revive its predecessor.
+            let is_other_caller = |it: &&Member| {
+                it.status == MemberStatus::Alive || (node.is_marked_failed && it.name != node.name)
+            };
+            node.caller_address
+                .take_if(|it| callers.get(it).is_some_and(|it| it.iter().any(is_other_caller)));
         }
         nodes
     }

@@ -193,6 +193,20 @@ fn rumor_does_not_revive_a_failed_node() {
 }
 
 #[test]
+fn calls_from_a_reused_address_do_not_revive_a_failed_node() {
+    let mut site = Site::new(5);
+    site.cut_off(0..1, GossipOpinion::Failed);
+    assert_eq!(site.run(4_000), 1);
+    site.agents[0].is_calling = true;
+    // Gossip reports the new agent a little late, and later forgets it.
+    let address = site.agents[0].node.caller_address;
+    for (address, ms) in [(address, 1_000), (None, 100), (address, 5_000)] {
+        site.agents[0].node.caller_address = address;
+        assert_eq!(site.run(ms), 1);
+    }
+}
+
+#[test]
 fn returning_agent_must_be_able_to_replace_old_check_results() {
     let repairs: [fn(&mut Site); 2] =
         [|site| site.agents[0].is_calling = true, |site| site.judge.record_older_server()];
