@@ -32,6 +32,7 @@ use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
 use crate::sync::fields::FieldMask;
+use crate::sync::foreign::ForeignEntries;
 use crate::sync::task::{CatalogSyncer, Generation, LeaveRequest, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
 use crate::{AgentError, AgentOptions, FileDefinitions, LocalCheck, LocalView, sync};
@@ -153,6 +154,7 @@ impl Agent {
             clock,
             baseline: None,
             synced_since: None,
+            foreign: ForeignEntries::default(),
             log: Mutex::default(),
             field_mask,
             refused: Mutex::default(),

@@ -23,6 +23,8 @@ mod deferral;
 
 pub(crate) mod fields;
 
+pub(crate) mod foreign;
+
 mod legacy;
 
 pub(crate) mod log;

@@ -9,6 +9,7 @@ use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::CheckId;
+use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::model::time::Now;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::fields::FieldMask;
+use crate::sync::foreign::ForeignEntries;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
@@ -75,6 +77,7 @@ pub(crate) struct CatalogSyncer {
     pub(crate) baseline: Option<Box<SyncBaseline>>,
     /// `None` until the first sync with a leader.
     pub(crate) synced_since: Option<Now>,
+    pub(crate) foreign: ForeignEntries,
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) field_mask: FieldMask,
     pub(crate) refused: Mutex<RefusedRegistrations>,
@@ -139,8 +142,8 @@ pub(crate) async fn run(
             }
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
-            () = entry.changed(), if repair.next_deadline().is_none() => {
-                if syncer.needs_repair() && repair.schedule(syncer.clock.now()) {
+            is_due = syncer.foreign.wait(&mut entry, syncer.clock), if repair.next_deadline().is_none() => {
+                if (is_due || syncer.needs_repair()) && repair.schedule(syncer.clock.now()) {
                     tracing::warn!("{CONTENTION_WARNING}");
                 }
                 continue;
@@ -198,7 +201,9 @@ enum SyncExtent {
 /// The local and catalog state at the previous sync, against which an incremental sync computes
 /// changes.
 pub(crate) struct SyncBaseline {
-    local: LocalView,
+    pub(super) local: LocalView,
+    /// The revision of the last change to `entry`.
+    pub(super) revision: Revision,
     /// The node's catalog entry.
     entry: Arc<NodeEntry>,
     /// The services and checks that the previous sync tried to write. The next sync compares them
@@ -288,10 +293,13 @@ impl CatalogSyncer {
     /// Returns whether the node's catalog entry needs a write, other than one that the servers have
     /// just refused. Most changes to the entry need none, because they are this agent's own writes
     /// or concern the leader's `serfHealth` check.
-    fn needs_repair(&self) -> bool {
+    fn needs_repair(&mut self) -> bool {
         let (entry, local) = (self.load_entry(), self.local.load());
         let scope = self.select_scope(entry.as_ref(), &local, SyncExtent::Incremental);
-        let plan = self.plan_for_scope(entry.as_ref(), &local, &BTreeSet::new(), &scope);
+        let mut plan = self.plan_for_scope(entry.as_ref(), &local, &BTreeSet::new(), &scope);
+        if let Some((entry, before)) = entry.zip(self.baseline.as_ref()) {
+            self.foreign.postpone_removals(&mut plan, &entry, before, self.clock.now());
+        }
         let refused = lock(&self.refused_items);
         let commands = plan.node_registration.iter().chain(&plan.commands);
         let mut items = commands.chain(&plan.final_commands).filter_map(SyncedItem::from_command);
@@ -320,6 +328,7 @@ impl CatalogSyncer {
         due: &BTreeSet<CheckId>,
         extent: SyncExtent,
     ) -> (SyncPlan, SyncScope) {
+        let revision = self.reader.load().node_revision(self.options.node.folded());
         let (entry, local) = (self.load_entry(), LocalView::clone(&self.local.load()));
         if let Some(before) = &self.baseline {
             lock(&self.log).set_previous_view(&before.local);
@@ -329,14 +338,19 @@ impl CatalogSyncer {
         }
         let mut scope = self.select_scope(entry.as_ref(), &local, extent);
         scope.extend(SyncScope::from_checks(due));
-        let plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
+        let mut plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
+        let (before, now) = (self.baseline.take(), self.clock.now());
         self.baseline = entry.map(|entry| {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));
             pending.add_unsettled_checks(&scope, &entry, &local);
             pending.copy_reregistered_services_from(&scope);
-            Box::new(SyncBaseline { local, entry, pending })
+            if let Some(before) = before.filter(|_| self.synced_since.is_some()) {
+                self.foreign.postpone_removals(&mut plan, &entry, &before, now);
+            }
+            Box::new(SyncBaseline { local, revision, entry, pending })
         });
+        self.foreign.record_sync(now);
         (plan, scope)
     }
 
