@@ -206,6 +206,8 @@ pub struct LocalService {
     /// The definition without its checks, which are stored in [`LocalView::checks`].
     pub definition: Arc<ServiceDefinition>,
     pub origin: DefinitionSource,
+    /// The definition as it was registered, without tags that were adopted from the catalog.
+    registered: Arc<ServiceDefinition>,
 }
 
 impl LocalService {
@@ -218,7 +220,7 @@ impl PartialEq for LocalService {
     fn eq(&self, other: &Self) -> bool {
         let is_same = Arc::ptr_eq(&self.definition, &other.definition)
             || self.definition.eq_case_sensitive(&other.definition);
-        self.origin == other.origin && is_same
+        self.origin == other.origin && is_same && self.registered.tags == other.registered.tags
     }
 }
 

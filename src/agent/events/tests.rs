@@ -20,7 +20,10 @@ fn local_view() -> LocalView {
         let definition = lictor_config::service_from_json(body.as_bytes()).unwrap();
         let id = definition.id.clone();
         let (definition, origin) = (definition.into(), DefinitionSource::Http);
-        local.services.insert(id, LocalService { definition, origin });
+        local.services.insert(
+            id,
+            LocalService { registered: std::sync::Arc::clone(&definition), definition, origin },
+        );
     }
     local
 }

@@ -69,10 +69,17 @@ pub(crate) fn upsert_service(
     enforce_definition_limit(local.services.len(), local.services.contains_key(&id), "services")?;
     let mut definition = ServiceDefinition { checks: Vec::new(), ..definition };
     add_default_tagged_addresses(&mut definition);
-    let before = local.services.get(&id).map(|service| &service.definition);
-    let before = before.filter(|before| before.eq_case_sensitive(&definition));
-    let definition = reuse_arc_if_equal(before, definition);
-    local.services.insert(id.clone(), LocalService { definition, origin });
+    let before = local.services.get(&id);
+    // A request resets overridden tags, but reading an unchanged file or container again does not.
+    let is_reread = origin != DefinitionSource::Http
+        && before
+            .is_some_and(|it| it.origin == origin && it.registered.eq_case_sensitive(&definition));
+    if !is_reread {
+        let before = before.map(|it| &it.definition).filter(|it| it.eq_case_sensitive(&definition));
+        let definition = reuse_arc_if_equal(before, definition);
+        let registered = Arc::clone(&definition);
+        local.services.insert(id.clone(), LocalService { definition, origin, registered });
+    }
     if existing_checks == ExistingChecks::Drop {
         let defined: BTreeSet<&CheckId> = checks.iter().map(|check| &check.id).collect();
         remove_matching_checks(local, |check_id, check| {
