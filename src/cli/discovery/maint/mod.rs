@@ -115,7 +115,15 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(message) = flags.find_flag_error() {
         return Err(CliError::message(message));
     }
-    if flags.is_stored_in_cluster() {
+    if let (true, "", [id, ..]) = (
+        flags.drain.drain && !flags.is_stored_in_cluster(),
+        flags.service_id(),
+        flags.operands.as_slice(),
+    ) {
+        let hint = format!("`-service {}` selects one service", quote_for_shell(id));
+        return Err(CliError::with_hint("-drain takes no argument".to_owned(), hint));
+    }
+    if flags.is_stored_in_cluster() || flags.drain.drain {
         reject_extra_args(&flags.operands)?;
     }
     warn_ignored_args(&flags.operands, output);

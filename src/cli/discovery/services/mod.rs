@@ -165,12 +165,24 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
     for id in ids {
         let context = format!("Error deregistering service \"{id}\"");
         let path = format!("/v1/agent/service/deregister/{}", endpoint::percent_encode(&id));
+        // The agent confirms the deregistration of any ID, as Consul does.
+        let lookup = ApiRequest::get(
+            &context,
+            format!("/v1/agent/service/{}", endpoint::percent_encode(&id)),
+        );
+        let is_unknown = flags.node.is_none()
+            && matches!(client.fetch(&lookup), Err(CliError::HttpStatus { code: 404, .. }));
         client.fetch(&match &flags.node {
             None => ApiRequest::put(&context, path, Vec::new()),
             Some(node) => ApiRequest::delete(&context, external_path(node))
                 .with_param("service", Some(id.clone())),
         })?;
         output.print_line(&format!("Deregistered service: {id}"))?;
+        if is_unknown {
+            output.print_diagnostic(&format!(
+                "note: nothing was removed, because this agent has no service with the ID {id:?}"
+            ));
+        }
     }
     Ok(())
 }
