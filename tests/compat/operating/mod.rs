@@ -41,3 +41,9 @@ fn tutorial_and_guides_print_documented_output() {
     }
     run_python_tests("test_tutorial");
 }
+
+#[test]
+fn instances_resolve_correctly_through_starts_deploys_and_restarts() {
+    require_program("ip", "iproute2");
+    run_python("tests/compat/lifecycle", &["run", "--logs", env!("CARGO_BIN_EXE_lictor")]);
+}
