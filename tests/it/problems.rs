@@ -112,7 +112,7 @@ fn new_check_raises_an_alarm_only_after_a_failure() {
         [("service", "web", service), ("check", "disk", json!({"Name": "disk", "TTL": "1h"}))]
     {
         server.http_ok("PUT", &format!("/v1/agent/{kind}/register"), &definition.to_string());
-        assert_eq!(exit_codes(), [Some(0); 3], "{id}");
+        assert_eq!(exit_codes(), [0, 0, 2].map(Some), "{id}");
         server.http_ok("PUT", &format!("/v1/agent/check/fail/{id}"), "");
         assert_eq!(exit_codes(), [Some(2); 3], "{id}");
         server.http_ok("PUT", &format!("/v1/agent/check/pass/{id}"), "");

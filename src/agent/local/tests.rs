@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use expect_test::expect;
-use lictor_base::model::definition::CheckDefinition;
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 
@@ -16,6 +16,25 @@ use crate::{AgentError, DefinitionSource, FileDefinitions, LocalView, ScriptPoli
 fn check(script_policy: ScriptPolicy, origin: DefinitionSource, is_allowed: bool) {
     let put = upsert_check(&mut LocalView::default(), script_check("s"), origin, script_policy);
     assert_eq!(put.is_ok(), is_allowed, "{script_policy:?} {origin:?}");
+}
+
+#[test]
+fn only_an_unchanged_file_keeps_overridden_tags() {
+    use DefinitionSource::{File, Http};
+    for (origin, port, tag_count) in [(File, 80, 1), (File, 81, 0), (Http, 80, 0)] {
+        let (mut local, id) = (LocalView::default(), service_id("db"));
+        let define = |local: &mut LocalView, port| {
+            let definition = ServiceDefinition { port, ..service("db", Vec::new()) };
+            upsert_service(local, definition, origin, ExistingChecks::Keep, ScriptPolicy::Never)
+                .unwrap();
+            Arc::clone(&local.services[&id].definition)
+        };
+        let before = define(&mut local, 80);
+        let tags = serde_json::from_str(r#"["active"]"#).unwrap();
+        let after = Arc::new(ServiceDefinition { tags, ..ServiceDefinition::clone(&before) });
+        super::apply_catalog_tag_overrides(&mut local, &[super::AdoptedTags { before, after }]);
+        assert_eq!(define(&mut local, port).tags.len(), tag_count, "{origin:?} {port}");
+    }
 }
 
 #[test]

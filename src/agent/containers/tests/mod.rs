@@ -465,7 +465,7 @@ async fn new_container_is_probed_until_it_passes() {
         .wait_until("it passes", |it| status(it, "service:w") == Some(HealthStatus::Passing));
     assert!(elapsed.await < Duration::from_millis(300));
     let runs = harness.prober.run_count("service:w");
-    advance_time(Duration::from_secs(25)).await;
+    advance_time(Duration::from_secs(30)).await;
     assert_eq!(harness.prober.run_count("service:w"), runs + 3, "the interval applies again");
 
     // The result of the old process does not apply to the restarted one.

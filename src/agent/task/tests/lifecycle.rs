@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fs_err as fs;
-use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus::{self, Critical, Passing};
 use lictor_base::model::maintenance::Failback;
 use lictor_base::model::time::Now;
@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::seconds;
 use crate::FileDefinitions;
 use crate::fixture::{
-    AgentHarness, HarnessOptions, advance_time, alias_check, interval_check, service, service_id,
-    ttl_check,
+    AgentHarness, HarnessOptions, advance_time, alias_check, interval_check, script_check, service,
+    service_id, ttl_check,
 };
 
 /// An agent with the service `web`, whose wall clock follows the virtual one.
@@ -39,6 +39,7 @@ impl Machine {
         let setup = HarnessOptions {
             data_dir: Some(dir.path()),
             files: files.clone(),
+            script_policy: Some(crate::ScriptPolicy::LocalFiles),
             ..HarnessOptions::default()
         };
         let harness = process.run(async { AgentHarness::start(setup) }).await;
@@ -84,19 +85,23 @@ impl Machine {
         *self.harness.prober.delay.lock().unwrap() = seconds(delay_s);
     }
 
-    /// Starts and ends maintenance of a target in the cluster, or of `node` or `web` in the agent.
+    /// Starts and ends maintenance of a target in the cluster, or of `node` or `web` in the agent. Does
+    /// not wait for slow checks.
     async fn cycle_maintenance(&self, target: &Value) {
         let agent = &self.harness.agent;
         for (reason, op) in [(Some(String::new()), "maintenance_start"), (None, "maintenance_end")]
         {
             advance_time(seconds(1)).await;
-            match target.as_str() {
-                Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
-                Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),
-                None => self.apply(json!({
-                    "op": op, "target": target, "reason": "", "only_if_expired": false, "awaits_checks": true,
-                })),
-            }
+            let request = async {
+                match target.as_str() {
+                    Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
+                    Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),
+                    None => self.apply(json!({
+                        "op": op, "target": target, "reason": "", "only_if_expired": false, "awaits_checks": true,
+                    })),
+                }
+            };
+            let _ = tokio::time::timeout(Duration::from_millis(500), request).await;
         }
     }
 
@@ -264,7 +269,7 @@ async fn primary_gets_time_to_start_only_until_it_has_passed() {
 #[tokio::test(start_paused = true)]
 async fn maintenance_ends_only_with_a_new_result() {
     for target in maintenance_targets() {
-        for (result, expected) in [(Passing, "mm+"), (Critical, "mm-")] {
+        for (result, expected) in [(Passing, "mm+"), (Critical, "mmm")] {
             let machine = Machine::start(web(600)).await;
             machine.set_probe(result, 2);
             machine.cycle_maintenance(&target).await;
@@ -298,7 +303,7 @@ async fn end_of_maintenance_discards_a_run_in_progress() {
     machine.harness.wait_until("it runs", |it| it.prober.run_count("c") == 2).await;
     machine.set_probe(Critical, 3);
     machine.cycle_maintenance(&json!("web")).await;
-    assert_eq!(machine.observe(4).await, "mmm-");
+    assert_eq!(machine.observe(4).await, "mmmm");
 }
 
 #[tokio::test(start_paused = true)]
@@ -316,7 +321,7 @@ async fn end_of_maintenance_keeps_the_thresholds_of_a_primary() {
     let machine = Machine::start(primary(web(600))).await;
     machine.set_probe(Critical, 0);
     machine.cycle_maintenance(&json!("web")).await;
-    machine.harness.wait_until("it fails twice", |it| it.prober.run_count("c") == 3).await;
+    advance_time(seconds(1_200)).await;
     assert_eq!(machine.observe(1).await, "m");
     machine.set_probe(Passing, 0);
     advance_time(seconds(600)).await;
@@ -329,7 +334,7 @@ async fn checks_are_rerun_if_an_older_server_ends_the_maintenance() {
     *machine.harness.cluster.level.lock().unwrap() = CommandLevel::MAINTENANCE;
     machine.set_probe(Critical, 1);
     machine.cycle_maintenance(&json!({"service": "web"})).await;
-    assert_eq!(machine.observe(2).await, "+-");
+    assert_eq!(machine.observe(2).await, "+m");
 }
 
 #[tokio::test(start_paused = true)]
@@ -338,4 +343,62 @@ async fn cluster_maintenance_does_not_wait_for_a_failed_agent() {
     machine.apply(json!({"op": "register", "node": "n1", "checks": [{"id": "serfHealth", "status": "critical"}]}));
     machine.cycle_maintenance(&json!({"node": "n1"})).await;
     assert_eq!(machine.state(), '-');
+}
+
+#[tokio::test(start_paused = true)]
+async fn process_has_30_seconds_to_start_after_maintenance() {
+    for target in maintenance_targets() {
+        let machine = Machine::start(web(1)).await;
+        machine.set_probe(Critical, 0);
+        machine.cycle_maintenance(&target).await;
+        advance_time(seconds(29)).await;
+        let entry = machine.harness.reader.load().node("n1").cloned().unwrap();
+        assert!(entry.checks.values().any(|it| it.reports_failed_rerun()), "{target}");
+        assert_eq!(machine.observe(2).await, "m-", "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_failures_are_tolerated_for_one_interval_and_at_most_30_seconds() {
+    for (interval_s, tolerated_s) in [(5, 5), (600, 30)] {
+        for initial_status in [None, Some(Passing)] {
+            let machine = Machine::start(service("web", Vec::new())).await;
+            machine.set_probe(Critical, 0);
+            let check = CheckDefinition { initial_status, ..web(interval_s).checks.remove(0) };
+            machine.harness.agent.register_check(check).await.unwrap();
+            assert_eq!(machine.observe(tolerated_s + 1).await, "+".repeat(tolerated_s) + "-");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn scripts_and_slow_targets_get_few_retries() {
+    let timing = interval_check("c", 9_999).probe.timing().unwrap();
+    let script =
+        CheckDefinition { probe: Probe::Script { args: Vec::new(), timing }, ..script_check("c") };
+    for (check, delay_s, runs) in [(script, 0, 5), (interval_check("c", 9_999), 1, 3)] {
+        let machine = Machine::start(service("web", Vec::new())).await;
+        machine.set_probe(Critical, delay_s);
+        let services = vec![service("new", vec![check])];
+        machine
+            .harness
+            .agent
+            .reload(FileDefinitions { services, ..FileDefinitions::default() })
+            .await
+            .unwrap();
+        advance_time(Duration::from_millis(4_500)).await;
+        assert_eq!(machine.harness.prober.run_count("c"), runs);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_port_waits_for_its_check_without_a_failover() {
+    for (delay_s, expected) in [(0, "+++"), (3, "--+")] {
+        let machine = Machine::start(primary(web(600))).await;
+        machine.set_probe(Passing, delay_s);
+        let moved = ServiceDefinition { port: 81, ..primary(web(601)) };
+        machine.harness.agent.register_service(moved, false).await.unwrap();
+        assert!(machine.harness.format_catalog().contains("web:81"));
+        assert_eq!(machine.observe(3).await, expected);
+    }
 }

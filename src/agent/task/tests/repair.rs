@@ -29,6 +29,17 @@ async fn each_external_change_is_reverted_within_two_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn added_entry_stays_for_a_second_and_delays_no_other_repair() {
+    let harness = start_with_web().await;
+    let expected = harness.format_catalog();
+    harness.cluster.apply(register_check(foreign_check()));
+    assert!(time_repair_of_web(&harness).await < Duration::from_millis(100));
+    let elapsed = harness.wait_until("removed", |it| it.format_catalog() == expected).await;
+    assert!((900..1_200).contains(&elapsed.as_millis()), "{elapsed:?}");
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn registration_that_commits_after_its_deregistration_is_removed() {
     let harness = start_with_web().await;
     harness.agent.register_service(service("job", Vec::new()), false).await.unwrap();
