@@ -49,6 +49,10 @@ impl<'a> ServiceReview<'a> {
                 (key.clone(), ServingInstance { priority: best, failback: it.service.failback })
             })
             .collect();
+        let displaced = self.find_displaced_primaries(best, &successors);
+        if !displaced.is_empty() {
+            return self.fail_over(best, successors, displaced);
+        }
         let absent = self.find_absent_predecessors(best);
         let (failed, drained): (ServingSet, ServingSet) = absent
             .into_iter()
@@ -99,6 +103,18 @@ impl<'a> ServiceReview<'a> {
                 .then(|| (key.clone(), ServingInstance { failback, ..*serving }))
         });
         absent.collect()
+    }
+
+    /// Returns the primaries that have left, and whose priority another instance has taken during the
+    /// wait for them, as when an operator promotes the standby early.
+    fn find_displaced_primaries(&self, best: Priority, successors: &ServingSet) -> ServingSet {
+        let serving = &self.record.serving;
+        let is_promotion = matches!(self.record.grace, Some(Grace::Departed { .. }))
+            && successors.keys().all(|key| serving.get(key).is_none_or(|it| it.priority != best));
+        let displaced = serving
+            .iter()
+            .filter(|(key, it)| is_promotion && best <= it.priority && self.find(key).is_none());
+        displaced.map(|(key, it)| (key.clone(), *it)).collect()
     }
 
     /// A primary's node fails late, so the standbys may have failed and returned during its absence.

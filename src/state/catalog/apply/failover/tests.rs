@@ -98,6 +98,14 @@ fn only_the_leader_ends_the_wait_for_a_primary_that_has_left() {
 }
 
 #[test]
+fn promotion_during_the_wait_replaces_the_primary() {
+    check("leave a1 => b2; up b2:1; up a1 => a1");
+    check("leave a1 => b2; up x1; up a1 => a1");
+    check("start a1 => a1; leave a1; end a1; up b2:1; up a1 => a1");
+    check("up x1; leave a1; up a1");
+}
+
+#[test]
 fn last_release_deletes_the_record_of_a_service_without_instances() {
     assert!(check("remove a1; remove b2; end a1/db").failovers.is_empty());
     check("up c3; remove a1; remove b2; remove c3; end a1/db; up b2 => b2");
