@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::state::NodeEntry;
@@ -14,9 +15,9 @@ use crate::sync::SyncPlan;
 use crate::sync::log::SyncedItem;
 use crate::sync::task::SyncBaseline;
 
-/// The time at which each postponed removal is due.
+/// The time at which each postponed removal is due, by the revision that created the entry.
 #[derive(Default)]
-pub(crate) struct ForeignEntries(BTreeMap<SyncedItem, Now>);
+pub(crate) struct ForeignEntries(BTreeMap<Revision, Now>);
 
 impl ForeignEntries {
     /// Returns `true` when a removal is due, or `false` when the node's `entry` changes.
@@ -48,9 +49,9 @@ impl ForeignEntries {
                 _ => return None,
             };
             if before.revision < created {
-                return Some(*self.0.entry(item).or_insert(now.after(TOLERANCE)));
+                return Some(*self.0.entry(created).or_insert(now.after(TOLERANCE)));
             }
-            self.0.get(&item).copied()
+            self.0.get(&created).copied()
         };
         for commands in [&mut plan.commands, &mut plan.final_commands] {
             commands.retain(|command| find_due_time(command).is_none_or(|due| due <= now));
