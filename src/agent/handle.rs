@@ -10,7 +10,7 @@ use imbl::ordmap::DiffItem;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::{AGENT_CALLS_MAX, RERUN_WAIT_MAX};
+use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
@@ -45,6 +45,8 @@ pub struct Agent {
     /// The permissions with which this handle changes services and checks.
     acl: Authorizer,
     author: Author,
+    /// How long this handle waits for the checks when it ends maintenance.
+    rerun_wait: Duration,
     local: Arc<ArcSwap<LocalView>>,
     /// The sequence number of the latest `LocalView` that must be synced to the catalog.
     generation: watch::Receiver<Generation>,
@@ -176,15 +178,15 @@ impl Agent {
             task.persist_final_check_states().await;
         }));
         tasks.close();
-        let leave = Arc::new(Mutex::new(Some(leave)));
         Ok(Self {
             requests,
             acl: Authorizer::allow_all(),
             author: ChangeSource::Api.into(),
+            rerun_wait: Duration::ZERO,
             local,
             generation,
             progress,
-            leave,
+            leave: Arc::new(Mutex::new(Some(leave))),
             late_checks,
             history,
             problems,
@@ -199,6 +201,12 @@ impl Agent {
     #[must_use]
     pub fn on_behalf_of(&self, caller: &Principal, acl: &Authorizer) -> Self {
         Self { acl: acl.clone(), author: caller.into(), ..self.clone() }
+    }
+
+    /// Returns a handle that waits up to `rerun_wait` for the checks when it ends maintenance.
+    #[must_use]
+    pub fn with_rerun_wait(self, rerun_wait: Duration) -> Self {
+        Self { rerun_wait, ..self }
     }
 
     /// Returns the checks that are overdue because they wait for a slot.
@@ -382,7 +390,7 @@ impl Agent {
         let before = (!matches!(action, AgentAction::UpdateTtl { .. })).then(|| self.local());
         let wait_max = match action {
             AgentAction::ServiceMaintenance(_, None) | AgentAction::NodeMaintenance(None) => {
-                RERUN_WAIT_MAX
+                self.rerun_wait.max(RESULT_WAIT_MAX)
             }
             _ => RESULT_WAIT_MAX,
         };

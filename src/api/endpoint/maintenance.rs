@@ -2,6 +2,7 @@
 //! and lists it together with that of the agents. Consul has no such endpoint.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use axum::response::Response;
 use lictor_base::model::check::{Check, maintenance_reason};
@@ -108,8 +109,13 @@ async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> 
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
     }
     // A timeout is not an error: an instance with a slow check returns later.
-    let _ = tokio::time::timeout(RERUN_WAIT_MAX, wait_for_agents(&api, &target)).await;
+    let _ = tokio::time::timeout(rerun_wait(&call), wait_for_agents(&api, &target)).await;
     json(call.pretty, &has_ended)
+}
+
+/// Returns how long a request that ends maintenance waits for the checks.
+pub(super) fn rerun_wait(call: &ReadInputs) -> Duration {
+    if call.params.first_value("no-wait").is_some() { Duration::ZERO } else { RERUN_WAIT_MAX }
 }
 
 /// Waits until the agents have rerun the checks of the target's instances.

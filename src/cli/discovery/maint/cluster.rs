@@ -58,7 +58,7 @@ pub(super) fn disable(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let request = flags.with_target(ApiRequest::delete("Error disabling maintenance", PATH));
-    let target = describe_target(flags);
+    let (request, target) = (flags.wait.apply_to(request), describe_target(flags));
     let is_held = || find_own(client, flags, MaintenanceKind::Failover).is_some();
     let was_held = is_held();
     if client.fetch_json(&request).map_err(|error| explain_not_found(client, flags, error))? {

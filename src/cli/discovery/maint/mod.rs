@@ -196,7 +196,7 @@ fn set_agent_maintenance(
     }
     let before = fetch_reason(client, flags.service_id());
     client
-        .fetch(&request)
+        .fetch(&flags.wait.apply_to(request))
         .map_err(|error| suggest_service_ids(client, flags.service_id(), error))?;
     output.print_line(&done)?;
     let note = match before {

@@ -24,6 +24,13 @@ pub(super) struct WaitFlags {
     pub(super) timeout: Option<Duration>,
 }
 
+impl WaitFlags {
+    /// Keeps the request that ends the maintenance from waiting beyond `-timeout`.
+    pub(super) fn apply_to<'a>(&self, request: ApiRequest<'a>) -> ApiRequest<'a> {
+        if self.wait { request.with_param("no-wait", None) } else { request }
+    }
+}
+
 /// Polls the servers until no check excludes an instance of the target from DNS.
 pub(super) fn wait_until_healthy(
     client: &AgentClient,
