@@ -80,7 +80,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use lictor_base::model::address::Address;
 use lictor_base::model::check::Check;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
@@ -211,8 +210,9 @@ pub struct LocalService {
 }
 
 impl LocalService {
-    fn endpoint(&self) -> (Option<&Address>, u16) {
-        (self.definition.address.as_ref(), self.definition.port)
+    fn endpoint(&self) -> String {
+        let address = self.definition.address.as_ref().map(ToString::to_string);
+        format!("{}:{}", address.unwrap_or_default(), self.definition.port)
     }
 }
 

@@ -7,8 +7,8 @@
 //! |---|---|---|---|
 //! | `MaintenanceEnded` | `Returning` | a maintenance check | 30 s |
 //! | `Expired` | `Unknown` | the old result, for a second | none |
-//! | any other, with a healthy `status` | `Starting` | that status | an interval |
-//! | `Changed` | unchanged | the old result | none |
+//! | any other, with a healthy `status` | `Starting` | that status, for an interval | an interval, or as for `New` |
+//! | `Changed` | `Starting` | the old result | an interval, with a threshold or a primary |
 //! | `Booted` | `Unknown` | the old result, if any | none |
 //! | `Added` | `Added` | no such check | an interval, with a threshold or a primary |
 //! | `Moved` | `Moved` | the old address, for a second; then as for `New` | 30 s |
@@ -33,6 +33,8 @@ pub(crate) struct Lifecycle {
     pub(crate) phase: Phase,
     /// The time of the last [`StartEvent`], unless the check has passed since.
     started: Option<Now>,
+    /// Until when a `Starting` check keeps a healthy status despite failures.
+    trust_end: Now,
     grace_end: Now,
     /// Whether a run has finished since that event.
     pub(crate) has_run: bool,
@@ -99,23 +101,27 @@ impl Lifecycle {
         // A container's labels cannot change, so its new check always belongs to a new process.
         let is_unknown =
             definition.initial_status.is_none() && *origin != DefinitionSource::Container;
+        let is_tolerant = guards_primary || 0 < retries;
         let (phase, grace) = match event {
             MaintenanceEnded => (Phase::Returning, long),
             Expired => (Phase::Unknown, none),
             // A client that keeps changing its check must not extend the grace.
             Changed if life.phase != Phase::Settled && life.started.is_some() => return *life,
+            New | Moved if is_trusted && !guards_primary => (Phase::Starting, long),
             _ if is_trusted => (Phase::Starting, short),
             Changed if check.awaits_first_result() => (Phase::Starting, long),
+            Changed if *status != Critical && is_tolerant => (Phase::Starting, short),
             Changed => (Phase::Settled, none),
             Booted if *status != Critical => (Phase::Settled, none),
             Booted if is_unknown => (Phase::Unknown, none),
             Booted => (Phase::Starting, none),
-            Added if is_unknown && (guards_primary || 0 < retries) => (Phase::Added, short),
+            Added if is_unknown && is_tolerant => (Phase::Added, short),
             Added if is_unknown => (Phase::Added, none),
             Moved => (Phase::Moved, long),
             New | Added => (Phase::Starting, long),
         };
-        Self { phase, started: Some(now), grace_end: now.after(grace), has_run: false, ..*life }
+        let (trust_end, grace_end) = (now.after(short.min(grace)), now.after(grace));
+        Self { phase, started: Some(now), trust_end, grace_end, has_run: false, ..*life }
     }
 
     /// Returns the state after a run, and the status that the check takes, if any.
@@ -141,7 +147,9 @@ impl Lifecycle {
         }
         let (phase, status) = match life.phase {
             _ if life.grace_end <= now => (Phase::Settled, Some(Critical)),
-            Phase::Starting if check.status != Critical => (Phase::Starting, None),
+            Phase::Starting if check.status != Critical && now < life.trust_end => {
+                (Phase::Starting, None)
+            }
             Phase::Moved => (Phase::Starting, Some(Critical)),
             phase => (phase, Some(Critical)),
         };
@@ -166,7 +174,7 @@ impl Lifecycle {
             ProbeLane::Socket => RETRY_PAUSE_MIN,
         };
         let retry = now.after((now.since(self.started?) / 4).max(run_time).max(pause_min));
-        Some(if now < self.grace_end { retry.min(self.grace_end) } else { retry })
+        [retry, self.trust_end, self.grace_end].into_iter().filter(|time| now < *time).min()
     }
 
     /// Returns whether `sync::withhold` keeps the check's status out of the catalog.

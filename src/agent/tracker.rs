@@ -183,12 +183,14 @@ impl CheckTracker {
             .filter_map(|(id, run)| Some((id, run.last_result_at?, run.threshold.streak)))
     }
 
-    /// Restores an item of [`Self::last_results`] after a restart. The check then waits for its
-    /// regular run.
+    /// Restores an item of [`Self::last_results`] after a restart. A healthy check then waits for
+    /// its regular run.
     pub(crate) fn resume_last_result(&mut self, id: &CheckId, at: Now, streak: ResultStreak) {
         let Some(run) = self.checks.get_mut(id) else { return };
         (run.last_result_at, run.threshold.streak) = (Some(at), streak);
-        self.schedule.skip_first_run(id);
+        if run.critical_since.is_none() {
+            self.schedule.skip_first_run(id);
+        }
     }
 
     /// Restarts a TTL check's timer after an update.

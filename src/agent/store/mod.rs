@@ -89,6 +89,9 @@ pub(crate) struct PersistedRun {
     pub(crate) at: Now,
     pub(crate) boot_id: String,
     pub(crate) streak: ResultStreak,
+    /// The address and port of the check's instance. Versions before 0.16.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) endpoint: Option<String>,
 }
 
 /// Identifies the service or check that a file contains.

@@ -60,7 +60,7 @@ use lictor_state::catalog::state::NodeEntry;
 use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
-use crate::sync::withhold::{RemovalFilter, has_failed_rerun, is_registration_withheld};
+use crate::sync::withhold::{RemovalFilter, is_registration_withheld};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -415,7 +415,7 @@ fn plan_deregistrations(
         plan.final_commands.push(remove(DeregistrationTarget::Check(check.id.clone())));
     }
     let mut own = scope.checks.iter().filter_map(|id| local.checks.get(id));
-    if ends_node_maintenance || own.any(|check| has_failed_rerun(check)) {
+    if ends_node_maintenance || own.any(|check| check.life.phase == Phase::Returning) {
         let checks = filter.plan_ending_maintenance(entry, ends_node_maintenance).into_iter();
         plan.commands
             .extend(checks.map(|it| build_register_command(desired, None, None, vec![it])));

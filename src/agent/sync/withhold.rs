@@ -58,18 +58,10 @@ impl<'a> RemovalFilter<'a> {
         }
         let pending = self.pending();
         pending.contains_key(&None)
-            || match &check.service {
-                Some(service) => pending.contains_key(&Some(&service.id)),
-                None => {
-                    check.is_maintenance()
-                        && !pending.is_empty()
-                        && pending.len() == self.local.services.len()
-                        && !pending.values().any(|it| has_failed_rerun(it))
-                }
-            }
+            || pending.contains_key(&check.service.as_ref().map(|service| &service.id))
     }
 
-    /// Returns the maintenance checks that report failed reruns. If `replaces_node_maintenance`,
+    /// Returns the maintenance checks that report the reruns. If `replaces_node_maintenance`,
     /// every pending instance gets one, so that a slow check delays no other instance.
     pub(super) fn plan_ending_maintenance(
         &self,
@@ -98,7 +90,8 @@ impl<'a> RemovalFilter<'a> {
                 {
                     false
                 }
-                Some(stored) => has_failed && !stored.reports_failed_rerun(),
+                Some(stored) if has_failed => !stored.reports_failed_rerun(),
+                Some(stored) => !stored.is_ending_maintenance(),
                 None => has_failed || replaces_node_maintenance,
             };
             (is_needed && !self.local.checks.contains_key(&check.id)).then_some(check)
@@ -121,7 +114,7 @@ impl<'a> RemovalFilter<'a> {
     }
 }
 
-pub(super) fn has_failed_rerun(check: &LocalCheck) -> bool {
+fn has_failed_rerun(check: &LocalCheck) -> bool {
     check.life.phase == Phase::Returning && check.life.has_run
 }
 

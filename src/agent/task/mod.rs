@@ -119,8 +119,7 @@ pub(crate) struct AgentTask {
     /// When each check's old result is dropped, earliest first, and whether that happens only if the
     /// node has failed.
     old_results: VecDeque<(Now, CheckId, bool)>,
-    /// When each recently registered or moved instance begins to count as established.
-    established_at: BTreeMap<ServiceId, Now>,
+    new_addresses: BTreeMap<ServiceId, starts::NewAddress>,
     /// Wakes when this node's catalog entry changes, which may end its cluster maintenance.
     own_node: TopicWaiter,
     /// When to next look for services to deregister because a check has been critical for too long
@@ -199,7 +198,7 @@ impl AgentTask {
             states_write: None,
             boot_id: boot_id(),
             old_results: VecDeque::new(),
-            established_at: BTreeMap::new(),
+            new_addresses: BTreeMap::new(),
             reap_due: now.after(REAP_INTERVAL),
             reader,
             proposer,
@@ -314,7 +313,7 @@ impl AgentTask {
             self.reap_due = now.after(REAP_INTERVAL);
             self.reap_critical_services(now).await;
             self.local.forget_old_authors(now);
-            self.established_at.retain(|_, at| now < *at);
+            self.new_addresses.retain(|_, it| now < it.until);
             // Whether a loopback address is a problem depends on the size of the cluster.
             if !build_loopback_problems(&self.containers.peek()).is_empty() {
                 self.refresh_containers().await;

@@ -28,6 +28,12 @@ use crate::threshold::ResultStreak;
 /// The owners of checks: service IDs, and `None` for the node.
 type CheckOwners = BTreeSet<Option<ServiceId>>;
 
+/// Marks an instance that was recently registered, or got another address or port.
+pub(super) struct NewAddress {
+    pub(super) until: Now,
+    is_move: bool,
+}
+
 impl AgentTask {
     /// Resumes the checks that have a valid stored result, and starts the others.
     pub(super) fn resume_or_start_checks(
@@ -45,6 +51,13 @@ impl AgentTask {
                 |at: Now| wall.since(at).max(at.since(wall)) <= result_lifetime(definition);
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
+                    Some(run)
+                        if definition.initial_status.is_none()
+                            && run.endpoint.is_some()
+                            && run.endpoint != self.endpoint_of(id) =>
+                    {
+                        StartEvent::Moved
+                    }
                     Some(run) if is_recent(run.at) && run.boot_id == self.boot_id => {
                         self.tracker.resume_last_result(id, run.at, run.streak);
                         continue;
@@ -64,15 +77,28 @@ impl AgentTask {
                 Phase::Starting | Phase::Added => return None,
                 Phase::Moved | Phase::Returning | Phase::Unknown => Now(0),
             };
-            Some((id.clone(), PersistedRun { at, boot_id: self.boot_id.clone(), streak }))
+            Some((
+                id.clone(),
+                PersistedRun {
+                    at,
+                    boot_id: self.boot_id.clone(),
+                    streak,
+                    endpoint: self.endpoint_of(id),
+                },
+            ))
         });
         runs.collect()
+    }
+
+    fn endpoint_of(&self, check: &CheckId) -> Option<String> {
+        let service = self.local.checks.get(check)?.definition.service_id.as_ref()?;
+        Some(self.local.services.get(service)?.endpoint())
     }
 
     /// Starts the checks whose definition differs from `before`, or whose maintenance has ended.
     pub(super) fn start_changed_checks(&mut self, before: &LocalView) {
         let (after, now) = (self.local.clone(), self.clock.now());
-        let moved = self.record_new_addresses(before, now);
+        self.record_new_addresses(before, now);
         // These take a scan of all definitions, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
         let failing = LazyCell::new(|| find_failing_owners(before));
@@ -91,12 +117,10 @@ impl AgentTask {
                 continue;
             }
             let (owner, id) = (&new.service_id, new.service_id.as_ref());
-            let is_young =
-                id.and_then(|id| self.established_at.get(id)).is_some_and(|at| now < *at);
+            let recent = id.and_then(|id| self.new_addresses.get(id)).filter(|it| now < it.until);
+            let (is_young, has_moved) = (recent.is_some(), recent.is_some_and(|it| it.is_move));
             let event = match old {
-                _ if moved.contains(owner) && old.is_none_or(|it| it.probe != new.probe) => {
-                    StartEvent::Moved
-                }
+                _ if has_moved && old.is_none_or(|it| it.probe != new.probe) => StartEvent::Moved,
                 Some(_) => StartEvent::Changed,
                 None if is_young || (id.is_some() && failing.contains(owner)) => StartEvent::New,
                 None => StartEvent::Added,
@@ -118,23 +142,18 @@ impl AgentTask {
         self.start_checks_after_maintenance(&ended);
     }
 
-    /// Notes the instances that are new or have another address or port, and returns the latter.
-    fn record_new_addresses(&mut self, before: &LocalView, now: Now) -> CheckOwners {
-        let mut moved = CheckOwners::new();
+    fn record_new_addresses(&mut self, before: &LocalView, now: Now) {
         for difference in before.services.diff(&self.local.services) {
-            let id = match difference {
-                DiffItem::Add(id, _) => id,
-                DiffItem::Update { old: (id, old), new: (_, new) }
-                    if old.endpoint() != new.endpoint() =>
-                {
-                    moved.insert(Some(id.clone()));
-                    id
+            let (id, is_move) = match difference {
+                DiffItem::Add(id, _) => (id, false),
+                DiffItem::Update { old, new } if old.1.endpoint() != new.1.endpoint() => {
+                    (new.0, true)
                 }
                 DiffItem::Update { .. } | DiffItem::Remove(..) => continue,
             };
-            self.established_at.insert(id.clone(), now.after(ESTABLISHED_AFTER));
+            let until = now.after(ESTABLISHED_AFTER);
+            self.new_addresses.insert(id.clone(), NewAddress { until, is_move });
         }
-        moved
     }
 
     pub(super) fn handle_own_node_change(&mut self) {
@@ -201,7 +220,8 @@ impl AgentTask {
         let (Some(check), now) = (check, self.clock.now()) else { return };
         let life = Lifecycle::start(check, event, guards_primary, now);
         local::set_lifecycle(&mut self.local, id, life);
-        if event == StartEvent::Expired {
+        if life.phase == Phase::Moved || event == StartEvent::Expired {
+            // The old result must not apply again after another restart.
             self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
         }
         self.tracker.restart(id, now);

@@ -85,23 +85,19 @@ impl Machine {
         *self.harness.prober.delay.lock().unwrap() = seconds(delay_s);
     }
 
-    /// Starts and ends maintenance of a target in the cluster, or of `node` or `web` in the agent. Does
-    /// not wait for slow checks.
+    /// Starts and ends maintenance of a target in the cluster, or of `node` or `web` in the agent.
     async fn cycle_maintenance(&self, target: &Value) {
         let agent = &self.harness.agent;
         for (reason, op) in [(Some(String::new()), "maintenance_start"), (None, "maintenance_end")]
         {
             advance_time(seconds(1)).await;
-            let request = async {
-                match target.as_str() {
+            match target.as_str() {
                     Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
                     Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),
                     None => self.apply(json!({
                         "op": op, "target": target, "reason": "", "only_if_expired": false, "awaits_checks": true,
                     })),
                 }
-            };
-            let _ = tokio::time::timeout(Duration::from_millis(500), request).await;
         }
     }
 
