@@ -45,7 +45,7 @@ const FAILURES: &[(&str, &str)] = &[
         "Down job a1 TTL expired",
     ),
     (
-        r#"a1 registers {"Name":"db","Check":{"TCP":"192.0.2.9:1","Interval":"9s","Timeout":"1s"}}"#,
+        r#"a1 registers {"Name":"db","Check":{"TCP":"192.0.2.9:1","Interval":"9s","Timeout":"1s"}}; wait 25"#,
         "Down db a1",
     ),
     (r#"a1 agent/check/register {"Name":"disk","TTL":"1s"}"#, "Down on-a1 a1"),
@@ -101,6 +101,7 @@ const HARMLESS: &[&str] = &[
     "a2 agent/maintenance?enable=true; a2 dies; wait 15",
     "a1 flaps web1; a1 agent/service/deregister/web1",
     "a1 agent/check/fail/service:web1; a1 agent/check/pass/service:web1",
+    r#"a1 registers {"Name":"db","Check":{"TCP":"192.0.2.9:1","Interval":"9s","Timeout":"1s"}}"#,
     r#"a1 registers {"Name":"slow","Check":{"TCP":"192.0.2.9:1","Interval":"2m","Timeout":"1m"}}"#,
     r#"a1 registers {"Name":"api","Check":{"TTL":"1h"}}"#,
     r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; a1 registers {"Name":"job","Port":1,"Check":{"TTL":"1h"}}"#,
