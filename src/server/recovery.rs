@@ -20,7 +20,7 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_cluster::raft::{self, DataDir, RaftOptions};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::archive::{Archive, RecoverySettings};
-use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
+use lictor_state::catalog::command::Deregistration;
 use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::cluster::{NullTransport, Proposer as _};
 use lictor_state::publish::view_channel;
@@ -94,8 +94,7 @@ fn plan_commands(catalog: &Catalog) -> io::Result<Vec<Command>> {
     let mut commands = catalog.plan_restore("recovery", None)?;
     for entry in catalog.nodes() {
         if entry.services.get(CONSUL_SERVICE).is_some_and(|service| service.is_leader_managed()) {
-            let (node, target) = (entry.node.name.clone(), DeregistrationTarget::Node);
-            commands.push(Command::Deregister(Deregistration { node, target }));
+            commands.push(Command::Deregister(Deregistration::of_node(entry.node.name.clone())));
         }
     }
     Ok(commands)

@@ -15,7 +15,7 @@ use lictor_base::model::report::history::Author;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
-use lictor_state::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
+use lictor_state::catalog::command::{Deregistration, FailoverAction};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, CommandLevel};
@@ -491,7 +491,7 @@ impl CatalogSyncer {
         let command = if may_return && CommandLevel::TAKEOVER <= self.proposer.command_level() {
             FailoverAction::Leave(node).into()
         } else {
-            Command::Deregister(Deregistration { node, target: DeregistrationTarget::Node })
+            Command::Deregister(Deregistration::of_node(node))
         };
         match self.proposer.propose_from(Author::default(), &Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {

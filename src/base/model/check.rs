@@ -162,6 +162,14 @@ impl Check {
         self.is_leader_managed() && self.output.starts_with(AWAITING_AGENT_PREFIX)
     }
 
+    /// Returns whether this is the `serfHealth` check of a node whose agent is running.
+    #[must_use]
+    pub fn is_live_agent(&self) -> bool {
+        self.is_leader_managed()
+            && self.status == HealthStatus::Passing
+            && !self.is_restored_node_awaiting_agent()
+    }
+
     /// Returns the status as the API reports it: the non-standard status string that an external
     /// monitor registered, if any, and otherwise `passing`, `warning` or `critical`.
     #[must_use]

@@ -130,6 +130,11 @@ pub struct Deregistration {
 }
 
 impl Deregistration {
+    #[must_use]
+    pub fn of_node(node: NodeName) -> Self {
+        Self { node, target: DeregistrationTarget::Node }
+    }
+
     pub(in crate::catalog) fn describe(&self) -> String {
         let node = &self.node;
         match &self.target {

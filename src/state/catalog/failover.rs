@@ -99,7 +99,7 @@ impl FailoverRecord {
         }
     }
 
-    /// Starts the wait for a primary on `node`. A standby that already stands in keeps serving.
+    /// Starts the wait for a primary on `node`. A standby that serves during maintenance keeps serving.
     pub(in crate::catalog) fn await_return(&mut self, node: &NodeName, since: Now) {
         if self.serving.iter().any(|(key, it)| key.0 == *node && !it.failback.0)
             && matches!(self.grace, None | Some(Grace::Startup { .. }))
@@ -190,9 +190,7 @@ impl Catalog {
                 key.0 != *node
                     && self.is_available(it)
                     && record.held_since(key, &it.service).is_none()
-                    && it
-                        .checks()
-                        .any(|it| it.is_leader_managed() && !it.is_restored_node_awaiting_agent())
+                    && it.checks().any(|it| it.is_live_agent())
             })
         });
         standbys.map(|(key, _)| key.0.clone()).collect()

@@ -9,8 +9,7 @@ use lictor_base::model::health::HealthStatus;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::{
-    CommitRestore, Deregistration, DeregistrationTarget, FailoverAction, FailoverUpdate,
-    Registration,
+    CommitRestore, Deregistration, FailoverAction, FailoverUpdate, Registration,
 };
 use crate::catalog::fields::{FieldFallback, VersionedField};
 use crate::catalog::operation::TxnOperation;
@@ -161,8 +160,7 @@ impl Command {
             _ if CommandLevel::TAKEOVER <= level => {}
             Self::MaintenanceEnd(end) => end.deletes_unused_record = false,
             Self::Failover(FailoverUpdate { action: FailoverAction::Leave(node) }) => {
-                let (node, target) = (node.clone(), DeregistrationTarget::Node);
-                command = Self::Deregister(Deregistration { node, target });
+                command = Self::Deregister(Deregistration::of_node(node.clone()));
             }
             _ => {}
         }

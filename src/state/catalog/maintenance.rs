@@ -59,11 +59,7 @@ impl Catalog {
     pub fn instances_to_recheck(&self, target: &MaintenanceTarget) -> Vec<&Arc<Instance>> {
         let mut instances = self.instances_of(target);
         instances.retain(|instance| {
-            let has_agent = instance.checks().any(|check| {
-                check.is_leader_managed()
-                    && check.status == HealthStatus::Passing
-                    && !check.is_restored_node_awaiting_agent()
-            });
+            let has_agent = instance.checks().any(|check| check.is_live_agent());
             let is_checked =
                 instance.checks().any(|it| it.settings.is_some() && it.definition.is_none());
             has_agent && is_checked && !instance.service.is_leader_managed()

@@ -72,6 +72,9 @@ impl NodeSources<'_> {
         let mut nodes: Vec<_> = (members.iter().filter_map(|member| self.observe_member(member)))
             .chain(absent.filter_map(|name| self.observe_absent_agent(name)))
             .collect();
+        if !nodes.iter().any(ObservedNode::is_accused) {
+            return nodes;
+        }
         let mut callers: BTreeMap<SocketAddr, Vec<&Member>> = BTreeMap::new();
         for member in self.members {
             callers.entry(caller_address(member)).or_default().push(member);

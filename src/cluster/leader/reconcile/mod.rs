@@ -60,20 +60,23 @@ pub fn reconcile(
 
 fn plan_joint_failure(view: &View, verdicts: &Verdicts) -> Option<Command> {
     let failed = verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::FailedTogether);
-    let operations = failed.filter_map(|(name, _)| {
-        let Command::Register(registration) =
-            plan_serf_health(view.node(name.folded())?, Verdict::Failed)?
-        else {
-            return None;
-        };
-        Some(TxnOperation::Register {
-            subject: TxnSubject::Node(name.clone()),
-            registration,
-            cas: None,
-        })
+    let failures = failed.filter_map(|(name, _)| {
+        match plan_serf_health(view.node(name.folded())?, Verdict::Failed)? {
+            Command::Register(registration) => Some(registration),
+            _ => None,
+        }
     });
-    let operations: Vec<_> = operations.collect();
-    (!operations.is_empty()).then_some(Command::Transact(Transaction { operations }))
+    let failures: Vec<_> = failures.collect();
+    (!failures.is_empty()).then(|| register_atomically(failures))
+}
+
+fn register_atomically(registrations: impl IntoIterator<Item = Box<Registration>>) -> Command {
+    let operations = registrations.into_iter().map(|registration| TxnOperation::Register {
+        subject: TxnSubject::Node(registration.node.clone()),
+        registration,
+        cas: None,
+    });
+    Command::Transact(Transaction { operations: operations.collect() })
 }
 
 /// Returns the commands that add `serfHealth` to the nodes that live members have registered. A
@@ -137,15 +140,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
             _ if entry.is_none() => Command::Welcome(registration),
             // In one command, the failure ends the old node's sessions, but reaches neither DNS nor a
             // failover decision.
-            Some(Command::Register(failure)) => {
-                let operations =
-                    [failure, registration].map(|registration| TxnOperation::Register {
-                        subject: TxnSubject::Node(member.name.clone()),
-                        registration,
-                        cas: None,
-                    });
-                Command::Transact(Transaction { operations: operations.into() })
-            }
+            Some(Command::Register(failure)) => register_atomically([failure, registration]),
             _ => Command::Register(registration),
         });
     }

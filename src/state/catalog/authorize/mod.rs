@@ -30,9 +30,7 @@ use lictor_base::model::uuid_text::UuidText;
 pub use self::footprint::{Footprint, predict};
 use crate::acl::stored::SecretHash;
 use crate::acl::{Authorizer, Denial, NamedResource, TokenResolver};
-use crate::catalog::command::{
-    Deregistration, DeregistrationTarget, FailoverAction, KvDeleteTree, MaintenanceEnd,
-};
+use crate::catalog::command::{Deregistration, FailoverAction, KvDeleteTree, MaintenanceEnd};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::{Catalog, Command};
 
@@ -199,8 +197,7 @@ impl WriteAuthorizer {
             }
             FailoverAction::Confirm(name) => MaintenanceTarget::Service(name.clone()),
             FailoverAction::Leave(node) => {
-                let (node, target) = (node.clone(), DeregistrationTarget::Node);
-                let command = Command::Deregister(Deregistration { node, target });
+                let command = Command::Deregister(Deregistration::of_node(node.clone()));
                 return self.authorize(catalog, &command).map(drop);
             }
             FailoverAction::Migrate

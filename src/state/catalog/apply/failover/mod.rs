@@ -18,9 +18,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 
 use crate::catalog::apply::{maintenance, registration};
-use crate::catalog::command::{
-    Deregistration, DeregistrationTarget, FailoverAction, FailoverUpdate,
-};
+use crate::catalog::command::{Deregistration, FailoverAction, FailoverUpdate};
 use crate::catalog::failover::{FailoverRecord, Grace};
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
@@ -107,7 +105,7 @@ fn leave(
 ) -> Reply {
     let services = catalog.nodes.get(node).into_iter().flat_map(|entry| entry.services.values());
     let names: BTreeSet<ServiceName> = services.map(|it| it.name.clone()).collect();
-    let deregistration = Deregistration { node: node.clone(), target: DeregistrationTarget::Node };
+    let deregistration = Deregistration::of_node(node.clone());
     let reply = registration::deregister(catalog, revision, &deregistration, changes);
     for name in &names {
         let Some(mut record) = load(catalog, name) else { continue };
