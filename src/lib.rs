@@ -41,7 +41,6 @@
 //! | forwarding a write to the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides on retries |
 //! | detecting a dead agent | `cluster/gossip/membership/failure.rs` accuses it, and `cluster/leader/liveness` confirms the failure; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
 //! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
-//! | absent names at a client agent | `cluster/remote/absence.rs` denies them; `cluster/raft/node/absence.rs` revokes those denials on the leader |
 //! | DNS during and after an outage | `server/dns/overlay.rs` builds the overlay; `state/catalog/apply/overlay.rs` has its rules; `cluster/remote/outage.rs` times the grace period |
 //! | finding servers in a cloud | `config/network/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
 //! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |

@@ -14,7 +14,6 @@ import contextlib
 import json
 import os
 import random
-import re
 import socket
 import statistics
 import struct
@@ -28,12 +27,11 @@ from cluster import compare  # noqa: E402: from this folder
 from servers import Cluster, Server, wait_until  # noqa: E402: from the folder above
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
-from support import ACL, MASTER, at_rate, dig, until  # noqa: E402
+from support import ACL, MASTER, at_rate, until  # noqa: E402
 
 CLIENT_TOKEN = "22222222-2222-2222-2222-222222222222"
 CLIENT_RULES = " ".join([*(f'{kind}_prefix "" {{ policy = "write" }}' for kind in ("service", "key", "session")),
                          *(f'{kind}_prefix "" {{ policy = "read" }}' for kind in ("node", "agent"))])
-ABSENT_QUERIES = 500
 
 
 class Agents:
@@ -176,29 +174,12 @@ def changes(agents, options):
     return rows
 
 
-def absent(agents: Agents, _: argparse.Namespace) -> dict[str, float]:
-    """Counts a client agent's RPCs, including those for the first query, while an absent name is queried repeatedly."""
-    client, rows = agents.clients[0], {}
-
-    def count_rpcs() -> float:
-        metrics = client.request("GET", "/v1/agent/metrics?format=prometheus")[1].decode()
-        return float(re.findall(r"^consul_client_rpc (\S+)", metrics, re.MULTILINE)[0])
-
-    for title, query in [("service", "absent.service.consul A"), ("reverse name", "9.2.0.192.in-addr.arpa PTR")]:
-        before = count_rpcs()
-        # With one query at a time, the agent cannot share an RPC between concurrent queries.
-        output = dig(f"{client.address}:{client.dns}", *query.split() * ABSENT_QUERIES)
-        assert output.count("ANSWER: 0,") == ABSENT_QUERIES, output[-1_000:]
-        rows[f"RPCs per query for an absent {title}"] = (count_rpcs() - before) / ABSENT_QUERIES
-    return rows
-
-
 def memory(agents, options):
     time.sleep(options.rest)
     return {"idle memory of a client (MiB)": agents.clients[1].rss_mib()}
 
 
-PARTS = {"memory": memory, "dns": dns, "absent": absent, "changes": changes}
+PARTS = {"memory": memory, "dns": dns, "changes": changes}
 
 
 def measure(binary, parts, options):

@@ -23,13 +23,12 @@ use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
-use lictor_state::cluster::{AbsentName, RpcError, RpcMethod, RpcTransport};
+use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
 use tokio::sync::{Notify, OnceCell, SetOnce};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::remote::ServerRoute;
-use crate::remote::absence::AbsenceWatches;
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
@@ -96,8 +95,6 @@ pub(super) struct CatalogCacheInner {
     /// Notified to cancel and restart the long-polling subscription call, for example because a
     /// newly cached service must be added to it.
     pub(super) resubscribe: Notify,
-    /// Restarts the call that watches absent names.
-    pub(super) has_new_absence: Notify,
     /// Initial fetches in progress. Concurrent callers for the same key share one RPC call.
     in_flight: Mutex<HashMap<ExcerptKey, Arc<SharedFetch>>>,
     /// Set once a server has brought the data from the cache file up to date, or if there was none.
@@ -140,7 +137,6 @@ impl CatalogCache {
             publisher,
             contact,
             outage: OutageTracker::default(),
-            absences: AbsenceWatches::default(),
             command_level: CommandLevel::CURRENT,
             prefetcher,
             cluster,
@@ -159,7 +155,6 @@ impl CatalogCache {
             reader,
             state: Mutex::new(state),
             resubscribe: Notify::new(),
-            has_new_absence: Notify::new(),
             in_flight: Mutex::default(),
             first_refresh: SetOnce::new_with(is_empty.then_some(())),
             started: (now, Instant::now()),
@@ -294,9 +289,6 @@ impl CatalogCache {
         let first = guard.answer.get_or_init(|| async {
             let asked_at = Instant::now();
             let outcome = self.fetch_or_use_prefetched(key).await?;
-            if let (SubscribeOutcome::Absent, Some(name)) = (&outcome, AbsentName::from_key(key)) {
-                self.record_denial(name, asked_at);
-            }
             Ok((outcome, asked_at))
         });
         first.await.clone()

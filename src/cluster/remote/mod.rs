@@ -18,8 +18,6 @@ mod subscription;
 
 mod excerpts;
 
-mod absence;
-
 mod contact;
 
 mod outage;

@@ -16,7 +16,6 @@ use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
 use lictor_state::cluster::{ClusterIdentity, RpcMethod};
 use lictor_state::publish::ViewPublisher;
 
-use crate::remote::absence::AbsenceWatches;
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
@@ -32,7 +31,6 @@ pub(super) struct CatalogCacheState {
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     pub(super) outage: OutageTracker,
-    pub(super) absences: AbsenceWatches,
     /// The level in the latest response of a server, or `CURRENT` if it had none.
     pub(super) command_level: CommandLevel,
     pub(super) prefetcher: Prefetcher,

@@ -1,4 +1,4 @@
-//! Runs the catalog cache's background tasks: subscription, absent names, eviction and persistence.
+//! Runs the catalog cache's background tasks: subscription, eviction and persistence.
 
 use std::time::Duration;
 
@@ -17,12 +17,7 @@ impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
-            tokio::join!(
-                self.run_subscription(),
-                self.run_absence_watch(),
-                self.run_eviction(),
-                self.run_cache_file_writer()
-            )
+            tokio::join!(self.run_subscription(), self.run_eviction(), self.run_cache_file_writer())
         };
         stop.run_until_cancelled(work).await;
         if let Err(reason) = self.write_cache_file().await {
@@ -157,7 +152,6 @@ impl CatalogCache {
     fn evict_idle_entries(&self) {
         let now = self.now();
         let mut state = lock(&self.shared.state);
-        state.absences.expire();
         state.excerpts.update_last_access_times(now);
         while let Some((key, accessed_at)) =
             state.excerpts.least_recently_used(|key| !state.pinned.contains(key))

@@ -72,10 +72,6 @@ fn catalog_cache_key(target: &Target<'_>) -> Option<ExcerptKey> {
     }
 }
 
-pub(super) fn is_absent_address(target: &Target<'_>, context: &QueryContext<'_>) -> bool {
-    matches!(target.kind, NameKind::Reverse(ip) if context.upstream.is_address_confirmed_absent(ip))
-}
-
 /// Resolves a reverse (PTR) name on a client agent. Queries a lictor server first, and then the
 /// recursors if the server returns no records, since most addresses are not in the catalog.
 pub(super) fn resolve_reverse_via_server<'k>(

@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,11 +96,6 @@ pub trait UpstreamSource {
     /// it has not tried to fetch it yet.
     fn catalog_cache_fill_failure(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
         None
-    }
-
-    /// Returns whether a client agent knows that no node or service has this address.
-    fn is_address_confirmed_absent(&self, _: IpAddr) -> bool {
-        false
     }
 
     /// Returns the result of a [`PendingLookup::Server`], [`PendingLookup::Datacenter`] or

@@ -2,15 +2,13 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind, SubscriptionLoad};
 use lictor_state::cluster::{
-    AbsenceWatch, AbsentName, Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler,
-    RpcLane, RpcMethod,
+    Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
 };
 use lictor_state::publish::ViewReader;
 use tokio::sync::{Notify, watch};
@@ -104,25 +102,6 @@ impl ServerRpcHandler {
         }
     }
 
-    /// Serves a blocking call with which a client agent watches the absent names that it denies.
-    async fn serve_absence_watch(
-        &self,
-        agent: Option<SocketAddr>,
-        body: Bytes,
-    ) -> Result<Bytes, RpcError> {
-        let unidentified = || RpcError::Refused("the caller has not sent its address".to_owned());
-        let agent = agent.ok_or_else(unidentified)?;
-        let mut watch: AbsenceWatch = remote::decode_message(&body)?;
-        let is_reverse = |name: &AbsentName| matches!(name, AbsentName::Address(_));
-        // With a reverse zone, the catalog alone cannot rule out a reverse name.
-        if watch.names.iter().any(is_reverse) && self.dns.responder.has_reverse_zones() {
-            watch.names.retain(|name| !is_reverse(name));
-            watch.wait = Duration::ZERO;
-        }
-        let absent = self.stop.run_until_cancelled(self.raft.watch_absence(agent, watch)).await;
-        Ok(remote::encode_message(&absent.unwrap_or_default()))
-    }
-
     /// Sends ACL policies and roles to a secondary datacenter.
     async fn serve_acl_replication(&self, request: ReplicationRequest) -> Result<Bytes, RpcError> {
         let is_secondary =
@@ -189,7 +168,6 @@ impl ServerRpcHandler {
             RpcMethod::Subscribe => {
                 Box::pin(self.serve_subscription(SubscriberKind::LocalDc, body, prompt))
             }
-            RpcMethod::WatchAbsence => Box::pin(self.serve_absence_watch(caller, body)),
             RpcMethod::SubscribeCrossDc => match ReplicationRequest::from_body(&body) {
                 Some(request) => Box::pin(self.serve_acl_replication(request)),
                 None => Box::pin(self.serve_subscription(SubscriberKind::RemoteDc, body, prompt)),

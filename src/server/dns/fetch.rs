@@ -1,6 +1,5 @@
 //! Performs the lookups that a DNS query needs from recursors, lictor servers and other datacenters.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -13,7 +12,6 @@ use lictor_dns::responder::upstream::{
     UpstreamSource,
 };
 use lictor_state::catalog::ExcerptKey;
-use lictor_state::cluster::AbsentName;
 
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::dns::caller::{DnsCaller, ForwardedCaller};
@@ -61,10 +59,6 @@ impl UpstreamFetcher {
     /// Returns the resolver that queries the servers, or `None` if this agent is a server.
     pub(crate) fn servers(&self) -> Option<&ServerResolver> {
         self.servers.as_ref()
-    }
-
-    fn is_confirmed_absent(&self, name: &AbsentName) -> bool {
-        self.servers.as_ref().is_some_and(|it| it.cache.is_confirmed_absent(name))
     }
 
     /// Wraps the lookup `results` as an `UpstreamSource`, from which the `dns` crate reads them. A
@@ -199,15 +193,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
 
     fn catalog_cache_fill_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         let fetched = self.results.missing.iter().find(|(missing, _)| missing == key);
-        fetched.map(|(_, reason)| *reason).or_else(|| {
-            self.fetcher
-                .is_confirmed_absent(&AbsentName::from_key(key)?)
-                .then_some(ExcerptMiss::NotFound)
-        })
-    }
-
-    fn is_address_confirmed_absent(&self, address: IpAddr) -> bool {
-        self.fetcher.is_confirmed_absent(&AbsentName::Address(address))
+        fetched.map(|(_, reason)| *reason)
     }
 
     fn server_result(&self, upstream_query: &UpstreamQuery) -> Option<UpstreamResult> {

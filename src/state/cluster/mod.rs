@@ -19,11 +19,8 @@ mod health;
 
 mod renewals;
 
-mod absence;
-
 mod transport;
 
-pub use self::absence::{AbsenceWatch, AbsentName};
 pub use self::attempt::{AttemptOutcome, retry_write_while_safe};
 pub use self::health::ClusterHealth;
 pub use self::propose::{ProposeError, ProposeFuture, Proposer};

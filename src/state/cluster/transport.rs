@@ -103,10 +103,7 @@ pub enum RpcMethod {
     Contacts = 19,
     /// Asks a server whether it reaches a target outside the cluster.
     SecondOpinion = 20,
-    /// A client agent's long poll, which returns when a name that it denies locally has appeared.
-    WatchAbsence = 21,
-    /// Passes an [`RpcMethod::WatchAbsence`] call to the leader.
-    ForwardAbsenceWatch = 22,
+    // 21 and 22 are reserved. Agents of 0.15.0 call them, and tolerate the refusal.
 }
 
 /// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
@@ -143,7 +140,7 @@ pub enum RpcError {
 
 impl RpcMethod {
     /// All methods, in numeric order.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 20] = [
         Self::PreVote,
         Self::Vote,
         Self::Heartbeat,
@@ -164,8 +161,6 @@ impl RpcMethod {
         Self::Diagnostics,
         Self::Contacts,
         Self::SecondOpinion,
-        Self::WatchAbsence,
-        Self::ForwardAbsenceWatch,
     ];
 
     /// Returns the method with this number, or `None` if it is unknown, as from a newer agent.
@@ -186,7 +181,6 @@ impl RpcMethod {
                 | Self::SubscribePrimary
                 | Self::SubscribeCrossDc
                 | Self::Diagnostics
-                | Self::WatchAbsence
         )
     }
 
@@ -213,9 +207,7 @@ impl RpcMethod {
             | Self::SubscribeCrossDc
             | Self::Diagnostics
             | Self::Contacts
-            | Self::SecondOpinion
-            | Self::WatchAbsence
-            | Self::ForwardAbsenceWatch => RpcLane::Requests,
+            | Self::SecondOpinion => RpcLane::Requests,
         }
     }
 }
@@ -231,6 +223,6 @@ mod tests {
                 .into_iter()
                 .all(|method| RpcMethod::from_u8(method as u8) == Some(method))
         );
-        assert_eq!((RpcMethod::from_u8(0), RpcMethod::from_u8(u8::MAX)), (None, None));
+        assert_eq!([0, 21, 22, u8::MAX].map(RpcMethod::from_u8), [None; 4]);
     }
 }

@@ -6,19 +6,6 @@ use std::time::Duration;
 /// server. Beyond it, the least recently used are evicted.
 pub const EXCERPTS_MAX: usize = 1_024;
 
-/// Maximum number of absent names that a client agent denies without asking a server.
-pub const ABSENT_NAMES_MAX: usize = 256;
-
-/// Maximum number of such names in a datacenter. The leader looks them up after each registration.
-pub const CLUSTER_ABSENT_NAMES_MAX: usize = 1_024;
-
-/// How long a client agent may repeat a server's denial of a name. It is also the longest time for
-/// which an unreachable agent delays the write that creates the name.
-pub const ABSENCE_LEASE: Duration = Duration::from_millis(100);
-
-/// How long the leader holds a call that watches absent names.
-pub const ABSENCE_WAIT_MAX: Duration = Duration::from_secs(20);
-
 /// Maximum number of other nodes that a client agent pins in its cache for alias checks. It leaves
 /// half of the cache for queried services.
 pub const ALIASED_NODES_MAX: usize = EXCERPTS_MAX / 2;

@@ -4,8 +4,8 @@
 //! [`AttemptOutcome`]): no leader was known, the leader was unreachable, or the recipient was not
 //! the leader. The caller waits up to `leader_timeout` for an election.
 //!
-//! Read barriers and session renewals are defined here. Writes are in `propose.rs`, membership
-//! changes in `peers.rs`, and the watches of absent names in `absence.rs`.
+//! Read barriers and session renewals are defined here. Writes are in `propose.rs`, and membership
+//! changes in `peers.rs`.
 
 use std::time::Duration;
 
@@ -189,7 +189,7 @@ impl RaftNode {
 
     /// Makes one attempt to execute `request` on the current leader. Returns the log index to wait
     /// for, and the result.
-    pub(super) async fn try_send_to_leader<O: LeaderRequest>(
+    async fn try_send_to_leader<O: LeaderRequest>(
         &self,
         request: &O,
     ) -> AttemptOutcome<(u64, O::Result)> {

@@ -13,8 +13,6 @@ mod leader_request;
 
 mod propose;
 
-mod absence;
-
 mod gate;
 
 mod levels;
@@ -80,7 +78,6 @@ use crate::raft::data_dir::DataDir;
 use crate::raft::error::RaftNodeError;
 use crate::raft::health::{DiskHealth, DiskRecovery};
 use crate::raft::network::PeerNetwork;
-use crate::raft::node::absence::AbsenceRegistry;
 use crate::raft::node::bootstrap::ClusterBootstrapper;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::ContactTracker;
@@ -169,7 +166,6 @@ struct RaftNodeInner {
     tokens: Arc<dyn TokenResolver>,
     /// The sessions renewed while this server is the leader.
     renewals: SessionRenewals,
-    absences: AbsenceRegistry,
     admit_forwarded_write: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Background tasks that run until shutdown.
     tasks: Mutex<JoinSet<()>>,

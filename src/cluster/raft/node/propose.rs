@@ -80,11 +80,7 @@ impl LeaderRequest for CommandRequest {
             is_forwarded: !self.is_local,
             is_primary_token: self.is_primary_token,
         };
-        let response = node.reserve_capacity_and_commit(caller, &encoded).await?;
-        if encoded.command().can_change_services() {
-            node.inner.absences.revoke_existing_names().await;
-        }
-        Ok(response)
+        node.reserve_capacity_and_commit(caller, &encoded).await
     }
 }
 

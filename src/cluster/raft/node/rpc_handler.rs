@@ -13,7 +13,6 @@ use crate::raft::network::message::{
     AppendMessage, AppendReply, RaftEnvelope, SnapshotChunk, VoteMessage, VoteReply, decode, encode,
 };
 use crate::raft::node::RaftNode;
-use crate::raft::node::absence::AbsenceRequest;
 use crate::raft::node::leader_request::{BarrierRequest, RenewSessionRequest};
 use crate::raft::node::monitor::ReportRequest;
 use crate::raft::node::peers::PeerChangeRequest;
@@ -71,9 +70,6 @@ impl RpcHandler for RaftNode {
                 }
                 RpcMethod::ChangePeers => self.handle_forwarded::<PeerChangeRequest>(&body).await,
                 RpcMethod::Barrier => self.handle_forwarded::<BarrierRequest>(&body).await,
-                RpcMethod::ForwardAbsenceWatch => {
-                    self.handle_forwarded::<AbsenceRequest>(&body).await
-                }
                 RpcMethod::Progress => {
                     let ReportRequest {} = self.decode_request(&body).await?;
                     Ok(encode(&self.local_status_report()))
@@ -85,7 +81,6 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::Diagnostics
                 | RpcMethod::Contacts
                 | RpcMethod::SecondOpinion
-                | RpcMethod::WatchAbsence
                 | RpcMethod::SubscribeCrossDc => {
                     Err(refused_error("Raft does not handle requests from client agents"))
                 }

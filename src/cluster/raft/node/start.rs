@@ -25,7 +25,6 @@ use crate::raft::error::{CorruptionError, RaftNodeError};
 use crate::raft::health::{DiskHealth, FREE_BYTES_MIN};
 use crate::raft::log::LogStore;
 use crate::raft::network::PeerNetwork;
-use crate::raft::node::absence::AbsenceRegistry;
 use crate::raft::node::bootstrap::ClusterBootstrapper;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::ContactTracker;
@@ -182,7 +181,6 @@ pub(in crate::raft) async fn start_with_storage(
             transfer_term: AtomicU64::new(0),
             snapshots: SnapshotReceiver::default(),
             monitor,
-            absences: AbsenceRegistry::new(Arc::clone(&publisher)),
             publisher,
             health,
             shedding: LoadShedding::new(),

@@ -260,7 +260,7 @@ impl RouteState {
 }
 
 /// Timeout for connecting to a server before the next one is tried.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long connections to all servers must keep timing out before requests fail fast. This avoids
 /// mistaking a slow link for an outage: a server with a 600 ms round-trip time exceeds

@@ -197,9 +197,7 @@ fn resolve_by_zone_kind<'k>(
         },
         MatchedZone::Reverse4 | MatchedZone::Reverse6 => match context.catalog_error() {
             Some(error) => LookupOutcome::NotReady(error),
-            None if context.view.has_entire_catalog()
-                || remote::is_absent_address(target, context) =>
-            {
+            None if context.view.has_entire_catalog() => {
                 let outcome = resolve_in_catalog(question, target, client, context);
                 // Most addresses are not in the catalog, so fall back to recursors.
                 let can_recurse = context.config.is_recursive && client.recursion_desired;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use hickory_proto::op::ResponseCode;
-use hickory_proto::rr::Name;
 use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::consumers::{ConsumerLog, LookupRecorder};
@@ -188,12 +187,6 @@ impl DnsResponder {
 
     pub(in crate::dns) fn age(&self) -> Duration {
         self.fetcher.servers().map_or_else(|| self.age.get(clock::now()), ServerResolver::age)
-    }
-
-    pub(crate) fn has_reverse_zones(&self) -> bool {
-        let zones = self.zones.published.load();
-        !zones.is_empty()
-            && Name::from_ascii("arpa.").is_ok_and(|it| zones.has_apex_at_or_below(&it))
     }
 
     /// Returns whether this agent has prefetched all services, or `None` on a server.

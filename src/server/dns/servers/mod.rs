@@ -19,7 +19,6 @@ use lictor_dns::responder::upstream::{
     ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
 };
 use lictor_state::catalog::ExcerptKey;
-use lictor_state::cluster::AbsentName;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::time::Instant;
@@ -140,7 +139,6 @@ impl ServerResolver {
         let is_outage =
             STALE_AGE_MIN <= self.cache.time_since_last_confirmation() && cached().is_some();
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
-        let asked_at = Instant::now();
         match self.cache.forward_dns_query(&request, time_limit).await {
             Ok(bytes) => {
                 let Some(answer) = query.parse_reply(&bytes) else {
@@ -151,11 +149,6 @@ impl ServerResolver {
                 // before they use the A record, so both are needed during an outage.
                 if answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty() {
                     self.replies.remove(upstream_query);
-                    if let Ok(network) = upstream_query.name.parse_arpa_name()
-                        && network.prefix_len() == network.max_prefix_len()
-                    {
-                        self.cache.record_denial(AbsentName::Address(network.addr()), asked_at);
-                    }
                 } else {
                     self.replies.insert(
                         upstream_query.clone(),

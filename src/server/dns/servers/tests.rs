@@ -119,7 +119,6 @@ impl Calls for LoopbackTransport {
                     .await
                 }
                 RpcMethod::Resolve => server.handler.answer_forwarded_query(&call.body).await,
-                RpcMethod::WatchAbsence => Err(RpcError::Refused("there is no leader".to_owned())),
                 method => panic!("{method:?}"),
             }
         };

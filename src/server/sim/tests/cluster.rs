@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::sim::SimServers;
 
-pub(super) async fn change_peers(servers: &SimServers, via: u8, change: PeerChange) {
+async fn change_peers(servers: &SimServers, via: u8, change: PeerChange) {
     servers.raft_node(via).change_raft_peers(&Principal::Agent, change).await.unwrap();
 }
 

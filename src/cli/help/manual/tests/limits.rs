@@ -154,8 +154,6 @@ fn dns_limits() -> Vec<(&'static str, String)> {
             "prefetched instances per client agent",
             format_count(to_usize(max::PREFETCH_INSTANCES_DEFAULT.into())),
         ),
-        ("absent names that a client agent denies locally", format_count(max::ABSENT_NAMES_MAX)),
-        ("such names in a datacenter", format_count(max::CLUSTER_ABSENT_NAMES_MAX)),
         ("memory for prefetched services", format_bytes(max::PREFETCH_BYTES_MAX)),
     ]
 }
