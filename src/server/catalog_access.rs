@@ -15,7 +15,9 @@ use lictor_base::supervise::TaskGroup;
 use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::ClusterBinding;
 use lictor_cluster::raft::{DataDir, RaftNode};
-use lictor_cluster::remote::{CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute};
+use lictor_cluster::remote::{
+    CatalogCache, CatalogCacheOptions, OwnTokens, RemoteProposer, ServerRoute,
+};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::acl::{AclsDisabled, MissingRules, TokenResolver};
@@ -105,7 +107,7 @@ impl CatalogAccess {
         let datacenters = DatacenterRouter::new(config, transport, dialer.clone(), stop.clone());
         let route = datacenters.route_to_primary_datacenter();
         let primary_cache = route.and_then(|route| {
-            build_primary_dc_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc)
+            build_primary_dc_token_cache(config, &tokens, rpc, route, RpcMethod::SubscribeCrossDc)
         });
         let sources =
             TokenSources { reader: &reader, cache: None, primary_cache: primary_cache.as_ref() };
@@ -147,17 +149,14 @@ impl CatalogAccess {
             now: clock::now(),
         };
         let cache = CatalogCache::new(Arc::clone(&rpc.transport), route.clone(), options);
-        // In a secondary datacenter, the servers' catalog lacks the global tokens.
-        if config.acl.enabled && config.remote_primary_datacenter().is_none() {
-            let (tokens, has_dns_token) = (tokens.clone(), !config.acl.dns_reads_all);
-            cache.set_own_tokens(move || tokens.hash_agent_and_dns_tokens(has_dns_token));
-        }
+        cache.set_own_tokens(describe_own_tokens(config, &tokens));
         // Track server failures separately for requests to the primary datacenter. Otherwise an
         // outage there would make this agent fail over from the healthy local server that forwards
         // those requests.
         let primary_route = ServerRoute::new(seed);
         let primary_cache = build_primary_dc_token_cache(
             config,
+            &tokens,
             rpc,
             primary_route.clone(),
             RpcMethod::SubscribePrimary,
@@ -378,6 +377,7 @@ impl TokenSources<'_> {
 /// datacenter itself.
 fn build_primary_dc_token_cache(
     config: &Config,
+    tokens: &AgentTokenStore,
     rpc: &RpcEndpoint,
     route: ServerRoute,
     method: RpcMethod,
@@ -386,7 +386,17 @@ fn build_primary_dc_token_cache(
     let dir = config.data_dir.as_ref();
     let file = dir.map(|dir| dir.join(format!("tokens-of-{}", name.folded())));
     let options = CatalogCacheOptions { pinned: Vec::new(), file, method, now: clock::now() };
-    Some(CatalogCache::new(Arc::clone(&rpc.transport), route, options))
+    let cache = CatalogCache::new(Arc::clone(&rpc.transport), route, options);
+    cache.set_own_tokens(describe_own_tokens(config, tokens));
+    Some(cache)
+}
+
+fn describe_own_tokens(config: &Config, tokens: &AgentTokenStore) -> OwnTokens {
+    let (tokens, has_dns_token) = (tokens.clone(), !config.acl.dns_reads_all);
+    OwnTokens {
+        list: Box::new(move || tokens.hash_agent_and_dns_tokens(has_dns_token)),
+        are_required: config.acl.enabled && config.remote_primary_datacenter().is_none(),
+    }
 }
 
 /// How often a client agent chooses again which server receives its RPCs, so that a restarted

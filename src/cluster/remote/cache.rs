@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{
-    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
+    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPTS_MAX, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
     PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::name::ServiceName;
@@ -56,6 +56,13 @@ pub struct CatalogCacheOptions {
     pub now: Now,
 }
 
+/// The tokens with which an agent registers and answers DNS.
+pub struct OwnTokens {
+    pub list: Box<dyn Fn() -> Vec<SecretHash> + Send + Sync>,
+    /// Whether the servers must know them all. Those of a secondary datacenter lack global tokens.
+    pub are_required: bool,
+}
+
 /// The result of subscribing to a service, node or token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscribeOutcome {
@@ -84,8 +91,7 @@ pub(super) struct CatalogCacheInner {
     pub(super) route: ServerRoute,
     /// The keys of this agent's own data, which are always pinned.
     pub(super) own_keys: Vec<ExcerptKey>,
-    /// See [`CatalogCache::set_own_tokens`].
-    pub(super) own_tokens: OnceLock<Box<dyn Fn() -> Vec<SecretHash> + Send + Sync>>,
+    pub(super) own_tokens: OnceLock<OwnTokens>,
     pub(super) file: Option<Arc<Mutex<CacheFile>>>,
     /// Wakes the task that writes the cache file.
     pub(super) needs_save: Notify,
@@ -134,6 +140,7 @@ impl CatalogCache {
         let mut state = CatalogCacheState {
             excerpts,
             pinned: pinned.iter().cloned().collect(),
+            keys_max: EXCERPTS_MAX,
             publisher,
             contact,
             outage: OutageTracker::default(),
@@ -473,14 +480,20 @@ impl CatalogCache {
             state.track_outage();
         }
         state.command_level = answer.level.unwrap_or(CommandLevel::CURRENT);
+        // The servers that have this level also accept the full number of keys.
+        if Some(CommandLevel::TAKEOVER) <= answer.level {
+            state.keys_max = EXCERPTS_MAX;
+        }
         if let Some(prefetch) = &request.prefetch {
             let change = state.prefetcher.apply_prefetch_response(prefetch, answer.prefetch);
             state.queue_prefetch_change_for_file(change, &self.shared);
         }
         let mut last = Some(SubscribeOutcome::Cached);
+        // A response has the order of its request.
+        let mut requested = request.known.iter();
         for (key, excerpt) in answer.changed {
             let Ok(excerpt) = decode_message::<Excerpt>(&excerpt) else { return None };
-            let in_flight = request.known.iter().find(|(in_flight, _)| *in_flight == key);
+            let in_flight = requested.find(|(in_flight, _)| *in_flight == key);
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
             // After a write, the subscription and the writer's own fetch both deliver the change.
             if known != Revision(0)

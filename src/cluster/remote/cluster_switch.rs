@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use lictor_base::model::number::Revision;
 use lictor_base::util::lock::lock;
-use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::ClusterIdentity;
 use tokio::time::{Instant, sleep};
 
-use crate::remote::cache::CatalogCache;
+use crate::remote::cache::{CatalogCache, OwnTokens};
 use crate::remote::message::{SubscribeRequest, decode_message};
 use crate::remote::outage::OutageTracker;
 
@@ -70,9 +69,8 @@ impl CatalogCache {
         lock(&self.shared.state).switch != ClusterSwitch::None
     }
 
-    /// Sets the function that returns the tokens with which this agent registers and answers DNS.
-    pub fn set_own_tokens(&self, tokens: impl Fn() -> Vec<SecretHash> + Send + Sync + 'static) {
-        let _ = self.shared.own_tokens.set(Box::new(tokens));
+    pub fn set_own_tokens(&self, tokens: OwnTokens) {
+        let _ = self.shared.own_tokens.set(tokens);
     }
 
     /// Returns a message for the operator while the new cluster does not know this agent's tokens.
@@ -104,7 +102,8 @@ impl CatalogCache {
 
     /// Returns whether the servers know all of this agent's tokens, or `None` without a leader.
     async fn check_own_tokens(&self) -> Option<bool> {
-        let tokens = self.shared.own_tokens.get().map(|tokens| tokens()).unwrap_or_default();
+        let required = self.shared.own_tokens.get().filter(|it| it.are_required);
+        let tokens = required.map(|it| (it.list)()).unwrap_or_default();
         let known = tokens.iter().map(|secret| (ExcerptKey::Token(*secret), Revision(0))).collect();
         let request = SubscribeRequest { known, ..SubscribeRequest::default() };
         let response = self.fetch_changes(&request).await.ok();

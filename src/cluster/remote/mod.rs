@@ -18,6 +18,8 @@ mod subscription;
 
 mod excerpts;
 
+mod eviction;
+
 mod contact;
 
 mod outage;
@@ -42,7 +44,9 @@ mod resolve;
 
 mod proposer;
 
-pub use self::cache::{CatalogCache, CatalogCacheOptions, RemoteQueryError, SubscribeOutcome};
+pub use self::cache::{
+    CatalogCache, CatalogCacheOptions, OwnTokens, RemoteQueryError, SubscribeOutcome,
+};
 #[doc(hidden)]
 pub use self::excerpts::ExcerptStore;
 pub use self::message::{decode_message, encode_message};

@@ -6,14 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::limits::{EXCERPTS_MAX, PRIMARY_TOKENS_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
-use lictor_state::cluster::{ClusterIdentity, RpcMethod};
+use lictor_state::cluster::ClusterIdentity;
 use lictor_state::publish::ViewPublisher;
 
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
@@ -28,6 +27,8 @@ pub(super) struct CatalogCacheState {
     pub(super) excerpts: ExcerptStore,
     /// Keys that are subscribed to even if they do not exist, and are never evicted.
     pub(super) pinned: BTreeSet<ExcerptKey>,
+    /// The number of entries that the servers accept in a subscription.
+    pub(super) keys_max: usize,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     pub(super) outage: OutageTracker,
@@ -86,7 +87,6 @@ impl CatalogCacheState {
         now: Now,
         shared: &CatalogCacheInner,
     ) -> Option<SubscribeOutcome> {
-        let CatalogCacheInner { own_keys, method, .. } = shared;
         let is_new = self.excerpts.revision(key) == Revision(0);
         let is_absent =
             excerpt.nodes.is_empty() && excerpt.unchanged.is_empty() && excerpt.grants.is_none();
@@ -108,20 +108,12 @@ impl CatalogCacheState {
         }
         self.queue_change_for_cache_file(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
-        if was_replaced && own_keys.contains(key) {
+        if was_replaced && shared.own_keys.contains(key) {
             // Anti-entropy last compared the local services with this agent's node in a previous
             // cluster or before a snapshot restore, so it must run a full sync.
             self.publisher.publish_and_wake_topics(self.excerpts.view(), [&Topic::Restore]);
         }
-        let is_local_dc = *method == RpcMethod::Subscribe;
-        let capacity = if is_local_dc { EXCERPTS_MAX } else { PRIMARY_TOKENS_MAX };
-        while self.excerpts.is_over_capacity(capacity)
-            && let Some((other, _)) = self
-                .excerpts
-                .least_recently_used(|other| other != key && !self.pinned.contains(other))
-        {
-            self.evict(&other, shared);
-        }
+        self.evict_excess_entries(Some(key), shared);
         Some(SubscribeOutcome::Cached)
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PRIMARY_TOKENS_MAX,
-    RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
+    CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, RPC_BODY_BYTES_MAX,
+    SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::Throttle;
@@ -77,13 +77,8 @@ pub async fn handle_subscription(
     let request: SubscribeRequest = decode_message(body)?;
     // An agent can briefly exceed its limit on cached services, nodes and tokens before it evicts
     // some, so accept requests with up to twice that many keys.
-    let keys_max = match subscriber {
-        SubscriberKind::LocalDc => EXCERPTS_MAX,
-        SubscriberKind::RemoteDc => PRIMARY_TOKENS_MAX,
-    };
-    if 2 * keys_max < request.known.len() {
-        let message =
-            format!("an agent may subscribe to at most {keys_max} services, nodes and tokens");
+    if 2 * EXCERPTS_MAX < request.known.len() {
+        let message = format!("{TOO_MANY_KEYS} {EXCERPTS_MAX} services, nodes and tokens");
         return Err(RpcError::Refused(message));
     }
     let prefetch = request.prefetch.as_ref().filter(|_| subscriber == SubscriberKind::LocalDc);
@@ -239,6 +234,9 @@ fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.revision_for_cache_key(key);
     Excerpt { revision, is_too_large: true, ..Excerpt::default() }
 }
+
+/// The start of a refusal by which client agents recognize an older server's lower limit.
+pub(super) const TOO_MANY_KEYS: &str = "an agent may subscribe to at most";
 
 /// The responses that a server sends before its subscribers batch changes: 1,000 a second.
 const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use lictor_base::model::limits::{EXCERPT_IDLE_MAX, SUBSCRIPTION_WAIT_MAX};
+use lictor_base::model::limits::SUBSCRIPTION_WAIT_MAX;
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
+use lictor_state::cluster::RpcError;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::remote::cache::CatalogCache;
 use crate::remote::message::SubscribeRequest;
+use crate::remote::subscription::TOO_MANY_KEYS;
 
 impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.
@@ -97,6 +99,9 @@ impl CatalogCache {
                         continue;
                     }
                 }
+                Err(RpcError::Refused(reason))
+                    if reason.starts_with(TOO_MANY_KEYS)
+                        && lock(&self.shared.state).shrink_for_older_server(&self.shared) => {}
                 Err(error) => {
                     tracing::debug!(error = %error, "a catalog subscription call failed");
                     self.record_disconnect();
@@ -104,7 +109,8 @@ impl CatalogCache {
                 }
             }
             // The delay batches frequent changes into fewer responses.
-            sleep(delay).await;
+            let keys = u32::try_from(request.known.len()).unwrap_or(u32::MAX);
+            sleep(delay.max(POLL_DELAY_PER_KEY * keys)).await;
         }
     }
 
@@ -112,11 +118,7 @@ impl CatalogCache {
     /// subscribed to even if never queried.
     fn build_subscription_request(&self) -> SubscribeRequest {
         let state = lock(&self.shared.state);
-        let cached = state
-            .excerpts
-            .revisions()
-            .map(|(key, _)| (key.clone(), state.excerpts.base_revision_for_request(key)));
-        let mut known: Vec<_> = cached.collect();
+        let mut known = state.excerpts.base_revisions();
         let missing = state.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
@@ -145,21 +147,8 @@ impl CatalogCache {
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticker.tick().await;
-            self.evict_idle_entries();
+            lock(&self.shared.state).evict_idle_entries(self.now(), &self.shared);
         }
-    }
-
-    fn evict_idle_entries(&self) {
-        let now = self.now();
-        let mut state = lock(&self.shared.state);
-        state.excerpts.update_last_access_times(now);
-        while let Some((key, accessed_at)) =
-            state.excerpts.least_recently_used(|key| !state.pinned.contains(key))
-            && EXCERPT_IDLE_MAX <= now.since(accessed_at)
-        {
-            state.evict(&key, &self.shared);
-        }
-        state.publish_view_without_waking();
     }
 
     /// Writes the cache file shortly after each change.
@@ -197,6 +186,9 @@ impl CatalogCache {
 
 /// Delay between subscription calls to a busy server, and the initial backoff after a failure.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
+
+/// Each call lists all keys, so a large cache calls a busy server less often.
+const POLL_DELAY_PER_KEY: Duration = Duration::from_micros(20);
 
 /// Maximum backoff between failed subscription calls.
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);

@@ -2,21 +2,15 @@
 
 use std::time::Duration;
 
-/// Maximum number of services and nodes that a client agent caches and receives updates for from a
-/// server. Beyond it, the least recently used are evicted.
-pub const EXCERPTS_MAX: usize = 1_024;
+/// Maximum number of services, nodes and tokens that an agent caches and receives updates for.
+/// Beyond it, the least recently used are evicted.
+pub const EXCERPTS_MAX: usize = 16_384;
 
-/// Maximum number of other nodes that a client agent pins in its cache for alias checks. It leaves
-/// half of the cache for queried services.
-pub const ALIASED_NODES_MAX: usize = EXCERPTS_MAX / 2;
+/// Maximum estimated memory of those entries.
+pub const EXCERPT_CACHE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Maximum number of ACL tokens that an agent in a secondary datacenter subscribes to in the
-/// primary datacenter.
-pub const PRIMARY_TOKENS_MAX: usize = 16_384;
-
-/// Maximum number of nodes in a client agent's catalog cache. A node is counted once for each
-/// cached service that runs on it. A full cache uses a few tens of megabytes.
-pub const EXCERPT_NODES_MAX: usize = 16_384;
+/// Maximum number of other nodes that a client agent pins in its cache for alias checks.
+pub const ALIASED_NODES_MAX: usize = 512;
 
 /// Maximum number of instances that a service may have for a client agent to cache it. Every query
 /// for a larger service is sent to a server.

@@ -8,16 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::limits::EXCERPT_NODES_MAX;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::TokenGrants;
+use lictor_state::catalog::apply::InstanceChange;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use lictor_state::catalog::{Catalog, Excerpt, ExcerptKey, View, apply};
+
+use crate::remote::message::encode_message;
 
 /// The cached data (excerpt) of each subscribed service, node and token, and the partial catalog
 /// merged from it.
@@ -26,6 +28,12 @@ pub struct ExcerptStore {
     catalog: Catalog,
     names: ExcerptSet,
     entries: BTreeMap<ExcerptKey, CachedExcerpt>,
+    /// The keys of the entries that contain each node.
+    keys_by_node: BTreeMap<NodeName, BTreeSet<ExcerptKey>>,
+    /// The estimated memory of the nodes in all entries.
+    bytes: usize,
+    /// No entry has a higher revision.
+    newest: Revision,
 }
 
 struct CachedExcerpt {
@@ -42,6 +50,10 @@ struct CachedExcerpt {
 }
 
 impl CachedExcerpt {
+    fn base_revision(&self) -> Revision {
+        if self.is_outdated { Revision(0) } else { self.revision }
+    }
+
     fn mark_outdated(&mut self) {
         self.revision = PROVISIONAL;
         // Without data, the entry is the same as one that the servers have never had.
@@ -82,22 +94,17 @@ impl ExcerptStore {
         cached.is_outdated = false;
         cached.grants = excerpt.grants;
         cached.nodes.extend(excerpt.unchanged.iter().filter_map(|name| before.remove_entry(name)));
-        let mut touched: BTreeSet<NodeName> = before.into_keys().collect();
-        for node in excerpt.nodes {
-            touched.insert(node.node.name.clone());
-            cached.nodes.insert(node.node.name.clone(), node);
-        }
-        let mut changes = self.rebuild_nodes(&touched, excerpt.revision);
-        changes.merge(self.rebuild_token_permissions(key));
-        Some(changes)
+        let after: BTreeMap<_, _> =
+            excerpt.nodes.into_iter().map(|it| (it.node.name.clone(), it)).collect();
+        cached.nodes.extend(after.clone());
+        self.newest = self.newest.max(excerpt.revision);
+        Some(self.replace_nodes(key, [&before, &after], excerpt.revision))
     }
 
     pub(super) fn remove(&mut self, key: &ExcerptKey) -> Changes {
         let Some(removed) = self.entries.remove(key) else { return Changes::default() };
         self.names.remove(key);
-        let mut changes = self.rebuild_nodes(&removed.nodes.into_keys().collect(), Revision(0));
-        changes.merge(self.rebuild_token_permissions(key));
-        changes
+        self.replace_nodes(key, [&removed.nodes, &BTreeMap::new()], Revision(0))
     }
 
     /// Returns the revision of the cache entry for `key`, or zero if `key` is not cached.
@@ -110,6 +117,7 @@ impl ExcerptStore {
     /// not comparable, and for data that an older version stored.
     pub(super) fn mark_all_entries_outdated(&mut self) {
         self.entries.values_mut().for_each(CachedExcerpt::mark_outdated);
+        self.newest = PROVISIONAL;
     }
 
     /// Marks an entry that was filled from local data as outdated, if it has the lowest revision. The
@@ -127,7 +135,11 @@ impl ExcerptStore {
     /// Returns the revision of `key` to send in a subscription request. For an entry that the
     /// servers have not confirmed it is zero, which requests the complete data instead of a delta.
     pub(super) fn base_revision_for_request(&self, key: &ExcerptKey) -> Revision {
-        if self.is_entry_outdated(key) { Revision(0) } else { self.revision(key) }
+        self.entries.get(key).map_or(Revision(0), CachedExcerpt::base_revision)
+    }
+
+    pub(super) fn base_revisions(&self) -> Vec<(ExcerptKey, Revision)> {
+        self.entries.iter().map(|(key, cached)| (key.clone(), cached.base_revision())).collect()
     }
 
     /// Returns whether the cache has newer data about any node in `excerpt` than the server that
@@ -136,13 +148,11 @@ impl ExcerptStore {
     pub(super) fn has_newer_nodes_than_server(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
         let is_newer = |node: &NodeExcerpt| {
             let name = &node.node.name;
-            let node_excerpt = self.revision(&ExcerptKey::Node(name.clone()));
-            let reported = self.entries.values().filter(|cached| cached.nodes.contains_key(name));
-            catalog
-                < reported.map(|cached| cached.revision).max().unwrap_or_default().max(node_excerpt)
+            catalog < self.revision(&ExcerptKey::Node(name.clone()))
+                || self.versions_of_node(name).any(|(_, revision, _)| catalog < revision)
         };
         // A revision of zero means that the server does not report one, so accept its data.
-        catalog != Revision(0) && excerpt.nodes.iter().any(is_newer)
+        catalog != Revision(0) && catalog < self.newest && excerpt.nodes.iter().any(is_newer)
     }
 
     pub(super) fn revisions(&self) -> impl Iterator<Item = (&ExcerptKey, Revision)> {
@@ -173,52 +183,87 @@ impl ExcerptStore {
         for cached in self.entries.values_mut().filter(|cached| cached.accessed.take()) {
             cached.accessed_at = now;
         }
-        self.rebuild_nodes(&BTreeSet::new(), Revision(0));
+        self.advance_revision(Revision(0));
     }
 
-    /// Returns whether more than `capacity` services, nodes and tokens are cached, or their entries
-    /// contain more than `EXCERPT_NODES_MAX` nodes in total.
-    pub(super) fn is_over_capacity(&self, capacity: usize) -> bool {
-        let nodes = self.entries.values().map(|cached| cached.nodes.len()).sum::<usize>();
-        capacity < self.entries.len() || EXCERPT_NODES_MAX < nodes
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
     }
 
-    /// Returns the least recently used key that `can_evict` accepts, and the time of its last
-    /// access.
-    pub(super) fn least_recently_used(
-        &self,
-        can_evict: impl Fn(&ExcerptKey) -> bool,
-    ) -> Option<(ExcerptKey, Now)> {
-        let (key, cached) = self
-            .entries
-            .iter()
-            .filter(|(key, _)| can_evict(key))
-            .min_by_key(|(_, cached)| (cached.accessed.is_set(), cached.accessed_at))?;
-        Some((key.clone(), cached.accessed_at))
+    pub(super) fn estimated_bytes(&self) -> usize {
+        self.bytes
     }
 
-    /// Rebuilds the `touched` nodes in the partial catalog from all cache entries that contain
-    /// them.
-    fn rebuild_nodes(&mut self, touched: &BTreeSet<NodeName>, reported: Revision) -> Changes {
-        // Always advance the local catalog's revision, because cached DNS answers are invalidated
-        // only when it changes. Copying the server's revision is not enough: updates to two cache
-        // entries may carry the same revision and be applied one after the other.
-        let last = self.catalog.table_revisions().applied;
-        let revision = reported.max(Revision(last.0 + 1));
-        let mut changes = Changes::default();
-        for name in touched {
-            let after = self.merge_node_from_cache_entries(name);
+    /// Returns the keys whose last access was at `until` or earlier, least recently used first.
+    pub(super) fn least_recently_used(&self, until: Now) -> Vec<ExcerptKey> {
+        let mut entries: Vec<_> =
+            self.entries.iter().filter(|(_, it)| it.accessed_at <= until).collect();
+        // Readers set the flag concurrently, so it must be read only once.
+        entries.sort_by_cached_key(|(_, it)| (it.accessed.is_set(), it.accessed_at));
+        entries.into_iter().map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Updates the index and the partial catalog for the nodes that have changed in the entry `key`.
+    fn replace_nodes(
+        &mut self,
+        key: &ExcerptKey,
+        [before, after]: [&BTreeMap<NodeName, NodeExcerpt>; 2],
+        reported: Revision,
+    ) -> Changes {
+        let (revision, mut changes) = (self.advance_revision(reported), Changes::default());
+        for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+            let change = InstanceChange { before: before.get(name), after: after.get(name) };
+            self.update_index(key, name, change);
+            // A node can have thousands of services, as for a Kubernetes cluster. Merging them all
+            // for each one would take quadratic time.
+            if let ExcerptKey::Service(service) = key
+                && self.keys_by_node.contains_key(name)
+                && !self.entries.contains_key(&ExcerptKey::Node(name.clone()))
+                && change.affects_only(service, &self.catalog)
+            {
+                changes.merge(change.apply(&mut self.catalog, revision));
+                continue;
+            }
+            let merged = self.merge_node_from_cache_entries(name);
             changes.merge(apply::update_cached_node(
                 &mut self.catalog,
                 revision,
                 name,
-                after.as_ref(),
+                merged.as_ref(),
             ));
         }
-        if touched.is_empty() {
-            apply::advance_cache_revision(&mut self.catalog, revision);
-        }
+        changes.merge(self.rebuild_token_permissions(key));
         changes
+    }
+
+    fn update_index(&mut self, key: &ExcerptKey, name: &NodeName, change: InstanceChange<'_>) {
+        self.bytes += change.after.map_or(0, estimate_bytes);
+        self.bytes -= change.before.map_or(0, estimate_bytes);
+        let keys = self.keys_by_node.entry(name.clone()).or_default();
+        if change.after.is_some() {
+            keys.insert(key.clone());
+        } else if keys.remove(key) && keys.is_empty() {
+            self.keys_by_node.remove(name);
+        }
+    }
+
+    /// Cached DNS answers are invalidated only when the local revision changes. Copying the server's
+    /// revision is not enough, because the updates of two entries may carry the same one.
+    fn advance_revision(&mut self, reported: Revision) -> Revision {
+        let revision = reported.max(Revision(self.catalog.table_revisions().applied.0 + 1));
+        apply::advance_cache_revision(&mut self.catalog, revision);
+        revision
+    }
+
+    /// Returns a node's data from each entry that contains it.
+    fn versions_of_node(
+        &self,
+        name: &NodeName,
+    ) -> impl Iterator<Item = (&ExcerptKey, Revision, &NodeExcerpt)> {
+        self.keys_by_node.get(name).into_iter().flatten().filter_map(move |key| {
+            let cached = self.entries.get(key)?;
+            Some((key, cached.revision, cached.nodes.get(name)?))
+        })
     }
 
     /// Updates a token's permissions in the catalog. Does nothing if `key` is not a token.
@@ -232,11 +277,7 @@ impl ExcerptStore {
     /// Merges a node's data from its own cache entry and from those of its services. Returns `None`
     /// if the node no longer exists.
     fn merge_node_from_cache_entries(&self, name: &NodeName) -> Option<NodeExcerpt> {
-        let reported = || {
-            let reported = self.entries.iter();
-            reported
-                .filter_map(|(key, cached)| Some((key, cached.revision, cached.nodes.get(name)?)))
-        };
+        let reported = || self.versions_of_node(name);
         let node_key = ExcerptKey::Node(name.clone());
         let node_excerpt = self.entries.get(&node_key).and_then(|cached| cached.nodes.get(name));
         let (_, newest_revision, newest) = reported().max_by_key(|(_, revision, _)| *revision)?;
@@ -262,19 +303,28 @@ impl ExcerptStore {
                 }
             }
         }
-        let node_checks = newest.checks.iter().filter(|check| check.service.is_none());
-        let service_checks = services.iter().flat_map(|(id, (_, node, _))| {
-            let belongs_to_service = |check: &&Arc<Check>| {
-                check.service.as_ref().is_some_and(|service| service.id == **id)
+        let mut checks = BTreeMap::new();
+        for (_, revision, node) in reported() {
+            let is_current = |check: &&Arc<Check>| {
+                let source =
+                    check.service.as_ref().map_or(Some(newest), |it| Some(services.get(&it.id)?.1));
+                source.is_some_and(|source| std::ptr::eq(source, node))
             };
-            node.checks.iter().filter(belongs_to_service)
-        });
+            for check in node.checks.iter().filter(is_current) {
+                // A check that has moved to another service is in two entries.
+                if checks.get(&check.id).is_none_or(|(base, _)| *base <= revision) {
+                    checks.insert(&check.id, (revision, check));
+                }
+            }
+        }
+        let full: BTreeMap<_, _> =
+            node_excerpt.iter().flat_map(|it| &it.checks).map(|it| (&it.id, it)).collect();
+        let checks = checks
+            .into_iter()
+            .map(|(id, (_, check))| restore_check_notes_and_output(check, full.get(id).copied()));
         Some(NodeExcerpt {
             node: Arc::clone(&newest.node),
-            checks: node_checks
-                .chain(service_checks)
-                .map(|check| restore_check_notes_and_output(check, node_excerpt))
-                .collect(),
+            checks: checks.collect(),
             services: services.values().map(|(_, _, service)| Arc::clone(service)).collect(),
         })
     }
@@ -282,12 +332,7 @@ impl ExcerptStore {
 
 /// Fills in a check's notes, output, definition and settings from the cached data of its node. The
 /// cached data of a service omits these fields.
-fn restore_check_notes_and_output(
-    check: &Arc<Check>,
-    node_excerpt: Option<&NodeExcerpt>,
-) -> Arc<Check> {
-    let full = node_excerpt
-        .and_then(|node_excerpt| node_excerpt.checks.iter().find(|full| full.id == check.id));
+fn restore_check_notes_and_output(check: &Arc<Check>, full: Option<&Arc<Check>>) -> Arc<Check> {
     let Some(full) = full else { return Arc::clone(check) };
     if full.modify_revision == check.modify_revision {
         return Arc::clone(full);
@@ -295,6 +340,13 @@ fn restore_check_notes_and_output(
     let Check { notes, output, definition, settings, .. } = (**full).clone();
     Arc::new(Check { notes, output, definition, settings, ..(**check).clone() })
 }
+
+fn estimate_bytes(node: &NodeExcerpt) -> usize {
+    (1 + node.services.len()) * OBJECT_OVERHEAD_BYTES + encode_message(node).len()
+}
+
+/// The memory that the indexes need for a node or an instance, beside its data.
+const OBJECT_OVERHEAD_BYTES: usize = 2_048;
 
 /// The lowest revision, with which outdated data loses every conflict. It does not identify such data:
 /// the servers also report it for what has never been written, such as the anonymous token.

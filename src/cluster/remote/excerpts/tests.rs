@@ -61,5 +61,6 @@ fn excerpts_converge_to_server_catalog() {
             excerpts.remove(key);
         }
         assert_eq!(excerpts.catalog.object_count(), 0, "seed {seed}");
+        assert_eq!((excerpts.bytes, excerpts.keys_by_node.len()), (0, 0), "seed {seed}");
     }
 }

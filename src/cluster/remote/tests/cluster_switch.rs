@@ -10,7 +10,7 @@ async fn switch_to_cluster_without_token() -> (Arc<FakeCluster>, TestClientAgent
     let cluster = FakeCluster::new();
     cluster.register("n1", "web", "passing");
     let agent = cluster.start_agent(None, Now(0));
-    agent.cache.set_own_tokens(|| vec![SecretHash::from_secret("a")]);
+    agent.set_own_token("a");
     agent.cache.set_cluster(&identity(1));
     agent.cache.subscribe(&service_key("web")).await.unwrap();
     agent.cache.set_cluster(&identity(2));

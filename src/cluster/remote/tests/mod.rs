@@ -8,6 +8,8 @@ mod upgrade;
 
 mod pinned;
 
+mod eviction;
+
 mod cluster_switch;
 
 use std::collections::BTreeMap;
@@ -207,6 +209,10 @@ impl RpcTransport for FakeTransport {
             ..PublisherStatus::default()
         };
         let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
+        if 2_048 < request.known.len() && status().level < Some(CommandLevel::TAKEOVER) {
+            let reason = "an agent may subscribe to at most 1024 services, nodes and tokens";
+            return Box::pin(std::future::ready(Err(RpcError::Refused(reason.to_owned()))));
+        }
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
         let body = encode_message(&request);
         Box::pin(async move {
@@ -231,6 +237,11 @@ impl RpcTransport for FakeTransport {
 }
 
 impl TestClientAgent {
+    fn set_own_token(&self, secret: &'static str) {
+        let list = Box::new(|| vec![SecretHash::from_secret(secret)]);
+        self.cache.set_own_tokens(OwnTokens { list, are_required: true });
+    }
+
     fn format_services(&self) -> String {
         let view = self.cache.reader().load_full();
         let mut output = String::new();

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lictor_base::model::name::NodeName;
+use lictor_base::model::check::Check;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
@@ -34,11 +35,71 @@ pub fn update_cached_node(
 ) -> Changes {
     let mut changes = Changes::default();
     match after.filter(|after| !is_superseded_by_node_rename(catalog, &after.node)) {
-        Some(after) => replace_cached_node(catalog, revision, after, &mut changes),
+        Some(after) => {
+            remove_stale_services_and_checks(catalog, revision, after, &mut changes);
+            upsert_cached_node(catalog, revision, after, &mut changes);
+        }
         None => remove_node(catalog, revision, name, &mut changes),
     }
     catalog.tables.applied = catalog.tables.applied.max(revision);
     changes
+}
+
+/// The instances of one service on one node, before and after an update of a client agent's cache.
+#[derive(Clone, Copy)]
+pub struct InstanceChange<'a> {
+    pub before: Option<&'a NodeExcerpt>,
+    pub after: Option<&'a NodeExcerpt>,
+}
+
+impl InstanceChange<'_> {
+    /// Returns whether the node and its own checks are unchanged, and no other service uses one of
+    /// the IDs.
+    #[must_use]
+    pub fn affects_only(self, service: &ServiceName, catalog: &Catalog) -> bool {
+        let entry = self.before.or(self.after).and_then(|it| catalog.nodes.get(&it.node.name));
+        let Some(entry) = entry else { return false };
+        let is_own = |id| entry.services.get(id).is_none_or(|it| it.name == *service);
+        let is_own_check = |check: &Arc<Check>| {
+            let owner = entry.checks.get(&check.id).map(|it| it.service.as_ref());
+            owner.is_none_or(|owner| owner.is_some_and(|it| is_own(&it.id)))
+        };
+        let has_same_node = self.after.is_none_or(|after| {
+            let checks = after.checks.iter().filter(|it| it.service.is_none());
+            after.node == entry.node && checks.eq(entry.node_checks.iter())
+        });
+        has_same_node
+            && self.before.into_iter().chain(self.after).all(|node| {
+                node.services.iter().all(|it| is_own(&it.id))
+                    && service_checks(node).all(is_own_check)
+            })
+    }
+
+    /// Like [`update_cached_node`], but visits no other service. [`Self::affects_only`] must hold.
+    pub fn apply(self, catalog: &mut Catalog, revision: Revision) -> Changes {
+        let mut changes = Changes::default();
+        if let Some(before) = self.before {
+            let (name, after) = (&before.node.name, self.after.iter());
+            let checks: BTreeSet<_> =
+                after.clone().flat_map(|it| &it.checks).map(|it| &it.id).collect();
+            for check in service_checks(before).filter(|it| !checks.contains(&it.id)) {
+                remove_check(catalog, revision, name, &check.id, &mut changes);
+            }
+            let services: BTreeSet<_> =
+                after.flat_map(|it| &it.services).map(|it| &it.id).collect();
+            for service in before.services.iter().filter(|it| !services.contains(&it.id)) {
+                remove_service(catalog, revision, name, &service.id, &mut changes);
+            }
+        }
+        if let Some(after) = self.after {
+            upsert_cached_node(catalog, revision, after, &mut changes);
+        }
+        changes
+    }
+}
+
+fn service_checks(node: &NodeExcerpt) -> impl Iterator<Item = &Arc<Check>> {
+    node.checks.iter().filter(|it| it.service.is_some())
 }
 
 /// Stores a token's permissions in a client agent's cache. `None` removes them, because no token
@@ -64,14 +125,13 @@ pub fn advance_cache_revision(catalog: &mut Catalog, revision: Revision) {
     catalog.tables.applied = catalog.tables.applied.max(revision);
 }
 
-fn replace_cached_node(
+fn upsert_cached_node(
     catalog: &mut Catalog,
     revision: Revision,
     after: &NodeExcerpt,
     changes: &mut Changes,
 ) {
     let name = &after.node.name;
-    remove_stale_services_and_checks(catalog, revision, after, changes);
     upsert_node_attributes(catalog, revision, &after.node, changes);
     for service in &after.services {
         upsert_cached_service(catalog, revision, name, service, changes);

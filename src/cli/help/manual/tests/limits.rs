@@ -154,6 +154,8 @@ fn dns_limits() -> Vec<(&'static str, String)> {
             "prefetched instances per client agent",
             format_count(to_usize(max::PREFETCH_INSTANCES_DEFAULT.into())),
         ),
+        ("services, nodes and tokens that a client agent caches", format_count(max::EXCERPTS_MAX)),
+        ("memory for those entries", format_bytes(max::EXCERPT_CACHE_BYTES_MAX)),
         ("memory for prefetched services", format_bytes(max::PREFETCH_BYTES_MAX)),
     ]
 }

@@ -1,0 +1,47 @@
+//! Tests the size of the cache, and that the agent's own data stays in it.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn large_cache_shrinks_only_for_an_older_server_and_keeps_own_data() {
+    let cluster = FakeCluster::new();
+    *cluster.level.lock().unwrap() = Some(CommandLevel::CURRENT);
+    cluster.set_token("a", true);
+    let (agent, token) =
+        (cluster.start_agent(None, Now(0)), ExcerptKey::Token(SecretHash::from_secret("a")));
+    agent.set_own_token("a");
+    agent.cache.subscribe(&token).await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+    let names: Vec<_> = (0..2_100).map(|number| format!("s{number}")).collect();
+    for name in &names {
+        cluster.register(&name[..2], name, "passing");
+        agent.cache.subscribe(&service_key(name)).await.unwrap();
+    }
+    let count_cached = || names.iter().filter(|it| agent.cache.is_cached(&service_key(it))).count();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(count_cached(), names.len());
+
+    *cluster.level.lock().unwrap() = None;
+    cluster.register("own", "web", "passing");
+    sleep(Duration::from_secs(1)).await;
+    assert!((1_024..=1_500).contains(&count_cached()), "{}", count_cached());
+    assert!(agent.cache.is_confirmed());
+    assert!(agent.cache.is_cached(&token) && agent.cache.is_cached(&node_key("own")));
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_tokens_are_evicted_except_those_of_the_agent() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    agent.set_own_token("a");
+    cluster.set_token("a", true);
+    cluster.set_token("b", true);
+    let keys = ["a", "b", "anonymous"].map(|it| ExcerptKey::Token(SecretHash::from_secret(it)));
+    for key in &keys {
+        assert_eq!(agent.cache.subscribe(key).await, Ok(SubscribeOutcome::Cached));
+    }
+    sleep(Duration::from_secs(5 * 3_600)).await;
+    assert_eq!(keys.map(|key| agent.cache.is_cached(&key)), [true, false, true]);
+    agent.stop().await;
+}
