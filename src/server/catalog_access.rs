@@ -150,6 +150,7 @@ impl CatalogAccess {
         };
         let cache = CatalogCache::new(Arc::clone(&rpc.transport), route.clone(), options);
         cache.set_own_tokens(describe_own_tokens(config, &tokens));
+        cache.set_node_failure_timeout(config.settings.node_failure_timeout);
         // Track server failures separately for requests to the primary datacenter. Otherwise an
         // outage there would make this agent fail over from the healthy local server that forwards
         // those requests.

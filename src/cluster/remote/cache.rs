@@ -126,7 +126,7 @@ impl CatalogCache {
             .map_or_else(Default::default, |(file, snapshot, log)| {
                 (Some(Arc::new(Mutex::new(file))), snapshot, log)
             });
-        let RestoredCache { excerpts, prefetched, age, servers, cluster, unwritten } =
+        let RestoredCache { excerpts, prefetched, age, is_outage, servers, cluster, unwritten } =
             state::restore_cache(snapshot, log, now);
         if route.current().is_none() {
             // Try the persisted server addresses until the agent has joined the gossip pool.
@@ -150,6 +150,11 @@ impl CatalogCache {
             switch: ClusterSwitch::None,
             unwritten,
         };
+        if !is_outage {
+            // Nodes may have failed while this agent was down, so no failure counts as new.
+            let view = state.excerpts.view();
+            state.outage.record_loss(|| OutageBaseline { view, revision: Revision(0) });
+        }
         state.track_outage();
         let shared = CatalogCacheInner {
             transport,
@@ -215,6 +220,10 @@ impl CatalogCache {
     pub fn age_and_outage_baseline(&self) -> (Duration, Option<Arc<OutageBaseline>>) {
         let mut state = lock(&self.shared.state);
         (state.contact.age(), state.outage.baseline())
+    }
+
+    pub fn set_node_failure_timeout(&self, timeout: Duration) {
+        lock(&self.shared.state).outage.failure_timeout = timeout;
     }
 
     /// Returns whether all services have been prefetched, and `name` is not among them.

@@ -11,7 +11,11 @@ use tokio::time::Instant;
 
 /// Retains an [`OutageBaseline`] from the loss of contact until [`GRACE`] after its return.
 #[derive(Default)]
-pub(super) struct OutageTracker(Option<Outage>);
+pub(super) struct OutageTracker {
+    outage: Option<Outage>,
+    /// The setting `node_failure_timeout`. A shorter outage cannot have failed a node.
+    pub(super) failure_timeout: Duration,
+}
 
 struct Outage {
     baseline: Arc<OutageBaseline>,
@@ -27,21 +31,22 @@ impl OutageTracker {
     /// because the cache already contains the failures that are in doubt.
     pub(super) fn record_loss(&mut self, capture: impl FnOnce() -> OutageBaseline) {
         let now = Instant::now();
-        match &mut self.0 {
+        match &mut self.outage {
             Some(outage) if outage.lost_at.is_some() => {}
             Some(outage) if now < outage.grace_end && outage.grace_periods < GRACE_PERIODS_MAX => {
                 outage.lost_at = Some(now);
             }
             Some(_) | None => {
                 let (baseline, lost_at) = (Arc::new(capture()), Some(now));
-                self.0 = Some(Outage { baseline, lost_at, grace_end: now, grace_periods: 0 });
+                self.outage = Some(Outage { baseline, lost_at, grace_end: now, grace_periods: 0 });
             }
         }
     }
 
     pub(super) fn record_contact(&mut self) {
-        if let Some(outage) = &mut self.0
-            && outage.lost_at.take().is_some_and(|lost_at| OUTAGE_MIN <= lost_at.elapsed())
+        let outage_min = self.failure_timeout.saturating_sub(DETECTION_TIME).max(OUTAGE_MIN);
+        if let Some(outage) = &mut self.outage
+            && outage.lost_at.take().is_some_and(|lost_at| outage_min <= lost_at.elapsed())
         {
             outage.grace_end = Instant::now() + GRACE;
             outage.grace_periods += 1;
@@ -50,8 +55,8 @@ impl OutageTracker {
 
     /// Returns the baseline during an outage and its grace period.
     pub(super) fn baseline(&mut self) -> Option<Arc<OutageBaseline>> {
-        self.0.take_if(|it| it.lost_at.is_none() && it.grace_end <= Instant::now());
-        self.0.as_ref().map(|outage| Arc::clone(&outage.baseline))
+        self.outage.take_if(|it| it.lost_at.is_none() && it.grace_end <= Instant::now());
+        self.outage.as_ref().map(|outage| Arc::clone(&outage.baseline))
     }
 }
 
@@ -59,7 +64,10 @@ impl OutageTracker {
 const GRACE: Duration = Duration::from_secs(10);
 
 /// A start or a switch to another server takes less time, and must not delay real failures.
-const OUTAGE_MIN: Duration = Duration::from_secs(1);
+const OUTAGE_MIN: Duration = Duration::from_secs(2);
+
+/// An outage begins at least this long before the agent notices that its server is silent.
+const DETECTION_TIME: Duration = Duration::from_secs(1);
 
 /// Keeps a flapping link from hiding a real failure indefinitely.
 const GRACE_PERIODS_MAX: u32 = 3;
@@ -90,6 +98,20 @@ mod tests {
         assert_eq!(interrupt(tracker, 3, Duration::ZERO).await, Some(2));
         advance(GRACE / 2).await;
         assert!(tracker.baseline().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn grace_needs_an_outage_that_can_fail_a_node() {
+        for (timeout_s, outage_ms, has_grace) in
+            [(3, 1_500, false), (3, 2_000, true), (10, 8_000, false), (10, 9_000, true)]
+        {
+            let tracker = &mut OutageTracker {
+                outage: None,
+                failure_timeout: Duration::from_secs(timeout_s),
+            };
+            let baseline = interrupt(tracker, 1, Duration::from_millis(outage_ms)).await;
+            assert_eq!(baseline.is_some(), has_grace, "{timeout_s} s, {outage_ms} ms");
+        }
     }
 
     #[tokio::test(start_paused = true)]

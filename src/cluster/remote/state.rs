@@ -56,6 +56,7 @@ pub(super) struct RestoredCache {
     pub(super) prefetched: PrefetchStore,
     /// The time since a server last confirmed the restored data.
     pub(super) age: Duration,
+    pub(super) is_outage: bool,
     pub(super) servers: Vec<SocketAddr>,
     pub(super) cluster: Option<ClusterIdentity>,
     pub(super) unwritten: UnwrittenChanges,
@@ -210,6 +211,8 @@ impl CatalogCacheState {
         let confirmed = Now(now.0.saturating_sub(age));
         let UnwrittenChanges { excerpts: changes, pages, needs_rewrite } =
             std::mem::take(&mut self.unwritten);
+        let is_outage = !self.contact.is_connected()
+            && self.outage.baseline().is_some_and(|it| it.revision != Revision(0));
         let level = Some(CommandLevel::CURRENT);
         if needs_snapshot || needs_rewrite {
             let excerpts = self.excerpts.iter().map(|(key, excerpt)| (key.clone(), excerpt));
@@ -217,6 +220,7 @@ impl CatalogCacheState {
             let cluster = self.cluster.clone();
             CacheWrite::Snapshot(CacheSnapshot {
                 confirmed,
+                is_outage,
                 excerpts,
                 servers,
                 prefetched,
@@ -224,7 +228,14 @@ impl CatalogCacheState {
                 level,
             })
         } else {
-            CacheWrite::Append(CacheLogEntry { confirmed, changes, servers, pages, level })
+            CacheWrite::Append(CacheLogEntry {
+                confirmed,
+                is_outage,
+                changes,
+                servers,
+                pages,
+                level,
+            })
         }
     }
 }
@@ -240,6 +251,7 @@ pub(super) fn restore_cache(
 ) -> RestoredCache {
     let CacheSnapshot {
         mut confirmed,
+        mut is_outage,
         excerpts: stored,
         mut servers,
         mut prefetched,
@@ -254,7 +266,7 @@ pub(super) fn restore_cache(
         excerpts.mark_outdated_if_provisional(&key);
     }
     for log in log {
-        (confirmed, servers) = (log.confirmed, log.servers);
+        (confirmed, is_outage, servers) = (log.confirmed, log.is_outage, log.servers);
         for page in log.pages {
             // Ignore the result of the checksum comparison: it already succeeded when this response
             // was first received from a server.
@@ -278,5 +290,5 @@ pub(super) fn restore_cache(
     // An empty cache contains no stale data, so its age is zero.
     let is_new = excerpts.revisions().next().is_none();
     let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
-    RestoredCache { excerpts, prefetched, age, servers, cluster, unwritten }
+    RestoredCache { excerpts, prefetched, age, is_outage, servers, cluster, unwritten }
 }

@@ -35,6 +35,9 @@ pub(super) struct CacheSnapshot {
     /// When a server last confirmed that the cache was current.
     #[serde(default)]
     pub(super) confirmed: Now,
+    /// Whether the running agent had lost its servers at the time of the write.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_outage: bool,
     #[serde(default)]
     pub(super) excerpts: Vec<(ExcerptKey, Excerpt)>,
     /// The servers' RPC addresses. After a restart, the agent uses them until it has joined the
@@ -57,6 +60,9 @@ pub(super) struct CacheSnapshot {
 pub(super) struct CacheLogEntry {
     #[serde(default)]
     pub(super) confirmed: Now,
+    /// Whether the running agent had lost its servers at the time of the write.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_outage: bool,
     /// Changes to the cached services, nodes and tokens, oldest first. Each one builds on the
     /// previous ones.
     #[serde(default)]

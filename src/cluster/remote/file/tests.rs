@@ -15,6 +15,7 @@ fn log_entry(revision: u64) -> CacheLogEntry {
         confirmed: Now(revision),
         changes: vec![excerpt_change("web", revision)],
         servers,
+        is_outage: false,
         pages: Vec::new(),
         level: Some(CommandLevel::CURRENT),
     }

@@ -109,3 +109,21 @@ async fn age_is_max_if_servers_never_had_leader() {
     assert_eq!(agent.cache.time_since_last_confirmation(), Duration::MAX);
     agent.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn restarted_agent_doubts_failures_only_if_its_outage_began_before() {
+    for is_outage in [false, true] {
+        let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+        let (revision, file) = (cluster.register("own", "web", "passing"), dir.path().join("held"));
+        let agent = cluster.start_agent(Some(file.clone()), Now(0));
+        wait_for_updates().await;
+        cluster.set_servers_up(!is_outage);
+        wait_for_updates().await;
+        agent.stop().await;
+        cluster.set_servers_up(false);
+        let agent = cluster.start_agent(Some(file), Now(60_000));
+        let baseline = agent.cache.age_and_outage_baseline().1.unwrap();
+        assert_eq!(baseline.revision == revision, is_outage);
+        agent.stop().await;
+    }
+}
