@@ -124,6 +124,7 @@ impl ExternalMonitor {
         let monitored = self.checks.get_mut(&run.id).filter(|_| is_current)?;
         let entry = view.node(check.node.folded())?;
         let stored = entry.checks.get(&check.id).filter(|it| monitored.is_unchanged(it))?;
+        self.schedule.set_postponed(&run.id, result.is_none(), now);
         let result = result?;
         self.schedule.set_source(&run.id, select_share(result.status.unwrap_or(stored.status)));
         let operations = monitored.record(entry, stored, result, now)?;

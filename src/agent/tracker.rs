@@ -154,6 +154,7 @@ impl CheckTracker {
         }
         let run = self.checks.get_mut(&due.id)?;
         run.cancel = None;
+        self.schedule.set_postponed(&due.id, result.is_none(), now);
         let (check, result) = result?;
         run.last_result_at = Some(wall_time);
         let (life, status) = Lifecycle::finish_run(check, &mut run.threshold, result, now);

@@ -36,7 +36,8 @@ impl ExternalProber {
         })
     }
 
-    /// Returns `None` unless the definition has an HTTP, TCP or gRPC target.
+    /// Returns `None` unless the definition has an HTTP, TCP or gRPC target, or if a host name lookup
+    /// could not start.
     pub async fn run(
         &self,
         id: &CheckId,

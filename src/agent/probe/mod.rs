@@ -70,7 +70,7 @@ pub(crate) type ProbeFuture = Pin<Box<dyn Future<Output = Option<ProbeResult>> +
 /// Runs probes. Tests substitute an implementation that does not use the network.
 pub(crate) trait Prober: Send + Sync + 'static {
     /// Runs a probe once, keeping at most `output_bytes_max` bytes of the target's output. Resolves
-    /// to `None` for checks that are not periodic (TTL, alias, maintenance and container).
+    /// to `None` if a host name lookup could not start, or if the check is not periodic.
     fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeFuture;
 }
 
@@ -131,6 +131,15 @@ impl Prober for NetworkProber {
 
 impl ProbeClients {
     async fn run(
+        &self,
+        id: &CheckId,
+        probe: &Probe,
+        output_bytes_max: usize,
+    ) -> Option<ProbeResult> {
+        resolver::run_unless_postponed(Box::pin(self.dispatch(id, probe, output_bytes_max))).await
+    }
+
+    async fn dispatch(
         &self,
         id: &CheckId,
         probe: &Probe,

@@ -2,18 +2,23 @@
 //!
 //! The system resolver blocks while its DNS servers are unresponsive. On Tokio's blocking pool,
 //! hundreds of such lookups would delay the disk writes that share that pool. On dedicated threads
-//! they delay only other checks that use a hostname. IP addresses and `localhost` need no lookup.
+//! they delay only the checks of the same host name, which share one lookup. IP addresses and
+//! `localhost` need no lookup.
 
+use std::cell::Cell;
+use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
 use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
+use lictor_base::util::lock::lock;
+use nix::sys::resource::{Resource, getrlimit};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::SetOnce;
 
 /// A hostname resolver that may block. Tests substitute one that stalls.
 pub(super) trait BlockingResolver: Send + Sync + 'static {
@@ -34,11 +39,26 @@ impl BlockingResolver for SystemResolver {
 #[derive(Clone)]
 pub(super) struct ProbeResolver {
     inner: Arc<dyn BlockingResolver>,
-    /// Limits the number of concurrent lookup threads.
-    thread_permits: Arc<Semaphore>,
+    /// The lookups that occupy a thread, by lowercase host name.
+    running: Arc<Mutex<HashMap<String, SharedLookup>>>,
+    running_max: usize,
     /// Set for one run of an external check. Every connection, also after a redirect, gets its
     /// addresses from here.
     pub(super) guard: Option<Arc<TargetGuard>>,
+}
+
+type SharedLookup = Arc<SetOnce<io::Result<Vec<SocketAddr>>>>;
+
+tokio::task_local! {
+    /// Whether a lookup of the current probe could not get a thread.
+    static IS_POSTPONED: Cell<bool>;
+}
+
+/// Runs a probe. Returns `None` if one of its lookups could not start, which is no evidence about
+/// the target.
+pub(super) async fn run_unless_postponed<T>(probe: impl Future<Output = Option<T>>) -> Option<T> {
+    let run = async { probe.await.filter(|_| !IS_POSTPONED.with(Cell::get)) };
+    IS_POSTPONED.scope(Cell::new(false), run).await
 }
 
 pub(super) struct TargetGuard {
@@ -48,12 +68,8 @@ pub(super) struct TargetGuard {
 }
 
 impl ProbeResolver {
-    pub(super) fn new(inner: impl BlockingResolver) -> Self {
-        Self {
-            inner: Arc::new(inner),
-            thread_permits: Arc::new(Semaphore::new(LOOKUPS_RUNNING_MAX)),
-            guard: None,
-        }
+    pub(super) fn new(inner: impl BlockingResolver, running_max: usize) -> Self {
+        Self { inner: Arc::new(inner), running: Arc::default(), running_max, guard: None }
     }
 
     /// Resolves `host:port` to a non-empty list of socket addresses.
@@ -94,25 +110,43 @@ impl ProbeResolver {
         if lower == "localhost" || lower.ends_with(".localhost") {
             return Ok(vec![(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()]);
         }
-        // Wait for a free lookup thread. If the check times out during this wait, its lookup never
-        // starts.
-        let permit =
-            Arc::clone(&self.thread_permits).acquire_owned().await.map_err(io::Error::other)?;
-        let (sender, receiver) = oneshot::channel();
-        let (inner, host) = (Arc::clone(&self.inner), host.to_owned());
-        thread::Builder::new().name("look-up".to_owned()).spawn(move || {
-            let addresses = inner.lookup(&host);
-            drop(permit);
-            // The receiver has been dropped if the probe timed out.
-            let _ = sender.send(addresses);
+        let lookup = self.join_or_start_lookup(host.to_ascii_lowercase()).inspect_err(|_| {
+            // The container engine's client also resolves names outside a probe.
+            let _ = IS_POSTPONED.try_with(|it| it.set(true));
         })?;
-        receiver.await.map_err(io::Error::other)?
+        lookup
+            .wait()
+            .await
+            .as_ref()
+            .cloned()
+            .map_err(|it| io::Error::new(it.kind(), it.to_string()))
+    }
+
+    fn join_or_start_lookup(&self, host: String) -> io::Result<SharedLookup> {
+        let mut running = lock(&self.running);
+        if let Some(lookup) = running.get(&host) {
+            return Ok(Arc::clone(lookup));
+        }
+        if self.running_max <= running.len() {
+            return Err(io::Error::other("too many host name lookups are running"));
+        }
+        let (resolver, name) = (self.clone(), host.clone());
+        thread::Builder::new().name("look-up".to_owned()).spawn(move || {
+            let addresses = resolver.inner.lookup(&name);
+            if let Some(lookup) = lock(&resolver.running).remove(&name) {
+                let _ = lookup.set(addresses);
+            }
+        })?;
+        Ok(Arc::clone(running.entry(host).or_default()))
     }
 }
 
 impl Default for ProbeResolver {
     fn default() -> Self {
-        Self::new(SystemResolver)
+        // A stuck lookup holds a socket for each name server, also after its probe has timed out.
+        let files =
+            getrlimit(Resource::RLIMIT_NOFILE).ok().and_then(|it| usize::try_from(it.0).ok());
+        Self::new(SystemResolver, (files.unwrap_or(usize::MAX) / 32).clamp(32, LOOKUPS_RUNNING_MAX))
     }
 }
 

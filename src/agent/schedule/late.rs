@@ -1,4 +1,4 @@
-//! Finds the checks that run late because they wait for a slot.
+//! Finds the checks that run late because they wait for a slot, or for a host name lookup.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 
 use crate::DefinitionSource;
-use crate::schedule::{CheckSchedule, ProbeLane};
+use crate::schedule::{CheckSchedule, ProbeLane, QueueId};
 
 /// The script checks or the network checks of one source that are overdue for lack of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub struct LateChecks {
     pub source: DefinitionSource,
     pub count: usize,
     lane: ProbeLane,
+    /// Whether the checks wait for a host name lookup instead.
+    awaits_lookup: bool,
     longest_delay: Duration,
     /// The number of runs of the same source and lane that are in progress.
     running: usize,
@@ -41,19 +43,49 @@ impl CheckSchedule {
                     source,
                     count: 1 + waiting.count(),
                     lane,
+                    awaits_lookup: false,
                     longest_delay: now.since(*earliest),
                     running: queue.running,
                     oldest_run,
                 });
             }
         }
+        for (id, since) in self.postponed.iter().filter(|(_, it)| it.after(LATE_DELAY_MIN) <= now) {
+            let Some(entry) = self.entries.get(id) else { continue };
+            let (QueueId { lane, source }, longest_delay) = (entry.queue, now.since(*since));
+            match late.iter_mut().find(|it| (it.lane, it.source) == (lane, source)) {
+                Some(group) => {
+                    group.count += 1;
+                    group.longest_delay = group.longest_delay.max(longest_delay);
+                }
+                None => late.push(LateChecks {
+                    source,
+                    count: 1,
+                    lane,
+                    awaits_lookup: true,
+                    longest_delay,
+                    running: 0,
+                    oldest_run: None,
+                }),
+            }
+        }
         late
     }
 
-    /// Returns whether any source has used up its slots.
+    /// Records whether a finished run could not start its lookup, and retries it soon if so.
+    pub(crate) fn set_postponed(&mut self, id: &CheckId, is_postponed: bool, now: Now) {
+        if is_postponed {
+            self.postponed.entry(id.clone()).or_insert(now);
+            self.run_by(id, now.after(LOOKUP_RETRY_DELAY));
+        } else {
+            self.postponed.remove(id);
+        }
+    }
+
+    /// Returns whether any source has used up its slots, or any check waits for a lookup.
     pub(crate) fn has_blocked_checks(&self) -> bool {
         let mut blocked = ProbeLane::ALL.iter().flat_map(|lane| self.lane(*lane).blocked_queues());
-        blocked.any(|(_, queue)| !queue.due.is_empty())
+        blocked.any(|(_, queue)| !queue.due.is_empty()) || !self.postponed.is_empty()
     }
 }
 
@@ -61,6 +93,14 @@ impl LateChecks {
     /// Omits the figures, which change with every scan. The log has them once a minute.
     pub(crate) fn to_problem(&self) -> AgentProblem {
         let subject = self.subject();
+        if self.awaits_lookup {
+            let cause = format!("{subject} run late, {LOOKUPS_HANG}");
+            return AgentProblem::warning(
+                &subject,
+                &cause,
+                "repair the name servers that do not respond",
+            );
+        }
         let cause = format!("{subject} run late, because slow checks hold all of their slots");
         AgentProblem::warning(
             &subject,
@@ -89,11 +129,14 @@ impl fmt::Display for LateChecks {
         let seconds = |time: Duration| GoDuration(Duration::from_secs(time.as_secs()));
         write!(
             out,
-            "{} run up to {} late ({count} waiting), because slow checks \
-             hold all {running} slots available to them",
+            "{} run up to {} late ({count} waiting), ",
             self.subject(),
             seconds(self.longest_delay)
         )?;
+        if self.awaits_lookup {
+            return out.write_str(LOOKUPS_HANG);
+        }
+        write!(out, "because slow checks hold all {running} slots available to them")?;
         match &self.oldest_run {
             Some((id, time)) => write!(out, "; `{id}` has been running for {}", seconds(*time)),
             None => Ok(()),
@@ -103,3 +146,34 @@ impl fmt::Display for LateChecks {
 
 /// The delay from which a check counts as late.
 pub(crate) const LATE_DELAY_MIN: Duration = Duration::from_secs(5);
+
+const LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+const LOOKUPS_HANG: &str = "because too many lookups of other host names hang";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CheckConcurrency;
+
+    #[test]
+    fn postponed_check_is_retried_and_late_until_it_runs() {
+        let mut schedule =
+            CheckSchedule::new(1, CheckConcurrency { scripts_max: 8, sockets_max: 8 });
+        let (id, lane) = (CheckId::new("db").unwrap(), ProbeLane::Socket);
+        schedule.insert(
+            &id,
+            Duration::from_secs(3_600),
+            QueueId { lane, source: DefinitionSource::Http },
+            Now(0),
+        );
+        let counts = (0..8).map(|second| {
+            let now = Now(second * 1_000);
+            let run = schedule.start_due_runs(now).pop().unwrap();
+            schedule.finish_run(&run);
+            schedule.set_postponed(&id, second < 7, now);
+            schedule.late_checks(now).len()
+        });
+        assert_eq!(counts.collect::<Vec<_>>(), [0, 0, 0, 0, 0, 1, 1, 0]);
+    }
+}

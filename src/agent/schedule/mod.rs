@@ -37,6 +37,8 @@ pub(crate) struct CheckSchedule {
     /// The checks that probe over the network.
     sockets: LaneQueues,
     running: BTreeMap<CheckId, ActiveRun>,
+    /// Since when each check has been unable to start its host name lookup.
+    postponed: BTreeMap<CheckId, Now>,
     last_run_id: RunId,
 }
 
@@ -93,6 +95,7 @@ impl CheckSchedule {
             scripts: LaneQueues::new(ProbeLane::Script, running_max.scripts_max),
             sockets: LaneQueues::new(ProbeLane::Socket, running_max.sockets_max),
             running: BTreeMap::new(),
+            postponed: BTreeMap::new(),
             last_run_id: RunId::default(),
         }
     }
@@ -158,6 +161,7 @@ impl CheckSchedule {
 
     /// Unschedules a check. The caller must still call `finish_run` for a run in progress.
     pub(crate) fn remove(&mut self, id: &CheckId) {
+        self.postponed.remove(id);
         if let Some(entry) = self.entries.remove(id) {
             self.queue_mut(entry.queue).due.remove(&(entry.due, id.clone()));
         }

@@ -77,7 +77,7 @@ impl ExternalChecks {
 }
 
 fn describe_lateness() -> AgentProblem {
-    let cause = "external checks run late, because slow ones hold all slots";
+    let cause = "external checks run late, because slow ones hold all slots or host name lookups";
     AgentProblem::warning("external checks", cause, "lower the timeouts of the failing checks")
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use expect_test::expect;
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
+use lictor_base::model::name::CheckId;
 use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
 use tokio::task::JoinSet;
@@ -17,6 +17,8 @@ use super::{
 };
 use crate::probe::connect::ProbeConnector;
 use crate::probe::{NetworkProber, ProbeResult};
+
+const LOOKUPS_RUNNING_MAX: usize = 4;
 
 /// A resolver whose lookups block until `release` is called.
 #[derive(Clone, Default)]
@@ -99,7 +101,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
         "",
         "systemctl",
         ProbeConnector {
-            resolver: ProbeResolver::new(stalled.clone()),
+            resolver: ProbeResolver::new(stalled.clone(), LOOKUPS_RUNNING_MAX),
             ..ProbeConnector::default()
         },
     );
@@ -107,7 +109,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
         let target = spawn_fixed_server(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
         let port = target.port();
         let mut by_name = JoinSet::new();
-        for number in 0..=LOOKUPS_RUNNING_MAX / 2 {
+        for number in 0..LOOKUPS_RUNNING_MAX {
             for probe in probes_by_hostname(&format!("h{number}.example"), port) {
                 let prober = prober.clone();
                 by_name.spawn(async move { run_probe_with(&prober, probe, 4096).await });
@@ -119,6 +121,9 @@ fn stalled_resolver_delays_only_hostname_checks() {
             }
         });
         full.await.expect("all lookup threads must be blocked");
+        for probe in probes_by_hostname("late.example", port) {
+            assert_eq!(prober.shared.run(&CheckId::new("late").unwrap(), &probe, 4096).await, None);
+        }
         for probe in [
             tcp_probe(target.to_string(), LONG_TIMEOUT),
             tcp_probe(format!("localhost:{port}"), LONG_TIMEOUT),
@@ -142,7 +147,11 @@ fn stalled_resolver_delays_only_hostname_checks() {
             assert!(markers.iter().any(|marker| result.output.contains(marker)), "{result:?}");
         }
         assert_eq!(stalled.0.0.lock().unwrap().waiting_peak, LOOKUPS_RUNNING_MAX);
+        // The five probes of each name have shared one lookup.
+        assert_eq!(stalled.0.0.lock().unwrap().queried_hosts.len(), LOOKUPS_RUNNING_MAX);
         stalled.release();
+        // The limit applies until one of the released lookups has ended.
+        prober.shared.connector.resolver.resolve_address("h0.example:1").await.unwrap();
         for probe in [
             tcp_probe(format!("back.example:{port}"), LONG_TIMEOUT),
             http_probe_at("back.example", port, LONG_TIMEOUT),
@@ -161,9 +170,6 @@ fn stalled_resolver_delays_only_hostname_checks() {
             &expect![[r#"critical "dial tcp homeless.example:1: the host has no address""#]],
         );
     });
-    // Probes that timed out while waiting for a lookup thread never reached the resolver.
-    let query_count = stalled.0.0.lock().unwrap().queried_hosts.len();
-    assert_eq!(query_count, LOOKUPS_RUNNING_MAX + 3);
 }
 
 #[tokio::test]

@@ -267,9 +267,9 @@ pub const NETWORK_PROBES_RUNNING_MAX: usize = 1_024;
 /// Maximum number of concurrent probes of all kinds.
 pub const PROBES_RUNNING_MAX: usize = SCRIPTS_RUNNING_MAX + NETWORK_PROBES_RUNNING_MAX;
 
-/// Maximum number of concurrent host name lookups for checks, each on its own thread. Further
-/// lookups wait up to their probe's timeout.
-pub const LOOKUPS_RUNNING_MAX: usize = 32;
+/// Maximum number of concurrent host name lookups for checks, each on its own thread. The checks
+/// of further names run late.
+pub const LOOKUPS_RUNNING_MAX: usize = 1_024;
 
 /// Maximum number of bytes read from an HTTP check's response body. The last bytes read become the
 /// check's output.
