@@ -85,6 +85,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lictor_agent::AgentError;
+use lictor_base::platform::process::{limit_workers, worker_count};
 use lictor_base::tls::TlsError;
 use lictor_base::util::terminal::quote_for_shell;
 use lictor_cluster::gossip::GossipError;
@@ -117,7 +118,9 @@ pub use crate::telemetry::panics::install_panic_hook;
 pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     let host = SystemHost::from_env();
     let loaded = load_config(sources)?;
+    limit_workers(loaded.config.settings.cores_max.into());
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(worker_count())
         .enable_all()
         .thread_name("lictor")
         .build()

@@ -94,6 +94,8 @@ settings! {
         /// how long reads and writes wait for a leader; client agents measure it from the loss of
         /// their last server
         "performance.rpc_hold_timeout": Duration, "`7s`", Restart => leader_hold: Duration, "RPCHoldTimeout";
+        /// the most cores for which the agent starts threads; 0 means all cores
+        "performance.max_cores": Integer, "16", Restart => cores_max: u16, "MaxCores";
         /// leave the cluster on SIGTERM
         "leave_on_terminate": Bool, "`false` on servers", Reload;
         /// exit on SIGINT without leaving the cluster

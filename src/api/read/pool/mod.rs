@@ -10,7 +10,6 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::num::NonZero;
 use std::sync::{Arc, Mutex, Weak};
 
 use lictor_base::model::limits::{CLIENT_LARGE_READS_QUEUED_MAX, LARGE_READS_QUEUED_MAX};
@@ -67,8 +66,7 @@ impl<K> Drop for Completion<'_, K> {
 impl<K: PartialEq> ReadPool<K> {
     /// Creates a pool in which one client can use half of the cores.
     pub(crate) fn for_this_machine() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self::new(cores.div_ceil(2))
+        Self::new(lictor_base::platform::process::worker_count().div_ceil(2))
     }
 
     fn new(threads_per_client: usize) -> Self {

@@ -1,6 +1,8 @@
 //! Inspects this process and finds others, through `/proc` on Linux.
 
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use fs_err as fs;
 use nix::unistd::Pid;
@@ -64,6 +66,19 @@ pub fn cpu_count() -> usize {
     }
     portable::cpu_count()
 }
+
+/// Returns the number of threads for each pool whose size follows the number of cores.
+#[must_use]
+pub fn worker_count() -> usize {
+    WORKERS_MAX.get().map_or(usize::MAX, |it| it.get()).min(portable::cpu_count())
+}
+
+/// Limits [`worker_count`], unless `count` is zero. Call this before any thread pool starts.
+pub fn limit_workers(count: usize) {
+    WORKERS_MAX.get_or_init(|| NonZero::new(count).unwrap_or(NonZero::<usize>::MAX));
+}
+
+static WORKERS_MAX: OnceLock<NonZero<usize>> = OnceLock::new();
 
 /// Returns the memory usage of this process.
 #[must_use]

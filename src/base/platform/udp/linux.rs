@@ -28,7 +28,7 @@ pub fn bind_server_sockets(address: SocketAddr) -> io::Result<(Vec<Socket>, Sock
     let bind = |address| bind_socket(address, |socket| socket.set_reuse_port(true));
     let (first, address) = bind(address)?;
     let mut sockets = vec![first];
-    for _ in 1..std::thread::available_parallelism().map_or(1, usize::from) {
+    for _ in 1..crate::platform::process::worker_count() {
         sockets.push(bind(address)?.0);
     }
     Ok((sockets, address))
