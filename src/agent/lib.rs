@@ -80,6 +80,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use lictor_base::model::check::Check;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
@@ -283,6 +284,25 @@ pub struct LocalView {
     authors: change_log::authors::RecentAuthors,
     node_meta: Arc<Meta>,
     discard_check_output: bool,
+}
+
+impl LocalView {
+    /// Returns whether nothing but the output of checks has changed between two views of one agent.
+    /// It visits only the changed checks.
+    #[must_use]
+    pub fn differs_only_in_output(&self, other: &Self) -> bool {
+        let is_same_state = |old: &LocalCheck, new: &LocalCheck| {
+            Arc::ptr_eq(&old.definition, &new.definition)
+                && (old.status, old.has_passed_before, old.life)
+                    == (new.status, new.has_passed_before, new.life)
+        };
+        self.services.ptr_eq(&other.services)
+            && self.cluster_maintenance == other.cluster_maintenance
+            && self.node_meta == other.node_meta
+            && (self.checks.diff(&other.checks)).all(
+                |it| matches!(it, DiffItem::Update { old, new } if is_same_state(old.1, new.1)),
+            )
+    }
 }
 
 /// An error from an agent operation. Messages match Consul's if it has an equivalent.

@@ -115,7 +115,11 @@ impl DnsOverlay {
     #[cold]
     pub(super) fn view(&self, inputs: OverlayInputs) -> Arc<View> {
         let mut latest = lock(&self.latest);
-        if let Some((_, view)) = latest.built.as_ref().filter(|(it, _)| it.is_same_as(&inputs)) {
+        if let Some((previous, view)) =
+            latest.built.as_mut().filter(|(it, _)| it.is_same_as(&inputs))
+        {
+            // The next comparison then visits only newer changes.
+            *previous = inputs;
             return Arc::clone(view);
         }
         latest.id += 1;
@@ -200,7 +204,12 @@ impl DnsOverlay {
 impl OverlayInputs {
     fn is_same_as(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.view, &other.view)
-            && self.local.as_ref().map(Arc::as_ptr) == other.local.as_ref().map(Arc::as_ptr)
+            && match (&self.local, &other.local) {
+                (Some(one), Some(other)) => {
+                    Arc::ptr_eq(one, other) || one.differs_only_in_output(other)
+                }
+                (one, other) => one.is_none() && other.is_none(),
+            }
             && self.baseline.as_ref().map(Arc::as_ptr) == other.baseline.as_ref().map(Arc::as_ptr)
     }
 }

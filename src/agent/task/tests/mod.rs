@@ -452,6 +452,24 @@ async fn removed_or_changed_check_cancels_its_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn views_distinguish_new_output_from_a_new_status() {
+    let harness = AgentHarness::start(HarnessOptions::default());
+    harness
+        .agent
+        .register_service(service("web", vec![interval_check("c", 10)]), false)
+        .await
+        .unwrap();
+    advance_time(seconds(40)).await;
+    for (status, is_output) in [(HealthStatus::Passing, true), (HealthStatus::Warning, false)] {
+        let before = harness.agent.local();
+        harness.prober.set_result("c", status, "new");
+        advance_time(seconds(20)).await;
+        assert_eq!(before.differs_only_in_output(&harness.agent.local()), is_output);
+    }
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn output_sync_is_deferred_but_status_is_not() {
     let harness = AgentHarness::start(HarnessOptions::default());
     harness.prober.set_result("c", HealthStatus::Passing, "one");
