@@ -1,20 +1,19 @@
 //! Runs the Raft leader's background duties, such as syncing node health with gossip and expiring
-//! sessions. The `leader` module computes the commands, and this loop proposes them periodically
+//! tokens. The `leader` module computes the commands, and this loop proposes them periodically
 //! and after catalog changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt as _, StreamExt as _};
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::model::time::GoDuration;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::leader::{self, SessionTimers};
+use lictor_cluster::leader;
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::catalog::reply::Topic;
@@ -40,32 +39,17 @@ pub(super) struct LeaderDuties {
     initial_management: Option<TokenSecret>,
 }
 
-/// Session TTL timers for the current leadership term.
-struct LeaderTimers {
-    sessions: SessionTimers,
-    /// The instant that the session timers treat as time zero.
-    started: std::time::Instant,
-}
-
 impl LeaderTask for LeaderDuties {
     const NAME: &'static str = "leader";
 
     async fn run(&self, term: &LeaderTerm) {
-        let (mut members, renewals) = (self.members.clone(), term.raft.renewals());
+        let mut members = self.members.clone();
         let mut changed = register_member_node_waiter(&term.reader, &members);
-        let mut sessions_changed = term.reader.register_waiter(vec![Topic::Sessions]);
-        let mut timers =
-            LeaderTimers { sessions: SessionTimers::default(), started: clock::monotonic() };
         let mut verdicts = self.liveness.subscribe();
         // After a restart, the catalog is complete only once the log has been applied.
         _ = term.raft.read_barrier(ReadConsistency::Lease).await;
         while term.is_current() {
             self.sync_catalog_with_gossip_members(term).await;
-            // Clients may have been unable to renew their sessions, so the timers must restart.
-            if !term.is_current() {
-                return;
-            }
-            timers.destroy_expired_sessions(term).await;
             let interval = if self.liveness.is_gossip_blocked() {
                 NEW_NODE_POLL_INTERVAL
             } else {
@@ -78,9 +62,6 @@ impl LeaderTask for LeaderDuties {
                     changed = register_member_node_waiter(&term.reader, &members);
                 }
                 Ok(()) = verdicts.changed() => {}
-                () = sessions_changed.changed() => {}
-                () = renewals.wait_for_renewal() => {}
-                () = timers.wait_for_session_expiry() => {}
                 () = tokio::time::sleep(interval) => {}
             }
         }
@@ -196,41 +177,5 @@ fn log_member_change(member: &NodeName, status: HealthStatus) {
     }
 }
 
-impl LeaderTimers {
-    async fn destroy_expired_sessions(&mut self, term: &LeaderTerm) {
-        let renewed = term.raft.renewals().take_renewed_sessions();
-        let commands = self.sessions.poll(self.now(), &term.reader.load(), renewed);
-        futures_util::stream::iter(commands)
-            .for_each_concurrent(CONCURRENT_EXPIRIES_MAX, |command| term.propose(command).map(drop))
-            .await;
-        self.update_session_ttl_gauge();
-    }
-
-    /// Returns the monotonic time, so that a wall-clock adjustment cannot expire a session.
-    fn now(&self) -> Now {
-        Now::default().after(clock::monotonic() - self.started)
-    }
-
-    /// Waits until the next session expires. Never completes if no session has a TTL.
-    async fn wait_for_session_expiry(&self) {
-        match self.sessions.next_deadline() {
-            Some(next) => tokio::time::sleep(next.since(self.now()) + TICK).await,
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Updates the gauge of sessions that have a TTL.
-    fn update_session_ttl_gauge(&self) {
-        let count = u32::try_from(self.sessions.count()).unwrap_or(u32::MAX);
-        metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
-    }
-}
-
 /// While gossip is blocked, no change of the members announces a new node.
 const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The resolution of `Now` timestamps.
-const TICK: Duration = Duration::from_millis(1);
-
-/// Maximum number of expired sessions that are destroyed concurrently.
-const CONCURRENT_EXPIRIES_MAX: usize = 64;

@@ -11,6 +11,7 @@ mod deadlines;
 mod duties;
 mod external_checks;
 mod problems;
+mod sessions;
 mod upkeep;
 
 use std::sync::Arc;
@@ -81,6 +82,7 @@ pub(crate) fn spawn_tasks(
     spawn(tasks, term, Arc::new(autopilot::AutopilotRunner::new(context, &cluster.lan_pool)));
     spawn(tasks, term, Arc::clone(&cluster.liveness));
     spawn(tasks, term, Arc::new(duties::LeaderDuties::new(config, cluster)));
+    spawn(tasks, term, Arc::new(sessions::SessionExpiry));
     spawn(tasks, term, Arc::new(deadlines::Deadlines));
     spawn(tasks, term, Arc::new(external_checks::ExternalChecks(Arc::clone(&cluster.external))));
     spawn(tasks, term, Arc::new(KubernetesSync::new(cluster)));
