@@ -96,6 +96,19 @@ pub(in crate::forward) fn find_problem(
     (!configured.is_empty()).then(|| AgentProblem::critical("recursors", &cause, next_step))
 }
 
+pub(in crate::forward) fn describe_failing_recursors(
+    addresses: &[(SocketAddr, Option<RecursorDefect>)],
+) -> Option<String> {
+    let failing = addresses.iter().filter(|(_, defect)| *defect == Some(RecursorDefect::Fails));
+    let list: Vec<_> = failing.map(|(it, _)| Recursor::Address(*it).to_string()).collect();
+    (!list.is_empty()).then(|| {
+        format!(
+            "Some recursors do not resolve names, so the agent relies on the others: {}",
+            list.join(", ")
+        )
+    })
+}
+
 /// Number of consecutive failed probes from which a recursor is unusable.
 const FAILED_PROBES_MIN: u32 = 2;
 

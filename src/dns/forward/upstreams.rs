@@ -10,12 +10,11 @@ use foldhash::fast::RandomState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::FORWARD_TIME_MAX;
-use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls, clamp_ttls};
+use crate::forward::cache::{CacheLookup, ForwardCache, cap_ttls, clamp_ttls, is_negative_answer};
 use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::health::RecursorHealth;
@@ -165,9 +164,9 @@ async fn fetch_and_cache_answer(
     let (upstreams, query) = (&guard.upstreams, &guard.query);
     let started = Instant::now();
     let fetched = match query_recursors_in_order(&shared, upstreams, query).await {
-        Ok(answer) => {
+        Ok((answer, fallback)) => {
             let answer = Arc::new(clamp_ttls(answer));
-            upstreams.cache.insert(query.clone(), &answer, shared.clock.now());
+            upstreams.cache.insert(query.clone(), &answer, fallback, shared.clock.now());
             UpstreamResult::Answered(answer)
         }
         Err(failure) => {
@@ -188,12 +187,12 @@ impl Drop for InFlightGuard {
     }
 }
 
-/// Queries the recursors in order until one answers.
+/// Queries the recursors in order until one answers. Also returns its address if it is a fallback.
 async fn query_recursors_in_order(
     shared: &Arc<ForwarderInner>,
     upstreams: &Arc<Upstreams>,
     query: &UpstreamQuery,
-) -> Result<UpstreamAnswer, UpstreamError> {
+) -> Result<(UpstreamAnswer, Option<SocketAddr>), UpstreamError> {
     let deadline = Instant::now() + FORWARD_TIME_MAX;
     let now = || shared.clock.now();
     let candidates =
@@ -219,43 +218,30 @@ async fn query_recursors_in_order(
         };
         let Some((candidate, result)) = finished else { break };
         match result {
-            Ok(answer) if !candidate.is_fallback => return Ok(answer),
-            Ok(answer) if is_negative_answer(&answer) => negative = Some(answer),
-            Ok(answer) => return Ok(cap_ttls(answer, FALLBACK_TTL_SECS)),
+            Ok(answer) if !candidate.is_fallback => return Ok((answer, None)),
+            Ok(answer) if is_negative_answer(&answer) => {
+                negative = Some((answer, candidate.address));
+            }
+            Ok(answer) => {
+                return Ok((cap_ttls(answer, FALLBACK_TTL_SECS), Some(candidate.address)));
+            }
             // Do not overwrite the error of an earlier recursor: an error response is more
             // informative than a timeout.
             Err(UpstreamError::Unreachable) => {}
             Err(other) => failure = other,
         }
     }
-    if let Some(negative) = negative {
-        return prefer_stale_over_negative(upstreams, query, negative, now());
+    if let Some((negative, fallback)) = negative {
+        // Only the failing recursor may know the name. The error makes the caller use its old answer.
+        if upstreams.cache.contradicts_denial(query, fallback, now()) {
+            return Err(UpstreamError::Useless);
+        }
+        return Ok((cap_ttls(negative, FALLBACK_NEGATIVE_TTL_SECS), Some(fallback)));
     }
     if lock(&upstreams.selector).are_all_recursors_looping() {
         Err(UpstreamError::Loop)
     } else {
         Err(failure)
-    }
-}
-
-fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
-    answer.answers.is_empty()
-}
-
-/// Handles a negative answer from a fallback recursor. It may be wrong, because only the preferred
-/// recursor, which is failing, may know the name. If an expired answer is cached, returns an error
-/// so that the expired answer is served. Otherwise returns the negative answer with a short TTL.
-fn prefer_stale_over_negative(
-    upstreams: &Upstreams,
-    query: &UpstreamQuery,
-    negative: UpstreamAnswer,
-    now: Now,
-) -> Result<UpstreamAnswer, UpstreamError> {
-    match upstreams.cache.lookup(query, now) {
-        CacheLookup::Stale(..) => Err(UpstreamError::Useless),
-        CacheLookup::Fresh(_) | CacheLookup::Failed(_) | CacheLookup::Missing => {
-            Ok(cap_ttls(negative, FALLBACK_NEGATIVE_TTL_SECS))
-        }
     }
 }
 

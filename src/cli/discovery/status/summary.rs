@@ -113,5 +113,11 @@ impl StatusSummary {
 }
 
 /// The notices about conditions that leave answers correct.
-const HARMLESS_NOTICES: [&str; 5] =
-    ["ignored_files", "pending_restart", "prefetch", "serf_lan_udp", "serf_wan_udp"];
+const HARMLESS_NOTICES: [&str; 6] = [
+    "failing_recursors",
+    "ignored_files",
+    "pending_restart",
+    "prefetch",
+    "serf_lan_udp",
+    "serf_wan_udp",
+];

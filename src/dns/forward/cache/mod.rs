@@ -3,6 +3,7 @@
 //! An answer is cached and served as a whole, and only for its own question, so it cannot poison
 //! the entry for another name. The caller supplies the current time.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +26,9 @@ use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 pub(in crate::forward) struct ForwardCache {
     /// The entries, in a sharded cache. Each shard has its own lock, held only for a single lookup
     /// or insertion.
-    entries: QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>,
+    entries: Arc<QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>>,
+    /// The answers of other generations count as expired.
+    generation: u64,
     /// The last time, in milliseconds, at which a failing recursor started to answer again. Query
     /// failures that were cached before then are ignored, so those queries are retried at once.
     recovered_ms: AtomicU64,
@@ -46,6 +49,8 @@ pub(in crate::forward) enum CacheLookup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum FailureRecheck {
     Due,
+    /// A refresh is due, but the previous one has failed, so the client should hardly wait for it.
+    Retry,
     /// A refresh failed recently, so do not retry yet (the "failure recheck timer" of RFC 8767 §5).
     Later,
 }
@@ -62,6 +67,9 @@ struct CachedAnswer {
     /// The answer with its TTLs as of `cached_at`.
     answer: Arc<UpstreamAnswer>,
     cached_at: Now,
+    generation: u64,
+    /// The recursor that gave the answer, unless it is the preferred one.
+    fallback: Option<SocketAddr>,
     /// How long after `cached_at` the answer may be served without querying a recursor again.
     lifetime: Duration,
     /// The last time that the recursors failed to provide a new answer for this entry, if ever.
@@ -87,7 +95,14 @@ impl ForwardCache {
         let hasher = DefaultHashBuilder::default();
         let entries =
             QuickCache::with_options(options, EntryWeigher, hasher, DefaultLifecycle::default());
-        Self { entries, recovered_ms: AtomicU64::new(0) }
+        Self { entries: Arc::new(entries), generation: 0, recovered_ms: AtomicU64::new(0) }
+    }
+
+    /// Returns a cache with the same answers, all expired. That includes those that running fetches
+    /// still insert through `self`.
+    pub(in crate::forward) fn to_expired(&self, now: Now) -> Self {
+        let (entries, generation) = (Arc::clone(&self.entries), self.generation + 1);
+        Self { entries, generation, recovered_ms: AtomicU64::new(now.0) }
     }
 
     pub(in crate::forward) fn lookup(&self, query: &UpstreamQuery, now: Now) -> CacheLookup {
@@ -98,15 +113,32 @@ impl ForwardCache {
             Some(CacheEntry::Failed(failure, at)) if is_recent(at, FAILURE_TTL) => {
                 CacheLookup::Failed(failure)
             }
-            Some(CacheEntry::Answer(cached)) => {
-                let is_paused = cached.failed_at.is_some_and(|at| is_recent(at, RECHECK_AFTER));
-                cached.to_lookup_result(
-                    now,
-                    if is_paused { FailureRecheck::Later } else { FailureRecheck::Due },
-                )
+            Some(CacheEntry::Answer(mut cached)) => {
+                if cached.generation != self.generation {
+                    cached.lifetime = cached.lifetime.min(now.since(cached.cached_at));
+                }
+                let recheck = match cached.failed_at {
+                    Some(at) if is_recent(at, FAILURE_TTL) => FailureRecheck::Later,
+                    Some(at) if is_recent(at, RETRY_PERIOD) => FailureRecheck::Retry,
+                    Some(_) | None => FailureRecheck::Due,
+                };
+                cached.to_lookup_result(now, recheck)
             }
             Some(CacheEntry::Failed(..)) | None => CacheLookup::Missing,
         }
+    }
+
+    /// Returns whether another recursor than `fallback` has given a positive answer that is still usable.
+    pub(in crate::forward) fn contradicts_denial(
+        &self,
+        query: &UpstreamQuery,
+        fallback: SocketAddr,
+        now: Now,
+    ) -> bool {
+        let Some(CacheEntry::Answer(cached)) = self.entries.peek(query) else { return false };
+        !is_negative_answer(&cached.answer)
+            && cached.fallback != Some(fallback)
+            && cached.is_fresh_or_servable_stale(now)
     }
 
     /// Records that a recursor has recovered, so that failed queries can be retried immediately.
@@ -119,6 +151,7 @@ impl ForwardCache {
         &self,
         query: UpstreamQuery,
         answer: &Arc<UpstreamAnswer>,
+        fallback: Option<SocketAddr>,
         now: Now,
     ) {
         let lifetime = cache_lifetime(answer, query.qtype);
@@ -131,6 +164,8 @@ impl ForwardCache {
         let cached = CachedAnswer {
             answer: Arc::clone(answer),
             cached_at: now,
+            generation: self.generation,
+            fallback,
             lifetime,
             failed_at: None,
             bytes,
@@ -176,8 +211,14 @@ impl CachedAnswer {
     }
 
     fn is_fresh_or_servable_stale(&self, now: Now) -> bool {
-        now.since(self.cached_at) < self.lifetime.saturating_add(FORWARD_STALE_MAX)
+        let is_doubtful = self.fallback.is_some() && is_negative_answer(&self.answer);
+        let stale_max = if is_doubtful { Duration::ZERO } else { FORWARD_STALE_MAX };
+        now.since(self.cached_at) < self.lifetime.saturating_add(stale_max)
     }
+}
+
+pub(in crate::forward) fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
+    answer.answers.is_empty()
 }
 
 impl Weighter<UpstreamQuery, CacheEntry> for EntryWeigher {
@@ -290,8 +331,8 @@ fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
 /// TTL of records in a stale answer (RFC 8767 §4).
 const STALE_TTL_SECS: u32 = 30;
 
-/// How long to wait after a failed refresh before retrying a stale answer (RFC 8767 §5).
-const RECHECK_AFTER: Duration = Duration::from_secs(30);
+/// For how long after a failed refresh clients get the stale answer promptly (RFC 8767 §5).
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
 /// How long a failure is cached, so that client retries do not each reach the recursors. Must be at
 /// least one second (RFC 9520 §3.2) and at most five minutes (RFC 2308 §7).

@@ -51,6 +51,7 @@ pub(in crate::forward) struct ForwarderInner {
     listeners: Vec<SocketAddr>,
     /// The lock also orders the updates, so that an outdated one cannot be the last.
     problems: Mutex<Option<ProblemList>>,
+    notice: Mutex<Option<String>>,
     pub(in crate::forward) tasks: TaskTracker,
     pub(in crate::forward) stop: CancellationToken,
 }
@@ -125,6 +126,7 @@ impl Forwarder {
             options,
             listeners,
             problems: Mutex::default(),
+            notice: Mutex::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
@@ -145,8 +147,14 @@ impl Forwarder {
         self.shared.update_problem();
     }
 
+    /// Returns a message that names the recursors that keep failing while another one works.
+    #[must_use]
+    pub fn notice(&self) -> Option<String> {
+        lock(&self.shared.notice).clone()
+    }
+
     /// Switches to a new set of recursors. In-flight queries to the old ones still complete. The
-    /// cache is kept if the addresses and the letter case are unchanged.
+    /// cached answers expire.
     ///
     /// # Errors
     /// Returns [`ForwardError::OwnListener`] if a recursor is this agent. The old configuration
@@ -156,13 +164,7 @@ impl Forwarder {
         let previous = shared.upstreams.load_full();
         let hosts = hosts::resolve_recursor_host_names(&config.recursors, &previous.hosts).await;
         let addresses = shared.recursor_addresses(config, &hosts)?;
-        let cache = if previous.addresses() == addresses.addresses
-            && previous.config.randomizes_case == config.randomizes_case
-        {
-            Arc::clone(&previous.cache)
-        } else {
-            Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX))
-        };
+        let cache = Arc::new(previous.cache.to_expired(shared.clock.now()));
         let next = Upstreams::new(config.clone(), hosts, addresses, cache);
         shared.upstreams.store(Arc::new(next.with_probe_results_of(&previous)));
         shared.update_problem();
@@ -188,7 +190,8 @@ impl Forwarder {
                 UpstreamResult::Answered(answer)
             }
             CacheLookup::Failed(failure) => UpstreamResult::Failed(failure),
-            CacheLookup::Stale(_, FailureRecheck::Due) | CacheLookup::Missing => return None,
+            CacheLookup::Stale(_, FailureRecheck::Due | FailureRecheck::Retry)
+            | CacheLookup::Missing => return None,
         };
         telemetry::count_cache_hit(&fetched);
         Some(fetched)
@@ -201,6 +204,7 @@ impl Forwarder {
     /// the future does not cancel the fetch, and its result is still cached.
     pub async fn answer_from_cache_or_recursors(&self, query: UpstreamQuery) -> UpstreamResult {
         let upstreams = self.shared.upstreams.load_full();
+        let mut wait_max = self.shared.options.stale_after;
         let stale = match upstreams.cache.lookup(&query, self.shared.clock.now()) {
             CacheLookup::Fresh(answer) | CacheLookup::Stale(answer, FailureRecheck::Later) => {
                 let fetched = UpstreamResult::Answered(answer);
@@ -212,6 +216,14 @@ impl Forwarder {
                 return UpstreamResult::Failed(failure);
             }
             CacheLookup::Stale(answer, FailureRecheck::Due) => Some(answer),
+            CacheLookup::Stale(answer, FailureRecheck::Retry) => {
+                wait_max = if upstreams.is_in_flight(&query) {
+                    Duration::ZERO
+                } else {
+                    wait_max / RETRY_WAIT_DIVISOR
+                };
+                Some(answer)
+            }
             CacheLookup::Missing => None,
         };
         let completion = match join_or_start_fetch(&self.shared, &upstreams, &query) {
@@ -225,7 +237,7 @@ impl Forwarder {
         };
         // On timeout, serve the stale answer while the fetch continues and refreshes the cache (RFC
         // 8767 §5).
-        match timeout(self.shared.options.stale_after, completion).await {
+        match timeout(wait_max, completion).await {
             Ok(UpstreamResult::Answered(answer)) => {
                 let fetched = UpstreamResult::Answered(answer);
                 telemetry::count_cache_miss(&fetched);
@@ -304,6 +316,12 @@ impl ForwarderInner {
         let problem = health::find_problem(&upstreams.config.recursors, &defects);
         let is_raised = problem.is_some();
         problems.set(ProblemSource::Recursors, problem);
+        let notice = health::describe_failing_recursors(&defects).filter(|_| !is_raised);
+        if std::mem::replace(&mut *lock(&self.notice), notice.clone()) != notice
+            && let Some(notice) = notice
+        {
+            tracing::warn!("{notice}");
+        }
         is_raised
     }
 
@@ -325,12 +343,13 @@ impl ForwarderInner {
         let hosts =
             hosts::resolve_recursor_host_names(&upstreams.config.recursors, &upstreams.hosts).await;
         let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
+        let mut cache = Arc::clone(&upstreams.cache);
         if addresses.system != upstreams.system {
+            cache = Arc::new(cache.to_expired(self.clock.now()));
             tracing::info!(recursors = ?addresses.addresses, "the system's name servers changed");
         } else if hosts == upstreams.hosts {
             return;
         }
-        let cache = Arc::clone(&upstreams.cache);
         cache.record_recursor_recovery(self.clock.now());
         let next = Upstreams::new(upstreams.config.clone(), hosts, addresses, cache)
             .with_probe_results_of(&upstreams);
@@ -375,6 +394,9 @@ fn stale_answer_or_failure(
     telemetry::count_cache_miss(&fetched);
     fetched
 }
+
+/// Shortens the wait for a recursor that has just failed to 0.1 s.
+const RETRY_WAIT_DIVISOR: u32 = 18;
 
 /// How often the system's name servers are read while `system` is configured.
 const SYSTEM_POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -189,6 +189,10 @@ impl DnsResponder {
         self.fetcher.servers().map_or_else(|| self.age.get(clock::now()), ServerResolver::age)
     }
 
+    pub(crate) fn recursor_notice(&self) -> Option<String> {
+        self.fetcher.forwarder().notice()
+    }
+
     /// Returns whether this agent has prefetched all services, or `None` on a server.
     pub(crate) fn prefetch_state(&self) -> Option<PrefetchState> {
         self.fetcher.servers().map(|servers| servers.cache.prefetch_state())

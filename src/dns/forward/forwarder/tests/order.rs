@@ -175,7 +175,7 @@ async fn recursor_hostnames_use_system_resolver() {
 }
 
 #[tokio::test]
-async fn changing_recursors_clears_cache() {
+async fn reload_expires_the_cache() {
     let script: RecursorScript = (&[&[Answer]], &[&[Silence]]);
     let recursors = start_recursors(&[script, script]).await;
     let (first, second) =
@@ -186,10 +186,7 @@ async fn changing_recursors_clears_cache() {
         .reconfigure(&ForwardConfig { strategy: RecursorStrategy::Random, ..first })
         .await
         .unwrap();
-    assert!(
-        forwarder.lookup_cached(&a_query("www.example.")).is_some(),
-        "the recursors are unchanged"
-    );
+    assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
     forwarder.reconfigure(&second).await.unwrap();
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
@@ -263,5 +260,32 @@ async fn recursor_with_a_dead_upstream_does_not_delay_the_fallback() {
     for (name, ttl) in [("outside.example.", 5), ("db.example.", 60)] {
         let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
         assert_eq!(format_fetched(&fetched), format!("NoError, {name} {ttl} A"));
+    }
+}
+
+#[tokio::test]
+async fn answer_that_a_reload_has_expired_is_used_while_the_recursor_fails() {
+    let recursors = start_recursors(&[(&[&[Answer], &[Code(ResponseCode::ServFail)]], &[])]).await;
+    let config = config(&recursors, LONG_TIMEOUT);
+    let forwarder = forwarder(&config, test_options());
+    forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
+    forwarder.reconfigure(&config).await.unwrap();
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
+    assert_eq!(format_fetched(&fetched), "NoError, www.example. 30 A, stale");
+}
+
+#[tokio::test]
+async fn fallback_is_not_overruled_by_its_own_expired_answers() {
+    let recursors = start_recursors(&[
+        (&[&[Code(ResponseCode::ServFail)]], &[]),
+        (&[&[Answer], &[NxDomain], &[NxDomain], &[Code(ResponseCode::ServFail)]], &[]),
+    ])
+    .await;
+    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
+    let denial = "NXDomain, example. 1 SOA";
+    for expected in ["NoError, www.example. 5 A", denial, denial, "no recursor gave an answer"] {
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
+        assert_eq!(format_fetched(&fetched), expected);
+        advance_clock(&forwarder, Duration::from_secs(6));
     }
 }

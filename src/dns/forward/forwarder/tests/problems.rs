@@ -35,6 +35,7 @@ async fn problem_lasts_while_all_recursors_are_down() {
     recursors.remove(0).stop().await;
     probe_twice(&forwarder).await;
     assert_eq!(cause(), "", "one recursor is enough");
+    assert!(forwarder.notice().unwrap().ends_with(&format!("the others: {address}")));
     recursors.remove(0).stop().await;
     probe_twice(&forwarder).await;
     assert!(cause().contains(&format!("{address} does not resolve names, ")), "{}", cause());
