@@ -238,15 +238,21 @@ fn to_log_position(id: LogId) -> LogPosition {
 /// Locks the data dir of a stopped server without modifying it.
 fn lock_stopped_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError> {
     let path = data_dir.join("LOCK");
-    let file = match File::open(&path) {
+    // On NFS, an exclusive lock needs write access. A shared lock also keeps a server out.
+    let writable = fs::OpenOptions::new().write(true).open(&path);
+    let mode = if writable.is_ok() {
+        FlockArg::LockExclusiveNonblock
+    } else {
+        FlockArg::LockSharedNonblock
+    };
+    let file = match writable.or_else(|_| File::open(&path)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(RaftNodeError::InvalidFormat(data_dir.join("format")));
         }
         Err(error) => return Err(error.into()),
     };
-    Flock::lock(file.into_file(), FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno
-    {
+    Flock::lock(file.into_file(), mode).map_err(|(_, errno)| match errno {
         Errno::EWOULDBLOCK => {
             let pid = fs::read_to_string(&path).unwrap_or_default();
             RaftNodeError::Locked { path: data_dir.into(), pid: pid.trim().to_owned() }
