@@ -3,6 +3,9 @@
 //! The replacement is written to `NAME.new`. Then the old directory, if any, is renamed to
 //! `NAME.old`, and the new one to `NAME`. If startup finds no `NAME`, it completes the second
 //! rename. It then removes any leftovers.
+//!
+//! overlayfs cannot rename a directory of its lower layer. The new directory is then renamed to
+//! `NAME.ready`, which commits the replacement, and the old one is deleted in place.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,25 +25,56 @@ pub(in crate::raft) fn prepare_replacement_path(path: &Path) -> io::Result<PathB
 pub(in crate::raft) fn swap_in_replacement_dir(path: &Path) -> io::Result<()> {
     let old = path_with_suffix(path, "old");
     remove_dir_if_exists(&old)?;
-    if path.exists() {
-        fs::rename(path, &old)?;
-    }
-    fs::rename(path_with_suffix(path, "new"), path)?;
-    if let Some(parent) = path.parent() {
-        File::open(parent)?.sync_all()?;
+    let new = path_with_suffix(path, "new");
+    install_ready_dir(path)?;
+    match fs::rename(path, &old) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            rename_durably(&new, &path_with_suffix(path, "ready"))?;
+            return install_ready_dir(path);
+        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => rename_durably(&new, path)?,
     }
     remove_dir_if_exists(&old)
+}
+
+/// Renames a directory, or deletes it atomically if the lower layer of an overlay retains it.
+pub(in crate::raft) fn move_dir_aside(path: &Path, to: &Path) -> io::Result<()> {
+    remove_dir_if_exists(to)?;
+    match fs::rename(path, to) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            fs::create_dir(prepare_replacement_path(path)?)?;
+            swap_in_replacement_dir(path)?;
+            fs::remove_dir(path)
+        }
+        result => result,
+    }
 }
 
 /// Completes or rolls back a replacement that a crash interrupted. Must be called before the
 /// directory is opened.
 pub(in crate::raft) fn recover_interrupted_swap(path: &Path) -> io::Result<()> {
     let (new, old) = (path_with_suffix(path, "new"), path_with_suffix(path, "old"));
+    install_ready_dir(path)?;
     if !path.exists() && old.exists() {
         fs::rename(if new.exists() { &new } else { &old }, path)?;
     }
     remove_dir_if_exists(&new)?;
     remove_dir_if_exists(&old)
+}
+
+fn install_ready_dir(path: &Path) -> io::Result<()> {
+    let ready = path_with_suffix(path, "ready");
+    if ready.exists() {
+        remove_dir_if_exists(path)?;
+        rename_durably(&ready, path)?;
+    }
+    Ok(())
+}
+
+fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    to.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 fn path_with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -94,6 +128,8 @@ mod tests {
         check_recovery(&["state", "state.old"], &[("state", "state")]);
         check_recovery(&["state.old"], &[("state", "state.old")]);
         check_recovery(&["state.new"], &[]);
+        check_recovery(&["state", "state.ready"], &[("state", "state.ready")]);
+        check_recovery(&["state.ready"], &[("state", "state.ready")]);
     }
 
     #[test]

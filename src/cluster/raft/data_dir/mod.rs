@@ -27,6 +27,7 @@ use fs_err::{self as fs, File, OpenOptions};
 use nix::fcntl::{Flock, FlockArg};
 use uuid::Uuid;
 
+use crate::raft::dir_swap;
 use crate::raft::error::{CorruptionError, RaftNodeError, catch_open_panic};
 use crate::raft::log::disk::{DiskLogBackend, LogDatabase, LogExtent, LogMeta, SharedLogDatabase};
 use crate::raft::types::LogId;
@@ -83,13 +84,7 @@ impl DataDir {
     /// Returns [`RaftNodeError::Io`] on I/O failure.
     pub(in crate::raft) fn quarantine_corrupt_catalog(&self) -> Result<(), RaftNodeError> {
         let (path, quarantine) = (self.catalog_database_path(), self.path.join("state.damaged"));
-        match fs::remove_dir_all(&quarantine) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                return Err(source.into());
-            }
-            Ok(()) | Err(_) => {}
-        }
-        Ok(fs::rename(&path, &quarantine)?)
+        Ok(dir_swap::move_dir_aside(&path, &quarantine)?)
     }
 
     /// Opens or creates the Raft log, and verifies that it reaches the last durable position that
