@@ -54,6 +54,8 @@ pub enum ProblemSource {
     /// The leader reaches no server of another datacenter.
     Datacenters,
     Backups,
+    /// A server cannot read its history of services.
+    History,
 }
 
 impl ProblemSource {
@@ -79,6 +81,7 @@ impl ProblemSource {
             Self::DataDir => "data_dir",
             Self::Datacenters => "datacenters",
             Self::Backups => "backups",
+            Self::History => "history",
         }
     }
 

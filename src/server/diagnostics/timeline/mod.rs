@@ -16,8 +16,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineExtract, TimelineQuery};
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::{block_in_place, spawn_blocking};
 use lictor_base::util::lock::lock;
 use lictor_config::Config;
@@ -105,7 +107,7 @@ impl TimelineRecorder {
         };
         tokio::select! {
             biased;
-            () = self.save_until_stopped(stop) => {}
+            () = self.save_until_stopped(&handle.problems.own, stop) => {}
             () = work => {}
         }
     }
@@ -173,8 +175,17 @@ impl TimelineRecorder {
         Mutex::new(state)
     }
 
-    async fn save_until_stopped(&self, stop: &CancellationToken) {
+    async fn save_until_stopped(&self, problems: &ProblemList, stop: &CancellationToken) {
         let Some(path) = &self.path else { return stop.cancelled().await };
+        if let Some(error) = self.update(|state| state.read_error.clone()).await {
+            let cause = format!(
+                "the history of services cannot be read, so new events are not saved: {error}"
+            );
+            let next_step = "make the file readable or remove it, and restart the server";
+            problems
+                .raise(ProblemSource::History, AgentProblem::warning("history", &cause, next_step));
+            return stop.cancelled().await;
+        }
         let (mut has_failed, mut is_final) = (false, false);
         while !is_final {
             let delay = if has_failed { RETRY_DELAY } else { SAVE_INTERVAL };

@@ -21,6 +21,8 @@ pub(super) struct RecorderState {
     pub(super) unsaved: Option<Vec<u8>>,
     /// The bytes that may be appended to the file before it must be compacted.
     pub(super) room: usize,
+    /// Why the file could not be read. It must then not be replaced.
+    pub(super) read_error: Option<String>,
     deriver: EventDeriver,
     /// The last event that an earlier process has recorded, until the Raft log is replayed up to it.
     replay_until: Option<EventPosition>,
@@ -61,7 +63,11 @@ impl RecorderState {
             latest = time;
         };
         if let Some(Err(error)) = path.map(|path| read_records(path, visit)) {
-            tracing::warn!(%error, "cannot read the history of services");
+            state.read_error = Some(error.to_string());
+        } else if let Some(path) = path.filter(|_| is_damaged && latest == Now(0)) {
+            let aside = path.with_extension("damaged");
+            tracing::warn!(to = %aside.display(), "moving the history of services, which has no readable line");
+            state.read_error = fs_err::rename(path, aside).err().map(|error| error.to_string());
         } else if is_damaged || !gaps.is_empty() {
             tracing::warn!("skipped damaged lines in the history of services");
         }

@@ -97,3 +97,22 @@ async fn read(cluster: &TestCluster, token: &str, service: &str) -> String {
         report.events.iter().map(|it| format!("{}: {}", it.subject, it.cause)).collect();
     format!("{states:?}\n{}", events.join("\n"))
 }
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_history_is_kept_and_reported() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    let file = cluster.server().control.machine.data_dir.join("history.log");
+    cluster.run("wait 5; n1 dies; wait 1").await;
+    fs::write(&file, "another format").unwrap();
+    cluster.run("n1 starts; wait 5; n1 dies; wait 1").await;
+    assert_eq!(fs::read_to_string(file.with_extension("damaged")).unwrap(), "another format");
+    // Not even root can read a link to itself.
+    fs::remove_file(&file).unwrap();
+    fs::os::unix::fs::symlink(&file, &file).unwrap();
+    cluster.run("n1 starts; wait 10").await;
+    assert!(file.is_symlink());
+    let response = cluster.server().send_as("", "GET /v1/agent/self", b"").await.unwrap();
+    assert!(
+        String::from_utf8_lossy(&response.body).contains("the history of services cannot be read")
+    );
+}
