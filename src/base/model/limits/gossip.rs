@@ -19,6 +19,12 @@ pub const MEMBER_FILE_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum size of a gossip datagram, chosen to avoid fragmentation at an MTU of 1,500 bytes.
 pub const GOSSIP_DATAGRAM_BYTES_MAX: usize = 1_400;
 
+/// An agent's budget for updates, checks of suspects and reconnections, while its probes succeed.
+pub const GOSSIP_BYTES_PER_SECOND_MAX: u64 = 48_000;
+
+/// That budget while its probes keep failing.
+pub const GOSSIP_BYTES_PER_SECOND_MIN: u64 = 3_000;
+
 /// Maximum size of a frame on a gossip stream. A large member list spans several frames.
 pub const GOSSIP_FRAME_BYTES_MAX: usize = 64 * 1024;
 

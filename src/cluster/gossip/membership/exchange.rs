@@ -11,6 +11,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::budget::{INDIRECT_PROBE_BYTES, RECORD_BYTES, STREAM_BYTES};
 use crate::gossip::membership::failure::CheckRound;
 use crate::gossip::membership::fallback::TEST_PROBE;
 use crate::gossip::membership::local::LocalMemberState;
@@ -186,6 +187,9 @@ impl Membership {
         // While this agent joins, every record that it receives is already known to the other
         // members, so it does not rebroadcast any.
         let is_joining = self.swim.num_members() == 0;
+        if !is_joining {
+            self.outbox.charge(records.len() * RECORD_BYTES);
+        }
         let event_time = records.iter().filter_map(|record| record.event_time).max();
         self.user_events.observe_lamport_time(event_time.unwrap_or_default(), now);
         let mut updates = Vec::new();
@@ -250,6 +254,9 @@ impl Membership {
         now: Now,
     ) {
         self.outbox.now = now;
+        if outcome == ExchangeOutcome::Answered {
+            self.outbox.charge(STREAM_BYTES);
+        }
         match purpose {
             ExchangePurpose::Sync => {}
             ExchangePurpose::LivenessCheck(identity) => {
@@ -357,6 +364,7 @@ impl Membership {
                 }
                 if matches!(self.local.state, LocalMemberState::Active) {
                     let witnesses = self.detector.choose_witnesses(&self.roster, &mut self.rng);
+                    self.outbox.charge(witnesses.len() * INDIRECT_PROBE_BYTES);
                     let probe =
                         Message::PingReq { target: member.id().clone(), probe_number: TEST_PROBE };
                     self.send_member_updates(&witnesses, &probe, |_| member.clone(), None);

@@ -3,6 +3,9 @@
 //! A liveness check contacts the member over TCP, and keeps probing it through witnesses: a server,
 //! and a member that this agent can hear. Any reply ends the check, so an agent that reaches only
 //! part of the pool declares no member dead. Servers also check the members that others suspect.
+//!
+//! All checks share the agent's traffic budget. A round that it cannot afford sends nothing, and a
+//! verdict needs a minimum of rounds that did.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +16,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::budget::Urgency;
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
 use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::membership::{ExchangeOutcome, Swim};
@@ -40,6 +44,7 @@ struct LivenessCheck {
     suspected: Option<Incarnation>,
     /// Counted in rounds, so that a pause of this process does not add to it.
     suspected_for: Duration,
+    rounds_sent: u32,
     is_port_closed: bool,
     is_exchange_running: bool,
 }
@@ -138,6 +143,7 @@ impl FailureDetector {
             started_at: outbox.now,
             suspected: None,
             suspected_for: Duration::ZERO,
+            rounds_sent: 0,
             is_port_closed: false,
             is_exchange_running: false,
         };
@@ -158,7 +164,7 @@ impl FailureDetector {
         }
     }
 
-    /// Advances a check when its timer fires. Returns `None` if the check has ended.
+    /// Advances a check when its timer fires. Returns `None` if there is nothing to send.
     pub(super) fn next_round(
         &mut self,
         name: &NodeName,
@@ -180,14 +186,20 @@ impl FailureDetector {
                     (Some(member.incarnation()), Duration::ZERO);
             }
         }
-        if self.has_timed_out(&check, outbox.now) {
+        let rounds_min =
+            if outbox.budget.is_congested() { CONGESTED_ROUNDS_MIN } else { ROUNDS_MIN };
+        let has_evidence = rounds_min <= check.rounds_sent;
+        if has_evidence && self.has_timed_out(&check, outbox.now) {
             self.set_member_state(&check.identity, State::Down, swim, outbox);
             return Some(CheckRound::NotifyDead(check.identity));
         }
-        let needs_exchange = !std::mem::replace(&mut check.is_exchange_running, true);
+        let may_send =
+            outbox.can_afford(if has_evidence { Urgency::Repetition } else { Urgency::Evidence });
+        check.rounds_sent += u32::from(may_send);
+        let needs_exchange = may_send && !std::mem::replace(&mut check.is_exchange_running, true);
         self.checks.insert(name.clone(), check);
         outbox.schedule(TimerEvent::Check(name.clone(), number), ROUND_PERIOD);
-        Some(CheckRound::Probe { member, needs_exchange })
+        may_send.then_some(CheckRound::Probe { member, needs_exchange })
     }
 
     /// Chooses the members through which a suspect is probed. Firewalls that separate client agents
@@ -289,6 +301,10 @@ fn find_member<'a>(
 
 /// Interval between the rounds of a liveness check.
 const ROUND_PERIOD: Duration = Duration::from_millis(250);
+
+/// The rounds of probes that a verdict needs. A congested link loses more of them.
+const ROUNDS_MIN: u32 = 2;
+const CONGESTED_ROUNDS_MIN: u32 = 8;
 
 /// Lengthens the suspicion timeout while datagrams arrive but none of this agent's probes is
 /// answered in time, because this agent is then probably the slow one.

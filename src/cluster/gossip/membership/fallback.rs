@@ -23,6 +23,7 @@ use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::GossipAction;
+use crate::gossip::membership::budget::CONNECT_BYTES;
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
 use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::wire::ProbeMessage;
@@ -96,6 +97,15 @@ impl TcpFallback {
             }
         }
         actions.append(&mut self.actions);
+        for action in &actions {
+            match action {
+                GossipAction::SendOverTcp { datagram, .. } => {
+                    outbox.charge(CONNECT_BYTES + datagram.len());
+                }
+                GossipAction::Exchange { .. } => outbox.charge(CONNECT_BYTES),
+                _ => {}
+            }
+        }
         actions
     }
 

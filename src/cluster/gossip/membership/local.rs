@@ -345,7 +345,7 @@ impl Membership {
             }
             // Encoding into a `Vec` cannot fail.
             if written.is_ok() {
-                self.outbox.send_to(member.clone(), &bytes);
+                self.outbox.send(member, &bytes);
             }
         }
     }

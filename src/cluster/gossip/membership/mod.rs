@@ -4,6 +4,7 @@
 //! what it learns. This module adds what SWIM leaves open:
 //!
 //! - A suspected member is checked over TCP and through witnesses (`failure.rs`).
+//! - All traffic beyond the regular probes shares one budget (`budget.rs`).
 //! - Live members that this agent cannot reach directly are reported (`unreachable.rs`).
 //! - Datagrams are also sent over TCP to members that UDP does not reach (`fallback.rs`).
 //! - Full state is exchanged over streams on join and periodically (`exchange.rs`).
@@ -19,6 +20,8 @@
 //! [`Membership::take_actions`] after every call.
 
 mod outbox;
+
+mod budget;
 
 mod roster;
 
@@ -54,6 +57,7 @@ use rand::rngs::SmallRng;
 
 use crate::gossip::PoolOptions;
 use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::budget::{STREAM_BYTES, Urgency};
 use crate::gossip::membership::failure::FailureDetector;
 use crate::gossip::membership::fallback::{GossipTransport, TEST_PROBE, TcpFallback};
 use crate::gossip::membership::local::{LocalMember, LocalMemberState};
@@ -65,7 +69,7 @@ use crate::gossip::membership::user_events::EventHistory;
 use crate::gossip::timing::GossipTiming;
 use crate::gossip::wire::{
     BroadcastClassifier, DatacenterHash, DatagramError, GossipDatagram, MESSAGE_BYTES_MAX,
-    MemberFilter, MemberRecord, SwimCodec, WireUserEvent,
+    MemberFilter, MemberRecord, ProbeMessage, SwimCodec, WireUserEvent,
 };
 
 pub(in crate::gossip) use crate::gossip::membership::conflict::{
@@ -144,7 +148,7 @@ impl Membership {
             SwimCodec,
             BroadcastClassifier::default(),
         );
-        let mut outbox = SwimOutbox::new(DatacenterHash::new(datacenter), now);
+        let mut outbox = SwimOutbox::new(DatacenterHash::new(datacenter), timing.probe_period, now);
         // Add jitter, so that agents that start together do not all sync at the same time.
         let mut rng = fastrand::Rng::with_seed(*seed);
         outbox.schedule(TimerEvent::Sync, timing.sync_period.mul_f32(0.5 + rng.f32()));
@@ -219,6 +223,7 @@ impl Membership {
         self.fallback.record_stream_closed(to);
         let is_legacy = match reply {
             FallbackReply::Datagrams(datagrams) => {
+                self.outbox.charge(STREAM_BYTES);
                 for datagram in datagrams {
                     // Ignore errors: an invalid reply is treated like a lost datagram.
                     let _ = self.handle_datagram(GossipTransport::Tcp, &datagram, now);
@@ -258,7 +263,10 @@ impl Membership {
             self.fallback.record_probe_ack(transport, datagram.source.address, &mut self.outbox);
             self.unreachable.record_ack(datagram.source.address);
             self.detector.record_reply(&datagram.source);
-            if self.fallback.is_ack_of_latest_ping(datagram.source.address, bytes) {
+            let is_latest = self.fallback.is_ack_of_latest_ping(datagram.source.address, bytes);
+            let is_regular = is_latest
+                || ProbeMessage::from_datagram(bytes) != Some(ProbeMessage::Ack(TEST_PROBE));
+            if is_regular && self.outbox.budget.record_ack(is_latest, now) {
                 self.detector.record_successful_probe(now);
             }
         }
@@ -345,6 +353,20 @@ impl Membership {
     fn handle_timer(&mut self, event: TimerEvent) {
         match event {
             TimerEvent::Swim(timer) if self.should_skip_timer_while_leaving(&timer) => {}
+            TimerEvent::Swim(Timer::PeriodicGossip(_))
+            | TimerEvent::Sync
+            | TimerEvent::CatchUp
+            | TimerEvent::Merged
+            | TimerEvent::Reconnect
+            | TimerEvent::TestUnreachable
+            | TimerEvent::TestUdp
+            | TimerEvent::FetchTags
+                if !self.outbox.can_afford(Urgency::Normal) =>
+            {
+                // The jitter gives each postponed task a chance to be the first.
+                self.outbox
+                    .schedule(event, self.timing.gossip_period.mul_f32(0.5 + self.rng.f32()));
+            }
             TimerEvent::Swim(timer) => {
                 if matches!(timer, Timer::SendIndirectProbe { .. }) {
                     self.fallback.retry_probe_over_tcp();
@@ -414,6 +436,7 @@ impl Membership {
                 self.schedule_tag_fetch(TAGS_WAIT);
                 continue;
             }
+            self.outbox.budget.record_reconnection(self.outbox.now);
             self.returned_members += 1;
             if self.returned_members == 1 {
                 self.outbox.schedule(TimerEvent::Merged, CATCH_UP_WAIT);
@@ -478,6 +501,7 @@ impl Membership {
             if let Some(datagram) =
                 self.encode_datagram_without_updates(member, Message::Ping(TEST_PROBE))
             {
+                self.outbox.charge(datagram.len());
                 let is_in_doubt = self.unreachable.is_testing(to);
                 self.fallback.send_test_probe(to, datagram, is_in_doubt, self.outbox.now);
             }

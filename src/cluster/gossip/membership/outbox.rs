@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use foca::{Notification, Runtime, Timer};
+use foca::{Codec as _, Message, Notification, Runtime, Timer};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::GossipAction;
-use crate::gossip::wire::DatacenterHash;
+use crate::gossip::membership::budget::{INDIRECT_PROBE_BYTES, TrafficBudget, Urgency};
+use crate::gossip::wire::{DatacenterHash, SwimCodec};
 
 /// Collects the actions, timers and notifications produced by foca and the membership state
 /// machine.
@@ -18,6 +19,7 @@ pub(super) struct SwimOutbox {
     /// The current time, as passed to the `Membership` method that is running.
     pub(super) now: Now,
     pub(super) actions: Vec<GossipAction>,
+    pub(super) budget: TrafficBudget,
     pub(super) timers: TimerQueue,
     /// Members that foca has started to suspect since this list was last drained.
     pub(super) suspects: Vec<MemberIdentity>,
@@ -70,11 +72,12 @@ pub(super) struct TimerQueue {
 }
 
 impl SwimOutbox {
-    pub(super) fn new(datacenter_hash: DatacenterHash, now: Now) -> Self {
+    pub(super) fn new(datacenter_hash: DatacenterHash, probe_period: Duration, now: Now) -> Self {
         Self {
             datacenter_hash,
             now,
             actions: Vec::new(),
+            budget: TrafficBudget::new(probe_period, now),
             timers: TimerQueue::default(),
             suspects: Vec::new(),
             changed: Vec::new(),
@@ -85,6 +88,20 @@ impl SwimOutbox {
 
     pub(super) fn datacenter_hash(&self) -> DatacenterHash {
         self.datacenter_hash
+    }
+
+    pub(super) fn can_afford(&self, urgency: Urgency) -> bool {
+        self.budget.allows(urgency, self.now)
+    }
+
+    pub(super) fn charge(&mut self, bytes: usize) {
+        self.budget.charge(bytes, self.now);
+    }
+
+    /// Sends a message regardless of the budget.
+    pub(super) fn send(&mut self, to: &MemberIdentity, message: &[u8]) {
+        let datagram = self.datacenter_hash.build_datagram(message);
+        self.actions.push(GossipAction::Send { to: to.address, datagram });
     }
 
     pub(super) fn schedule(&mut self, event: TimerEvent, delay: Duration) {
@@ -104,16 +121,34 @@ impl Runtime<MemberIdentity> for SwimOutbox {
     }
 
     fn send_to(&mut self, to: MemberIdentity, message: &[u8]) {
-        self.actions.push(GossipAction::Send {
-            to: to.address,
-            datagram: self.datacenter_hash.build_datagram(message),
-        });
+        let mut updates = message;
+        let Ok(header) = SwimCodec.decode_header(&mut updates) else { return };
+        let (is_affordable, header_bytes) =
+            (self.can_afford(Urgency::Normal), message.len() - updates.len());
+        match header.message {
+            // foca gossips whenever it hears a suspicion of this agent, even a refuted one.
+            Message::Gossip if !is_affordable => return,
+            Message::Gossip => self.charge(header_bytes),
+            Message::Ping(_) => self.budget.record_probe(self.now),
+            Message::PingReq { .. } => self.charge(INDIRECT_PROBE_BYTES),
+            _ => {}
+        }
+        if is_affordable || updates.is_empty() {
+            self.charge(updates.len());
+            self.send(&to, message);
+        } else {
+            // The count of updates stays, because a coordinate may be appended after it.
+            self.send(&to, &[message.split_at(header_bytes).0, &0_u16.to_be_bytes()].concat());
+        }
     }
 
     fn submit_after(&mut self, timer: Timer<MemberIdentity>, delay: Duration) {
         match timer {
             // The liveness check decides when a suspicion times out.
             Timer::ChangeSuspectToDown { member_id, .. } => self.suspects.push(member_id),
+            Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
+                self.schedule(TimerEvent::Swim(timer), delay * self.budget.probe_slowdown());
+            }
             timer => self.schedule(TimerEvent::Swim(timer), delay),
         }
     }
