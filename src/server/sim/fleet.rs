@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::sim::network::FirewallRule;
+use crate::sim::client::KvRequestKind;
+use crate::sim::network::{FirewallRule, LinkCapacity};
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
 use crate::sim::site::Protection;
 
@@ -24,9 +25,13 @@ pub(super) fn generate_fleet_script(seed: u64) -> SimScript {
         ..SimScript::default()
     };
     let mut builder = FleetBuilder { script, rng, at: Duration::from_secs(2) };
-    builder.add_gray_fault();
-    builder.wait(0..8_000);
-    builder.add_failure();
+    if builder.rng.u8(..5) == 0 {
+        builder.disturb_narrow_link();
+    } else {
+        builder.add_gray_fault();
+        builder.wait(0..8_000);
+        builder.add_failure();
+    }
     builder.wait(6_000..16_000);
     builder.add(ScriptAction::Heal);
     builder.script
@@ -40,6 +45,22 @@ struct FleetBuilder {
 }
 
 impl FleetBuilder {
+    fn disturb_narrow_link(&mut self) {
+        let queue = Duration::from_millis(self.rng.u64(100..=2_000));
+        self.script.link =
+            Some(LinkCapacity { kbit_per_second: self.rng.u64(2_000..=6_000), queue });
+        (self.script.request_kinds, self.script.has_databases) = (vec![KvRequestKind::Set], false);
+        let [some, mut others] = self.divide_agents(12);
+        others.push(NodeSelector::All);
+        let lag = NodeAction::Lag(Duration::from_millis(self.rng.u64(100..=750)));
+        let action = match self.rng.u8(..4) {
+            0 => ScriptAction::Partition(vec![some, others]),
+            1 => ScriptAction::NodeAction(NodeAction::Lossy, some),
+            _ => ScriptAction::NodeAction(lag, [some, others].concat()),
+        };
+        self.add(action);
+    }
+
     fn add_gray_fault(&mut self) {
         let [few, others] = self.divide_agents(2);
         let rule = if self.rng.bool() { FirewallRule::Reject } else { FirewallRule::Drop };

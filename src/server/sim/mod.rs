@@ -42,6 +42,8 @@ mod convergence;
 
 mod rest;
 
+mod traffic;
+
 mod timeline;
 
 mod faults;

@@ -23,6 +23,8 @@
 //! - `databases`: three machines run [services with `failback = false`](super::databases).
 //! - `fleet`: the many client agents each hold a session, instead of running the usual workload.
 //! - `routine`: the steps are routine operations, so no agent may raise a problem.
+//! - `link 1000 2s`: all hosts share 1,000 kbit/s with a queue of 2 s, and their
+//!   [traffic](super::traffic) must recover after the last step.
 //! - `acl`: the cluster has ACLs. `enrolled`: it also has join tokens and certificates of 10 s.
 //!
 //! Every other line is a [`ScriptStep`]. Steps are in chronological order, and their times are
@@ -37,7 +39,7 @@ use std::time::Duration;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::sim::client::KvRequestKind;
-use crate::sim::network::FirewallRule;
+use crate::sim::network::{FirewallRule, LinkCapacity};
 use crate::sim::site::Protection;
 
 /// The configuration and fault timeline of one simulation run.
@@ -63,6 +65,7 @@ pub(super) struct SimScript {
     pub(super) has_databases: bool,
     /// Whether the run fails if an agent raises a problem.
     pub(super) is_routine: bool,
+    pub(super) link: Option<LinkCapacity>,
     pub(super) protection: Protection,
     pub(super) steps: Vec<ScriptStep>,
 }
@@ -292,6 +295,14 @@ impl SimScript {
             ["databases"] => self.has_databases = true,
             ["fleet"] => self.is_fleet = true,
             ["routine"] => self.is_routine = true,
+            ["link", rate, queue] => {
+                let kbit_per_second = rate
+                    .parse()
+                    .ok()
+                    .filter(|it| 0 < *it)
+                    .ok_or("the bandwidth must be a positive number")?;
+                self.link = Some(LinkCapacity { kbit_per_second, queue: parse_time(queue)? });
+            }
             ["acl"] => self.protection = Protection::Acl,
             ["enrolled"] => self.protection = Protection::Enrolled,
             [at, ref action @ ..] => {
@@ -423,6 +434,7 @@ impl fmt::Display for SimScript {
             is_fleet,
             has_databases,
             is_routine,
+            link,
             protection,
             steps,
         } = self;
@@ -432,6 +444,9 @@ impl fmt::Display for SimScript {
             write!(out, "\nagents {agents}")?;
         }
         writeln!(out, "\nseed {seed}")?;
+        if let Some(link) = link {
+            writeln!(out, "link {} {}", link.kbit_per_second, GoDuration(link.queue))?;
+        }
         for (is_set, keyword) in [
             (*purges_logs_early, "forgetful"),
             (*has_updates, "updates"),

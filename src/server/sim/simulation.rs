@@ -37,6 +37,7 @@ use crate::sim::script::{ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
 use crate::sim::site::{Protection, Site};
 use crate::sim::timeline::find_wrong_history;
+use crate::sim::traffic::TrafficAtRest;
 use crate::sim::updater::{NameClaims, UpdateClient};
 
 #[derive(Debug, Default)]
@@ -177,7 +178,7 @@ impl Simulation {
         let (hosts, rng) = (self.hosts(), Rng::with_seed(script.seed));
         let expected = tokio::select! {
             biased;
-            expected = self.apply_steps(script, applications.as_ref()) => expected,
+            expected = self.apply_steps(script, applications.as_ref()) => expected?,
             problem = wait_for_real_problem(&hosts), if script.is_routine => return Err(problem),
             () = change_problems(hosts.clone(), rng), if script.has_applications => unreachable!(),
         };
@@ -253,7 +254,11 @@ impl Simulation {
         &mut self,
         script: &SimScript,
         applications: Option<&ApiWorkload>,
-    ) -> Vec<(Duration, Duration)> {
+    ) -> Result<Vec<(Duration, Duration)>, String> {
+        let traffic = match script.link {
+            Some(capacity) => Some(TrafficAtRest::measure(&self.servers.net, capacity).await),
+            None => None,
+        };
         let (started, offset) = (Instant::now(), self.recorder.now().time);
         let (mut expected, mut end) = (Vec::new(), Duration::ZERO);
         for step in &script.steps {
@@ -269,8 +274,15 @@ impl Simulation {
             }
         }
         sleep_until(started + end).await;
+        if let Some(traffic) = traffic {
+            traffic.check_recovery(&self.servers.net).await?;
+            expected.push((
+                self.recorder.now().time.saturating_sub(RECOVERED_WRITE_TIME),
+                RECOVERED_WRITE_TIME,
+            ));
+        }
         sleep(SETTLE_TIME).await;
-        expected
+        Ok(expected)
     }
 
     /// Checks that the replicas, the caches and DNS agree with each other and with the clients.
@@ -510,3 +522,6 @@ const SETTLE_TIME: Duration = Duration::from_millis(300);
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The final period of a run on a narrow link, in which a write must succeed.
+const RECOVERED_WRITE_TIME: Duration = Duration::from_secs(5);

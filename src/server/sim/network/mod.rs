@@ -10,6 +10,8 @@ mod sockets;
 
 mod gray;
 
+mod link;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -25,6 +27,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 pub(super) use self::gray::FirewallRule;
 use self::gray::GrayFaults;
+pub(super) use self::link::LinkCapacity;
+use self::link::{SYN_BYTES, SharedLink};
 pub(crate) use self::sockets::SimListener;
 use crate::sim::network::stream::{SimConnection, SimStream};
 
@@ -55,6 +59,7 @@ struct NetworkState {
     /// Hosts whose firewall drops incoming datagrams.
     udp_blocked: BTreeSet<IpAddr>,
     gray: GrayFaults,
+    link: SharedLink,
     /// Hosts that neither send nor receive until a process starts on them.
     powered_off: BTreeSet<IpAddr>,
     /// All packets are dropped until this time.
@@ -111,6 +116,7 @@ impl SimNetwork {
             cut_links: BTreeSet::new(),
             udp_blocked: BTreeSet::new(),
             gray: GrayFaults::default(),
+            link: SharedLink::default(),
             powered_off: BTreeSet::new(),
             outage_until: None,
             delay_max: DELAY_MIN,
@@ -222,7 +228,8 @@ impl SimHost {
         let local = SocketAddr::new(self.ip, 0);
         for (from, to) in [(local, peer), (peer, local)] {
             let time = self.shared.lock().random_latency(from.ip(), to.ip());
-            sleep(time).await;
+            let Some(queued) = self.shared.lock().link.send_packet(SYN_BYTES) else { return false };
+            sleep(queued + time).await;
             let mut state = self.shared.lock();
             let arrives = state.is_rejected(from.ip(), to.ip()) || state.is_delivered(from, to);
             if !arrives || !state.hosts.contains_key(&peer.ip()) {

@@ -166,7 +166,8 @@ impl DatagramSocket for SimSocket {
     fn send(&self, datagram: &[u8], to: SocketAddr) {
         let shared = &self.host.shared;
         let mut state = shared.lock();
-        let at = Instant::now() + state.random_latency(self.address.ip(), to.ip());
+        let Some(queued) = state.link.send_packet(datagram.len()) else { return };
+        let at = Instant::now() + queued + state.random_latency(self.address.ip(), to.ip());
         let (from, bytes) = (self.address, datagram.to_vec());
         state.schedule_packet_arrival(shared, at, super::Packet::Datagram { from, to, bytes });
     }

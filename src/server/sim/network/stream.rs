@@ -99,7 +99,8 @@ impl NetworkState {
     ) {
         let Some(SimConnection { ends }) = self.connections.get(&connection) else { return };
         let [from, to] = [end, 1 - end].map(|end| ends[end].address.ip());
-        let at = Instant::now() + self.random_latency(from, to);
+        let length = if let StreamSegment::Bytes(bytes) = &segment { bytes.len() } else { 0 };
+        let at = Instant::now() + self.link.send_segment(length) + self.random_latency(from, to);
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         let local = &mut ends[end];
         let at = local.in_flight.back().map_or(at, |(last, _)| at.max(*last));
