@@ -119,12 +119,12 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     let host = SystemHost::from_env();
     let loaded = load_config(sources)?;
     limit_workers(loaded.config.settings.cores_max.into());
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(worker_count())
-        .enable_all()
-        .thread_name("lictor")
-        .build()
-        .map_err(ServerError::Runtime)?;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(worker_count());
+    }
+    let runtime =
+        builder.enable_all().thread_name("lictor").build().map_err(ServerError::Runtime)?;
     let run = || {
         runtime.block_on(async {
             let signals = AgentSignals::install().map_err(ServerError::Runtime)?;
