@@ -373,6 +373,7 @@ fn build_test_api(
         translate_wan_addrs: false,
         kv_value_bytes_max: 16,
         txn_bytes_max: 4_096,
+        leader_hold: Duration::from_secs(7),
         wait_default: Duration::from_secs(300),
         wait_max: Duration::from_secs(600),
         session_ttl_min: SESSION_TTL_MIN,

@@ -7,7 +7,8 @@
 //!                        Command, View
 //! ```
 //! [`routes`] lists all paths, and [`serve`] wraps every endpoint. A client agent forwards most
-//! requests to a server ([`relay`]). The web UI ([`page`]) is a client of this API.
+//! requests to a server ([`relay`]), and caches some responses. The web UI ([`page`]) is a client
+//! of this API.
 //!
 //! Invariants
 //! - Parameters are parsed once, into types (`request::call`). Only `error` maps errors to a status
@@ -107,6 +108,7 @@ use crate::endpoint::snapshot::SnapshotLimiter;
 use crate::error::ApiError;
 use crate::read::pool::ReadPool;
 use crate::read::scan::ScanKey;
+use crate::relay::cache::ResponseCache;
 use crate::relay::{DatacenterDirectory, DatacenterServers, Relay, RelayingAgent};
 use crate::request::call::ApiCall;
 use lictor_agent::Agent;
@@ -333,6 +335,8 @@ pub struct ApiOptions {
     pub wait_default: Duration,
     /// Maximum wait time of a blocking query.
     pub wait_max: Duration,
+    /// The time for which a request waits for a server and a leader (`rpc_hold_timeout`).
+    pub leader_hold: Duration,
     pub session_ttl_min: Duration,
     /// Lifetime of the certificates that the cluster CA issues. After a rotation, the old CA stays
     /// trusted for this long.
@@ -408,6 +412,8 @@ struct ApiInner {
     /// The cached bearer token verifier of each auth method, for `/v1/acl/login`.
     verifiers: VerifierCache,
     read_pool: ReadPool<ScanKey>,
+    /// Stays empty on a server.
+    cache: ResponseCache,
 }
 
 impl Api {

@@ -8,12 +8,14 @@ use crate::endpoint::{
     maintenance, mesh, metrics, operator, query, session, snapshot, status, timeline, txn, ui,
 };
 use crate::read::pool::ReadPool;
+use crate::relay::cache::ResponseCache;
 use crate::router::{Router, Routes};
 use crate::{Api, ApiInner, ApiOptions, ApiServices};
 
 #[must_use]
 pub fn router(options: ApiOptions, services: ApiServices) -> Router {
     let api = Api(Arc::new(ApiInner {
+        cache: ResponseCache::new(services.consumers.clone()),
         options,
         services,
         snapshot_limiter: snapshot::SnapshotLimiter::default(),

@@ -26,6 +26,7 @@ use crate::not_found::collapse_slashes;
 use crate::read::revocation::{
     is_blocking_query_with_acls, unless_permissions_change, watch_default_token,
 };
+use crate::relay::cache::{CachedRead, can_change_cached_keys, relay_key_write};
 use crate::relay::{
     Relay, RelayingAgent, add_local_dns_settings, build_forwarded_request_head,
     copy_forwarded_head, local_agent_forwarding_info, prepare_cross_datacenter_forward,
@@ -56,6 +57,8 @@ pub struct HttpRules {
     pub allows_unprintable: bool,
     /// Whether `?cached` is honored.
     pub allows_cached: bool,
+    /// The key prefixes whose reads a client agent repeats during an outage.
+    pub kv_fallback_prefixes: Vec<String>,
     /// The template for the web UI's link to a service's dashboard.
     pub dashboard_url: String,
     /// `None` unless request rates are limited.
@@ -70,6 +73,7 @@ impl Default for HttpRules {
             write_networks: Vec::new(),
             allows_unprintable: false,
             allows_cached: true,
+            kv_fallback_prefixes: Vec::new(),
             dashboard_url: String::new(),
             limiter: None,
         }
@@ -192,12 +196,19 @@ fn forward_or_call_handler(
     let Some(handler) = route.methods.handler_for(&head.method) else {
         return immediate(route.methods.options_or_405_response(&head.method));
     };
+    if let Some(read) = CachedRead::parse(api, route.path, head, caller.client) {
+        return Box::pin(read.serve());
+    }
     let (is_blocking, rate) = (is_blocking_query_with_acls(api, head), route.methods.rate);
     if let Some((relay, agent)) = select_relay(api, route, head, &caller) {
         if is_blocking && caller.agent.is_none() && !has_token(head) {
             return relay_query_with_default_token(api, relay, agent, caller.client, head, rate);
         }
         let head = build_forwarded_request_head(&agent, caller.client, head);
+        if can_change_cached_keys(api, route.path, head.method()) {
+            let response = relay_key_write(api.clone(), relay, head, body, rate);
+            return Box::pin(response.map(IntoResponse::into_response));
+        }
         return Box::pin(relay_request(relay, head, body, rate).map(IntoResponse::into_response));
     }
     if let Err(error) = check_route_rate(api, route, &head.method, caller.client) {

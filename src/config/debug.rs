@@ -211,6 +211,7 @@ impl Config {
             "HTTPResponseHeaders": self.http.response_headers,
             "DisableHTTPUnprintableCharFilter": self.http.allows_unprintable,
             "HTTPUseCache": self.http.use_cache,
+            "HTTPKVFallbackPrefixes": self.http.kv_fallback_prefixes,
             "HTTPMaxConnsPerClient": self.limits.http_max_conns_per_client,
             "RPCMaxConnsPerClient": self.limits.rpc_max_conns_per_client,
             "RequestLimitsMode": self.limits.rates.mode as u8,

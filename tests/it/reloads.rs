@@ -419,6 +419,7 @@ const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("dns_signing", concat!("{ test { key_file = ", pem!("probe.example.key"), " } }")),
     ("dns_zones", "{ test {} }"),
     ("http_config.allow_write_http_from", "[\"127.0.0.0/8\"]"),
+    ("http_config.kv_fallback_prefixes", "[\"app/\"]"),
     ("http_config.block_endpoints", "[\"/v1/kv/\"]"),
     ("external_checks.allowed_networks", "[\"127.0.0.2/32\"]"),
     ("kubernetes", "{ a { server = \"http://127.0.0.2:1\" } }"),

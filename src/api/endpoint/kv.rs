@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, KvPrefix};
@@ -20,8 +20,9 @@ use crate::json::kv::{KvPairJson, LossyKey};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, ListRead, TopicScope};
 use crate::read::scan::SharedCall;
+use crate::relay::cache::{REPEATABLE_HEADER, REPEATABLE_PARAM};
 use crate::request::body::read_kv_value;
-use crate::request::call::ApiCall;
+use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
 use crate::request::inputs::ReadInputs;
 use crate::request::params::parse_number;
@@ -47,8 +48,9 @@ async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::Key(key)];
     let (view, index) = read_view(&api, options, topics, |view| view.key_revision(&path)).await?;
-    let headers = index.index_and_leader_headers(&call);
-    let Some(entry) = view.kv_pair(&path) else { return Ok(not_found_response(headers)) };
+    let (mut headers, entry) = (index.index_and_leader_headers(&call), view.kv_pair(&path));
+    headers.extend(repeatable_header(&call, entry.into_iter()));
+    let Some(entry) = entry else { return Ok(not_found_response(headers)) };
     if call.params.has("raw") {
         return Ok(
             (headers, nosniff_plain_text_headers(), Bytes::clone(&entry.value)).into_response()
@@ -67,9 +69,9 @@ async fn get_kv_tree(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Resp
     };
     // A query with the full scope never compares bodies.
     let read = ListRead::new(api, call, &query, &|_| Ok(Vec::new()));
-    let (tree, index) =
-        read.collect(options, |view, _| KvTree::collect(view, call, prefix)).await?;
-    let headers = call.index_and_leader_headers(&index);
+    let (tree, headers) =
+        read_prefix(&read, call, prefix, options, |view, _| KvTree::collect(view, call, prefix))
+            .await?;
     let entries = match tree {
         KvTree::Buffered(body) if body.is_empty_list => return Ok(not_found_response(headers)),
         KvTree::Buffered(body) => return Ok(body.into_response(headers)),
@@ -80,6 +82,33 @@ async fn get_kv_tree(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Resp
     });
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
     Ok((Extension(ChunkedList), headers, json, body).into_response())
+}
+
+/// Waits as `options` require, and returns the result of `collect` with the response's headers.
+async fn read_prefix<T: Clone + Send + Sync + 'static>(
+    read: &ListRead<'_>,
+    call: &SharedCall,
+    prefix: &[u8],
+    options: ReadOptions,
+    collect: impl Fn(&View, bool) -> Result<T, ApiError> + Sync,
+) -> Result<(T, HeaderMap), ApiError> {
+    let collect = |view: &View, is_large| {
+        let visible = view.kv_pairs_with_prefix(prefix).filter(|it| call.can_see_key(&it.key));
+        Ok((collect(view, is_large)?, repeatable_header(call, visible)))
+    };
+    let ((result, repeatable), index) = read.collect(options, collect).await?;
+    let mut headers = call.index_and_leader_headers(&index);
+    headers.extend(repeatable);
+    Ok((result, headers))
+}
+
+/// Tells a client agent that has asked whether it may repeat a response during an outage.
+fn repeatable_header<'a>(
+    call: &ReadInputs,
+    mut entries: impl Iterator<Item = &'a Arc<KvPair>>,
+) -> Option<(HeaderName, HeaderValue)> {
+    (call.params.has(REPEATABLE_PARAM) && !entries.any(|it| it.is_used_for_locking()))
+        .then(|| (HeaderName::from_static(REPEATABLE_HEADER), HeaderValue::from_static("true")))
 }
 
 /// The result of a recursive read.
@@ -118,8 +147,10 @@ async fn list_keys(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Respon
     };
     let build_body =
         |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
-    let (body, index) = ListRead::new(api, call, &read_topics, &build_body).render(options).await?;
-    let headers = call.index_and_leader_headers(&index);
+    let read = ListRead::new(api, call, &read_topics, &build_body);
+    let render =
+        |view: &View, is_large| Ok(JsonBody::new(build_body(view)?, is_large && call.accepts_gzip));
+    let (body, headers) = read_prefix(&read, call, prefix, options, render).await?;
     // A prefix without matches is a 404, but listing an empty store is not.
     if body.is_empty_list && !prefix.is_empty() {
         return Ok(not_found_response(headers));

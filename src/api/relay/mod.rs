@@ -5,6 +5,8 @@
 //! headers. The server does not apply its rules on top. If a request refers to "this agent"
 //! (`?near=_agent`, a session without a node), the server uses the forwarding agent's node.
 
+pub(crate) mod cache;
+
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;

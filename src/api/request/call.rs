@@ -163,7 +163,7 @@ impl ApiCall {
 }
 
 /// Returns the first address in `X-Forwarded-For`, or else the peer's address.
-fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
+pub(crate) fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
     let forwarded_for = headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok());
     let first = forwarded_for.and_then(|list| list.split(',').next()?.trim().parse().ok());
     first.unwrap_or(connected)
@@ -289,8 +289,8 @@ impl ApiCall {
     ) -> Result<Option<(&str, Duration)>, ApiError> {
         // A query that blocks on `?hash` ignores `?index`, but a malformed index is still an error.
         self.parse_blocking_options(options)?;
-        let wait =
-            self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
+        let wait = parse_wait_time(&self.unshared_params, options)?
+            .unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
         let hash = self.params.non_empty_value("hash").filter(|_| self.acl_changed_at.is_none());
         Ok(hash.map(|hash| (hash, wait)))
     }
@@ -299,26 +299,35 @@ impl ApiCall {
         &self,
         options: &ApiOptions,
     ) -> Result<Option<BlockingOptions>, ApiError> {
-        let wait = self.parse_wait_time(options)?.unwrap_or(options.wait_default);
-        let Some(index) = self.unshared_params.non_empty_value("index") else { return Ok(None) };
-        let index = parse_number(index).map_err(|_| ApiError::invalid("Invalid index"))?;
-        let wait = wait.min(options.wait_max);
-        Ok((0 < index).then_some(BlockingOptions {
-            index: Revision(index),
-            wait,
-            acl_changed_at: self.acl_changed_at,
-            is_relayed: self.agent.is_some(),
-        }))
+        let (acl_changed_at, is_relayed) = (self.acl_changed_at, self.agent.is_some());
+        let parsed = BlockingOptions::parse(&self.unshared_params, options)?;
+        Ok(parsed.map(|parsed| BlockingOptions { acl_changed_at, is_relayed, ..parsed }))
     }
+}
 
-    /// Parses `?wait`, capped at the configured maximum. Returns `None` if the default applies.
-    fn parse_wait_time(&self, options: &ApiOptions) -> Result<Option<Duration>, ApiError> {
-        match self.unshared_params.non_empty_value("wait").map(parse_duration) {
-            Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
-            // Go parses negative durations, and Consul uses the default for them.
-            None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),
-            Some(Err(_)) => Err(ApiError::invalid("Invalid wait time")),
-        }
+impl BlockingOptions {
+    pub(crate) fn parse(
+        params: &QueryParams,
+        options: &ApiOptions,
+    ) -> Result<Option<Self>, ApiError> {
+        let wait = parse_wait_time(params, options)?.unwrap_or(options.wait_default);
+        let Some(index) = params.non_empty_value("index") else { return Ok(None) };
+        let index = Revision(parse_number(index).map_err(|_| ApiError::invalid("Invalid index"))?);
+        let wait = wait.min(options.wait_max);
+        Ok((0 < index.0).then_some(Self { index, wait, acl_changed_at: None, is_relayed: false }))
+    }
+}
+
+/// Parses `?wait`, capped at the configured maximum. Returns `None` if the default applies.
+fn parse_wait_time(
+    params: &QueryParams,
+    options: &ApiOptions,
+) -> Result<Option<Duration>, ApiError> {
+    match params.non_empty_value("wait").map(parse_duration) {
+        Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
+        // Go parses negative durations, and Consul uses the default for them.
+        None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),
+        Some(Err(_)) => Err(ApiError::invalid("Invalid wait time")),
     }
 }
 

@@ -48,15 +48,7 @@ impl QueryMeta {
     /// Returns the headers for a read that does not support blocking, and so has no index.
     pub(crate) fn leader_contact_headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = acl_filter_headers(call);
-        let has_leader = if self.has_leader { "true" } else { "false" };
-        headers.insert(KNOWN_LEADER, HeaderValue::from_static(has_leader));
-        let last_contact_ms = u64::try_from(self.last_contact_ms).unwrap_or(u64::MAX);
-        let last_contact = if last_contact_ms == 0 {
-            HeaderValue::from_static("0")
-        } else {
-            last_contact_ms.into()
-        };
-        headers.insert(LAST_CONTACT, last_contact);
+        set_leader_contact(&mut headers, self.has_leader, self.last_contact_ms);
         headers.insert(QUERY_BACKEND, HeaderValue::from_static("blocking-query"));
         headers
     }
@@ -68,16 +60,7 @@ impl QueryMeta {
         let mut headers = self.index_and_leader_headers(call);
         let consistency = HeaderValue::from_static(self.consistency_name());
         headers.insert(EFFECTIVE_CONSISTENCY, consistency);
-        match self.cache {
-            None => {}
-            Some(CacheStatus::Miss) => {
-                headers.insert(CACHE, HeaderValue::from_static("MISS"));
-            }
-            Some(CacheStatus::Hit { age }) => {
-                headers.insert(CACHE, HeaderValue::from_static("HIT"));
-                headers.insert(header::AGE, HeaderValue::from(age.as_secs()));
-            }
-        }
+        set_cache_status(&mut headers, self.cache);
         headers
     }
 
@@ -148,6 +131,28 @@ pub(crate) fn json_response_without_index<T: Serialize>(
     value: &T,
 ) -> Result<Response, ApiError> {
     json_response_with_headers(call.pretty, StatusCode::OK, acl_filter_headers(call), value)
+}
+
+pub(crate) fn set_leader_contact(headers: &mut HeaderMap, has_leader: bool, last_contact_ms: u128) {
+    let has_leader = if has_leader { "true" } else { "false" };
+    headers.insert(KNOWN_LEADER, HeaderValue::from_static(has_leader));
+    let last_contact_ms = u64::try_from(last_contact_ms).unwrap_or(u64::MAX);
+    let last_contact =
+        if last_contact_ms == 0 { HeaderValue::from_static("0") } else { last_contact_ms.into() };
+    headers.insert(LAST_CONTACT, last_contact);
+}
+
+pub(crate) fn set_cache_status(headers: &mut HeaderMap, cache: Option<CacheStatus>) {
+    match cache {
+        None => {}
+        Some(CacheStatus::Miss) => {
+            headers.insert(CACHE, HeaderValue::from_static("MISS"));
+        }
+        Some(CacheStatus::Hit { age }) => {
+            headers.insert(CACHE, HeaderValue::from_static("HIT"));
+            headers.insert(header::AGE, HeaderValue::from(age.as_secs()));
+        }
+    }
 }
 
 /// Returns the header with which newer Consul versions report ACL-filtered results, if it applies.
@@ -237,7 +242,7 @@ const QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backen
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 
 /// Milliseconds since the last contact with the leader.
-const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+pub(crate) const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 
 /// `HIT` or `MISS`, for `?cached` reads.
 const CACHE: HeaderName = HeaderName::from_static("x-cache");

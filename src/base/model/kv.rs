@@ -29,6 +29,12 @@ pub struct KvPair {
 }
 
 impl KvPair {
+    /// Returns whether the key has ever been locked, or belongs to a lock or a semaphore.
+    #[must_use]
+    pub fn is_used_for_locking(&self) -> bool {
+        0 < self.lock_index || [MUTEX_FLAGS, SEMAPHORE_FLAGS].contains(&self.flags)
+    }
+
     /// Returns an entry with an empty value, to represent a key that does not exist.
     #[must_use]
     pub fn empty(key: KvKey) -> Self {
@@ -47,3 +53,9 @@ impl KvPair {
 /// The key in which `snapshot backup -warn-after` stores when the next backup becomes overdue, as
 /// decimal milliseconds since the Unix epoch.
 pub const BACKUP_DEADLINE_KEY: &str = "lictor/backup-deadline";
+
+/// The KV flags value by which Consul's clients recognize an exclusive lock.
+pub const MUTEX_FLAGS: u64 = 3_304_740_253_564_472_344;
+
+/// The KV flags value by which Consul's clients recognize a semaphore.
+pub const SEMAPHORE_FLAGS: u64 = 16_210_313_421_097_356_768;

@@ -33,7 +33,7 @@ pub enum RemotePrincipal {
 
 /// The secret of an ACL token (Consul's `SecretID`). `Debug` redacts it, since the secret alone
 /// grants access.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TokenSecret(Arc<str>);
 
 impl TokenSecret {

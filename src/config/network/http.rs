@@ -51,6 +51,8 @@ pub struct HttpConfig {
     pub allows_unprintable: bool,
     /// Whether the `?cached` query parameter is honored.
     pub use_cache: bool,
+    /// The key prefixes whose reads a client agent repeats during an outage.
+    pub kv_fallback_prefixes: Vec<String>,
 }
 
 impl Default for HttpConfig {
@@ -62,6 +64,7 @@ impl Default for HttpConfig {
             header_bytes_max: HTTP_HEAD_BYTES_MAX,
             allows_unprintable: false,
             use_cache: true,
+            kv_fallback_prefixes: Vec::new(),
         }
     }
 }
@@ -114,6 +117,10 @@ pub(crate) fn read_http_config(
         config.http.response_headers.extend(read_headers(diagnostics, http, "response_headers"));
         config.http.allow_write_from = read_allow_write_http_from(diagnostics, http);
         set_if_some(&mut config.http.use_cache, read::get_bool(http, "use_cache"));
+        // Clients drop the leading slash of a key too.
+        let prefixes = read::get_strings(http, "kv_fallback_prefixes").into_iter();
+        config.http.kv_fallback_prefixes =
+            prefixes.map(|it| it.trim_start_matches('/').to_owned()).collect();
         let bounds = HTTP_HEAD_SETTING_MIN..=HTTP_HEAD_SETTING_MAX;
         let bytes = read::get_integer_in_range(diagnostics, http, "max_header_bytes", bounds);
         set_if_some(

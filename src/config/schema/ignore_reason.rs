@@ -209,10 +209,8 @@ pub(crate) const METRIC_SINKS: IgnoreReason = IgnoreReason::new(
 pub(crate) const ACL_CACHE: IgnoreReason =
     IgnoreReason::new(Impact::None, "cached policies and roles are updated when they change");
 
-pub(crate) const AGENT_CACHE: IgnoreReason = IgnoreReason::new(
-    Impact::None,
-    "agents answer from a local copy of the catalog instead of a request cache",
-);
+pub(crate) const AGENT_CACHE: IgnoreReason =
+    IgnoreReason::new(Impact::None, "agents update their caches when the data changes");
 
 pub(crate) const ALWAYS: IgnoreReason = IgnoreReason::new(
     Impact::None,

@@ -260,8 +260,10 @@ settings! {
         "http_config.response_headers": Map, "none", Reload;
         /// name of `http_config.response_headers` before Consul 1.0
         "http_api_response_headers": Map, "none", Reload;
-        /// honor the `cached` query parameter
+        /// honor the `cached` query parameter and `kv_fallback_prefixes`
         "http_config.use_cache": Bool, "`true`", Reload;
+        /// key prefixes that a client agent [serves during an outage](kv.md#read-keys-during-an-outage)
+        "http_config.kv_fallback_prefixes": Texts, "none", Reload;
         /// maximum size of the request line and headers, in bytes
         "http_config.max_header_bytes": Integer, "65536", Restart;
         /// accept control characters in paths

@@ -9,7 +9,7 @@ use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
-use lictor_base::model::report::consumers::ConsumerLog;
+use lictor_base::model::report::consumers::{ConsumerLog, LookupProtocol};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::{AclsDisabled, Authorizer};
@@ -441,7 +441,7 @@ fn count_allocations(view: &View, name: &str, qtype: &str) -> (u64, u64) {
     let incoming =
         IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source: client_address(5353) };
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
-    worker.recorder = Some(LookupRecorder::new(Arc::default()));
+    worker.recorder = Some(LookupRecorder::new(Arc::default(), LookupProtocol::Dns));
     let mut out = Vec::with_capacity(1_232);
     // Warm up the worker, so that one-time allocations and buffer growth are not counted.
     let other = build_query("n1.node.consul", "A", &QueryOptions::default(), 7).unwrap();
@@ -466,7 +466,7 @@ fn lookups_of_services_are_recorded() {
     let (view, config) = (view_with_instances(3), Arc::new(ResponderConfig::new(test_config())));
     let log = Arc::<ConsumerLog>::default();
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
-    worker.recorder = Some(LookupRecorder::new(Arc::clone(&log)));
+    worker.recorder = Some(LookupRecorder::new(Arc::clone(&log), LookupProtocol::Dns));
     let mut client = 0;
     for (name, expected) in [
         ("WEB.service.consul", "web"),
@@ -488,7 +488,7 @@ fn lookups_of_services_are_recorded() {
             let _ =
                 respond(&query_context(&view, &config), &incoming, &mut worker, &mut Vec::new());
             let recorded: String =
-                log.take_queued().iter().map(|(it, _)| it.name.as_str()).collect();
+                log.take_queued().iter().map(|(it, ..)| it.name.as_str()).collect();
             assert_eq!(recorded, expected, "{name}");
         }
     }

@@ -1,4 +1,4 @@
-//! Brings the DNS lookups at every agent to a server, and merges the consumers of all servers.
+//! Brings the lookups at every agent to a server, and merges the consumers of all servers.
 //!
 //! A client agent reports its lookups, because its subscriptions outlive their last use by days.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use lictor_base::model::limits::SERVICE_CONSUMERS_MAX;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::consumers::{
-    Consumer, ConsumerOrigin, ConsumerRecord, ConsumerRecords, LookupName, LookupProtocol,
+    Consumer, ConsumerOrigin, ConsumerRecord, ConsumerRecords, LookupName,
 };
 use lictor_base::model::time::Now;
 use lictor_base::supervise::block_in_place;
@@ -20,7 +20,7 @@ use crate::clock;
 use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 impl ClusterDiagnostics {
-    /// Records the queued DNS lookups. A client agent also reports them.
+    /// Records the queued lookups. A client agent also reports them.
     pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName) {
         let Some(log) = &self.consumers else { return };
         let (mut report_at, mut is_reported) = (Instant::now(), true);
@@ -51,17 +51,13 @@ impl ClusterDiagnostics {
 
     fn store_queued_lookups(&self, node: &NodeName) {
         let queued = self.consumers.iter().flat_map(|log| log.take_queued());
-        self.store_lookups(queued.map(|(name, client)| {
+        self.store_lookups(queued.map(|(name, client, via)| {
             let origin = if self.is_server {
                 ConsumerOrigin::at_server(client, node)
             } else {
                 ConsumerOrigin::Node(node.clone())
             };
-            ConsumerRecord {
-                name,
-                consumer: Consumer { origin, via: LookupProtocol::Dns },
-                age: Some(Duration::ZERO),
-            }
+            ConsumerRecord { name, consumer: Consumer { origin, via }, age: Some(Duration::ZERO) }
         }));
     }
 

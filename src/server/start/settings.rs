@@ -245,6 +245,7 @@ pub(crate) fn build_api_options(config: &Config, identity: &AgentIdentity) -> Ap
         // Raise the transaction size limit to `kv_max_value_size` if it is lower, so that any
         // allowed KV value can be written in a transaction.
         txn_bytes_max: config.limits.txn_max_req_len.max(config.limits.kv_max_value_size),
+        leader_hold: config.settings.leader_hold,
         wait_default: config.default_query_time,
         wait_max: config.max_query_time,
         session_ttl_min: config.session_ttl_min,
@@ -274,6 +275,7 @@ pub(crate) fn build_http_rules(config: &Config) -> HttpRules {
         write_networks: config.http.allow_write_from.clone(),
         allows_unprintable: config.http.allows_unprintable,
         allows_cached: config.http.use_cache,
+        kv_fallback_prefixes: config.http.kv_fallback_prefixes.clone(),
         dashboard_url: config.ui.dashboard_url.clone(),
         limiter: RequestLimiter::new(config.limits.rates).map(Arc::new),
     }

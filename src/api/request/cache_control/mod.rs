@@ -1,9 +1,8 @@
 //! Parses a request's `Cache-Control` header, which limits the age of a `?cached` response.
 //!
-//! Unlike Consul, lictor caches no individual responses: `?cached` reads the continuously updated
-//! local copy of the catalog. A response's age is therefore the time since the last contact with
-//! the leader. `HIT` means that the local copy was fresh enough, `MISS` that the leader was
-//! consulted.
+//! At a server, `?cached` reads the local catalog, whose age is the time since the last contact
+//! with the leader. `HIT` means that it was fresh enough, and `MISS` that the leader was consulted.
+//! A client agent applies the same limits to the entries of `relay::cache`.
 
 use std::time::Duration;
 
@@ -52,6 +51,12 @@ impl CacheControl {
             }
         }
         Some(parsed)
+    }
+
+    /// Returns `None` if any age is allowed.
+    pub(crate) fn to_header(self) -> Option<HeaderValue> {
+        let (age, extension) = (self.age_max?.as_secs(), self.stale_if_error.as_secs());
+        format!("max-age={age}, stale-if-error={extension}").parse().ok()
     }
 
     /// Returns whether a response of this age can be served without consulting the leader.

@@ -136,3 +136,22 @@ pub const METRIC_LABEL_VALUES_MAX: usize = 1_024;
 
 /// Maximum size of a file served from `ui_config.dir`.
 pub const UI_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Maximum number of `?cached` responses at a client agent, and also of its cached reads of keys.
+pub const RESPONSE_CACHE_ENTRIES_MAX: usize = 4_096;
+
+/// Maximum total size of the responses of either kind.
+pub const RESPONSE_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// A client agent relays a larger response without caching it.
+pub const CACHED_RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// A client agent relays a request with a longer URL without caching its response.
+pub const CACHED_URL_BYTES_MAX: usize = 4 * 1024;
+
+/// Maximum number of blocking queries that refresh a client agent's cached responses. Half of them
+/// are reserved for responses that were requested more than once.
+pub const CACHE_REFRESHES_MAX: usize = 1_024;
+
+/// A client agent stops refreshing a response that has been unused for this long.
+pub const CACHE_REFRESH_IDLE_TIME: Duration = Duration::from_secs(600);

@@ -1,5 +1,6 @@
 //! Implements an exclusive lock, held by the session that has acquired the key `PREFIX/.lock`.
 
+use lictor_base::model::kv::MUTEX_FLAGS;
 use reqwest::Method;
 
 use crate::api::kv::KvPair;
@@ -53,9 +54,6 @@ pub(super) fn lock_key_state(entries: &[KvPair]) -> LockKeyState {
         Some(entry) => LockKeyState::UnusedSince(entry.modify_index),
     }
 }
-
-/// The KV flags value by which Consul's clients recognize an exclusive lock.
-const MUTEX_FLAGS: u64 = 3_304_740_253_564_472_344;
 
 /// Wait time of the blocking query while a lock delay may be active.
 const LOCK_DELAY_WAIT: &str = "5s";

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lictor_base::model::kv::SEMAPHORE_FLAGS;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
@@ -126,6 +127,3 @@ async fn write_state_with_cas(
 fn semaphore_error(lock: &PrefixLock<'_>, message: &str) -> CliError {
     CliError::Message(format!("{}: {message}", lock.context))
 }
-
-/// The KV flags value by which Consul's clients recognize a semaphore.
-const SEMAPHORE_FLAGS: u64 = 16_210_313_421_097_356_768;

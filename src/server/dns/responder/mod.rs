@@ -9,7 +9,7 @@ use arc_swap::{ArcSwap, Guard};
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::consumers::{ConsumerLog, LookupRecorder};
+use lictor_base::model::report::consumers::{ConsumerLog, LookupProtocol, LookupRecorder};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{CaughtPanic, catch_panic};
 use lictor_cluster::remote::PrefetchState;
@@ -256,7 +256,8 @@ impl DnsResponder {
     /// Like `new_worker`, for queries that count as lookups by consumers.
     pub(crate) fn new_recording_worker(&self) -> DnsWorker {
         let mut worker = self.new_worker();
-        worker.recorder = self.consumers.clone().map(LookupRecorder::new);
+        worker.recorder =
+            self.consumers.clone().map(|log| LookupRecorder::new(log, LookupProtocol::Dns));
         worker
     }
 

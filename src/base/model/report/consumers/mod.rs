@@ -117,10 +117,12 @@ pub struct ConsumerLog {
     waker: AtomicWaker,
 }
 
+type QueuedLookup = (LookupName, IpAddr, LookupProtocol);
+
 struct Partition {
-    sender: SyncSender<(LookupName, IpAddr)>,
+    sender: SyncSender<QueuedLookup>,
     /// Only polled. A blocked receiver would make senders take a lock.
-    queue: Mutex<Receiver<(LookupName, IpAddr)>>,
+    queue: Mutex<Receiver<QueuedLookup>>,
     table: Mutex<ConsumerTable>,
     is_truncated: AtomicBool,
 }
@@ -169,7 +171,7 @@ impl ConsumerLog {
         }
     }
 
-    /// Waits until a DNS lookup has been queued. Only one task may wait.
+    /// Waits until a lookup has been queued. Only one task may wait.
     pub fn wait_for_lookup(&self) -> impl Future<Output = ()> {
         std::future::poll_fn(|context| {
             self.waker.register(context.waker());
@@ -181,8 +183,8 @@ impl ConsumerLog {
         })
     }
 
-    /// Takes the DNS lookups that are waiting to be recorded, each with its client.
-    pub fn take_queued(&self) -> Vec<(LookupName, IpAddr)> {
+    /// Takes the lookups that are waiting to be recorded, each with its client.
+    pub fn take_queued(&self) -> Vec<QueuedLookup> {
         let mut lookups: Vec<_> =
             lock(&self.known.queue).try_iter().take(KNOWN_QUEUED_MAX).collect();
         lookups.extend(lock(&self.unknown.queue).try_iter().take(UNKNOWN_QUEUED_MAX));
@@ -203,10 +205,11 @@ impl ConsumerLog {
     }
 }
 
-/// Passes the lookups of one DNS thread to the log, without allocating or locking. It skips a
-/// lookup that it has already passed in the current period.
+/// Passes the lookups of one DNS thread, or the hits of the response cache, to the log, without
+/// allocating or locking. It skips a lookup that it has already passed in the current period.
 pub struct LookupRecorder {
     log: Arc<ConsumerLog>,
+    via: LookupProtocol,
     /// A set-associative cache of fingerprints, the latest of each set first.
     recent: Vec<[u16; 4]>,
     /// The last millisecond in which the queue of unknown names was full.
@@ -215,8 +218,8 @@ pub struct LookupRecorder {
 
 impl LookupRecorder {
     #[must_use]
-    pub fn new(log: Arc<ConsumerLog>) -> Self {
-        Self { log, recent: vec![[0; 4]; RECENT_SETS], flooded_at: None }
+    pub fn new(log: Arc<ConsumerLog>, via: LookupProtocol) -> Self {
+        Self { log, via, recent: vec![[0; 4]; RECENT_SETS], flooded_at: None }
     }
 
     /// Returns whether an unknown name would be dropped, so that the caller need not parse it.
@@ -235,7 +238,7 @@ impl LookupRecorder {
             return;
         }
         let partition = self.log.partition(is_known);
-        if partition.sender.try_send((name.clone(), client)).is_ok() {
+        if partition.sender.try_send((name.clone(), client, self.via)).is_ok() {
             *set = [fingerprint, set[0], set[1], set[2]];
             if !self.log.has_queued.swap(true, Ordering::AcqRel) {
                 self.log.waker.wake();

@@ -17,7 +17,7 @@ fn consumer(number: u32) -> Consumer {
 #[test]
 fn repeated_lookup_is_queued_once_per_period() {
     let log = Arc::<ConsumerLog>::default();
-    let mut recorder = LookupRecorder::new(Arc::clone(&log));
+    let mut recorder = LookupRecorder::new(Arc::clone(&log), LookupProtocol::Dns);
     for now in 0..=3 * PERIOD_MS {
         recorder.record(&service("web"), true, address(1), Now(now));
     }
@@ -27,7 +27,7 @@ fn repeated_lookup_is_queued_once_per_period() {
 #[test]
 fn random_names_and_addresses_displace_no_other_consumer() {
     let log = Arc::<ConsumerLog>::default();
-    let mut recorder = LookupRecorder::new(Arc::clone(&log));
+    let mut recorder = LookupRecorder::new(Arc::clone(&log), LookupProtocol::Dns);
     log.record((&service("db"), true), &consumer(0), Now(0), 0);
     log.record((&service("web"), true), &consumer(0), Now(0), 1);
     for number in 1..scaled(20_000, 200_000) {

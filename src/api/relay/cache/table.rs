@@ -1,0 +1,297 @@
+//! Stores cached responses, within a limit on their number and their size.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody as _};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use futures_util::{StreamExt as _, stream};
+use lictor_base::model::limits::{
+    CACHED_RESPONSE_BYTES_MAX, RESPONSE_CACHE_BYTES_MAX, RESPONSE_CACHE_ENTRIES_MAX,
+};
+use lictor_base::model::number::Revision;
+use lictor_base::model::principal::TokenSecret;
+use lictor_state::acl::Authorizer;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::relay::RelayError;
+use crate::request::cache_control::CacheStatus;
+use crate::response::budget::reserve_response_memory;
+use crate::response::{INDEX, LAST_CONTACT, set_cache_status};
+
+#[derive(Default)]
+pub(super) struct CacheTable {
+    slots: HashMap<CacheKey, Slot>,
+    bytes: usize,
+}
+
+/// Everything that distinguishes two responses, apart from time.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct CacheKey {
+    /// The path and the sorted parameters, without `index`, `wait` and `token`.
+    pub(super) target: String,
+    pub(super) secret: Option<TokenSecret>,
+    pub(super) accepts_gzip: bool,
+    /// Set for a prepared query, whose definition may sort by the client's address.
+    pub(super) client: Option<IpAddr>,
+    /// The decoded key or, with `is_prefix`, prefix of a read from the key/value store.
+    pub(super) kv_path: Vec<u8>,
+    pub(super) is_prefix: bool,
+}
+
+struct Slot {
+    entry: Arc<Entry>,
+    bytes: usize,
+    used_at: Instant,
+    is_reused: bool,
+}
+
+pub(super) struct Entry {
+    /// The token's permissions when the entry was created.
+    pub(super) acl: Authorizer,
+    state: watch::Sender<EntryState>,
+}
+
+#[derive(Clone)]
+pub(super) struct EntryState {
+    /// `None` before the first response, and after the entry's removal.
+    pub(super) response: Option<Arc<StoredResponse>>,
+    pub(super) refresh: Refresh,
+    /// The response had the age `known_age` at `known_at`.
+    known_at: Instant,
+    known_age: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Refresh {
+    Stopped,
+    Failing,
+    /// A blocking query waits for the next change.
+    Current,
+}
+
+pub(super) struct StoredResponse {
+    status: StatusCode,
+    headers: HeaderMap,
+    body: Bytes,
+}
+
+impl CacheTable {
+    /// Replaces an entry that was created with other permissions.
+    pub(super) fn find_or_insert(&mut self, key: &CacheKey, acl: &Authorizer) -> Arc<Entry> {
+        let now = Instant::now();
+        if let Some(slot) = self.slots.get_mut(key).filter(|it| it.entry.acl.has_same_rules(acl)) {
+            (slot.used_at, slot.is_reused) = (now, true);
+            return Arc::clone(&slot.entry);
+        }
+        self.remove_key(key);
+        let state = EntryState {
+            response: None,
+            refresh: Refresh::Stopped,
+            known_at: now,
+            known_age: Duration::ZERO,
+        };
+        let entry = Arc::new(Entry { acl: acl.clone(), state: watch::Sender::new(state) });
+        let bytes = key.overhead_bytes();
+        self.make_room(bytes);
+        self.bytes += bytes;
+        self.slots.insert(
+            key.clone(),
+            Slot { entry: Arc::clone(&entry), bytes, used_at: now, is_reused: false },
+        );
+        entry
+    }
+
+    /// Does nothing if the entry has been removed.
+    pub(super) fn store(&mut self, key: &CacheKey, entry: &Arc<Entry>, response: StoredResponse) {
+        let Some(slot) = self.slots.get_mut(key).filter(|it| Arc::ptr_eq(&it.entry, entry)) else {
+            return;
+        };
+        let bytes = key.overhead_bytes() + response.body.len();
+        self.bytes = self.bytes + bytes - std::mem::replace(&mut slot.bytes, bytes);
+        entry.state.send_modify(|state| {
+            (state.known_at, state.known_age) = (Instant::now(), response.initial_age());
+            state.response = Some(Arc::new(response));
+        });
+        self.make_room(0);
+    }
+
+    pub(super) fn is_reused(&self, key: &CacheKey) -> bool {
+        self.slots.get(key).is_some_and(|slot| slot.is_reused)
+    }
+
+    pub(super) fn was_used_within(&self, key: &CacheKey, time: Duration) -> bool {
+        self.slots.get(key).is_some_and(|slot| slot.used_at.elapsed() < time)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(super) fn remove(&mut self, key: &CacheKey, entry: &Arc<Entry>) {
+        if self.slots.get(key).is_some_and(|it| Arc::ptr_eq(&it.entry, entry)) {
+            self.remove_key(key);
+        }
+    }
+
+    pub(super) fn remove_matching(&mut self, is_removed: impl Fn(&CacheKey) -> bool) {
+        for (_, slot) in self.slots.extract_if(|key, _| is_removed(key)) {
+            self.bytes -= slot.release();
+        }
+    }
+
+    fn remove_key(&mut self, key: &CacheKey) {
+        self.bytes -= self.slots.remove(key).map_or(0, Slot::release);
+    }
+
+    /// Evicts an eighth of a full table, so that sorting it is rare. Entries without a response go
+    /// first, then those that were used only once: a scan of many URLs displaces no regular read.
+    fn make_room(&mut self, bytes: usize) {
+        let exceeds = |table: &Self, eighths| {
+            RESPONSE_CACHE_ENTRIES_MAX / 8 * eighths <= table.slots.len()
+                || RESPONSE_CACHE_BYTES_MAX / 8 * eighths < table.bytes + bytes
+        };
+        if !exceeds(self, 8) {
+            return;
+        }
+        let mut keys: Vec<_> =
+            self.slots.iter().map(|(key, slot)| (slot.worth(), key.clone())).collect();
+        keys.sort_unstable_by_key(|(worth, _)| *worth);
+        for (_, key) in keys {
+            if exceeds(self, 7) {
+                self.remove_key(&key);
+            }
+        }
+    }
+}
+
+impl CacheKey {
+    fn overhead_bytes(&self) -> usize {
+        let secret = self.secret.as_ref().map_or(0, |it| it.as_str().len());
+        ENTRY_BYTES + self.target.len() + self.kv_path.len() + secret
+    }
+}
+
+impl Slot {
+    fn worth(&self) -> (bool, bool, Refresh, Instant) {
+        let state = self.entry.state.borrow();
+        let is_awaited = 1 < Arc::strong_count(&self.entry);
+        (state.response.is_some() || is_awaited, self.is_reused, state.refresh, self.used_at)
+    }
+
+    /// Wakes the entry's watchers, and returns the bytes that become free.
+    fn release(self) -> usize {
+        self.entry.state.send_modify(|state| state.response = None);
+        self.bytes
+    }
+}
+
+impl Entry {
+    pub(super) fn state(&self) -> EntryState {
+        self.state.borrow().clone()
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<EntryState> {
+        self.state.subscribe()
+    }
+
+    /// Returns whether anyone but the refreshing task has subscribed.
+    pub(super) fn is_watched(&self) -> bool {
+        1 < self.state.receiver_count()
+    }
+
+    pub(super) fn set_refresh(&self, refresh: Refresh, outage: Option<Duration>) {
+        self.state.send_if_modified(|state| {
+            (state.known_age, state.known_at) = (state.age(outage), Instant::now());
+            std::mem::replace(&mut state.refresh, refresh) != refresh
+        });
+    }
+}
+
+impl EntryState {
+    pub(super) fn index(&self) -> Revision {
+        Revision(self.response.as_ref().map_or(0, |it| it.number_in_header(&INDEX)))
+    }
+
+    /// Returns the time since the response was last known to be current. `outage` is the time for
+    /// which this agent has had no leader.
+    pub(super) fn age(&self, outage: Option<Duration>) -> Duration {
+        let age = self.known_age.saturating_add(self.known_at.elapsed());
+        if self.refresh == Refresh::Current { age.min(outage.unwrap_or_default()) } else { age }
+    }
+}
+
+impl StoredResponse {
+    /// Buffers a response. The inner error is an equivalent response, if the body is too large.
+    pub(super) async fn read(response: Response) -> Result<Result<Self, Response>, RelayError> {
+        if (CACHED_RESPONSE_BYTES_MAX as u64) < response.body().size_hint().lower() {
+            return Ok(Err(response));
+        }
+        let (head, body) = response.into_parts();
+        let (mut chunks, mut body) = (body.into_data_stream(), Vec::new());
+        while let Some(chunk) = chunks.next().await {
+            body.extend_from_slice(&chunk.map_err(|_| RelayError::ConnectionLost)?);
+            if CACHED_RESPONSE_BYTES_MAX < body.len() {
+                let chunks = stream::iter([Ok(body.into())]).chain(chunks);
+                return Ok(Err(Response::from_parts(head, Body::from_stream(chunks))));
+            }
+        }
+        // Copy the values, because slices would keep the connection's read buffer alive.
+        let headers =
+            head.headers.iter().filter(|(name, _)| ![header::DATE, header::AGE].contains(name));
+        let headers = headers.filter_map(|(name, it)| {
+            Some((name.clone(), HeaderValue::from_bytes(it.as_bytes()).ok()?))
+        });
+        Ok(Ok(Self {
+            status: head.status,
+            headers: headers.collect(),
+            body: body.into_boxed_slice().into(),
+        }))
+    }
+
+    /// Returns by how much the server lagged behind the leader.
+    pub(super) fn initial_age(&self) -> Duration {
+        Duration::from_millis(self.number_in_header(&LAST_CONTACT))
+    }
+
+    pub(super) fn to_response(&self, cache: Option<CacheStatus>, client: IpAddr) -> Response {
+        let mut response = Response::new(Body::from(self.body.clone()));
+        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers.clone());
+        set_cache_status(response.headers_mut(), cache);
+        reserve_response_memory(client, response)
+    }
+
+    fn number_in_header(&self, name: &HeaderName) -> u64 {
+        self.headers.get(name).and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or_default()
+    }
+}
+
+/// The estimated size of an entry with its headers.
+const ENTRY_BYTES: usize = 3_000;
+
+#[tokio::test(start_paused = true)]
+async fn scan_stays_within_the_limits_and_displaces_no_regular_read() {
+    for body in [Bytes::new(), Bytes::from(vec![0; 100_000])] {
+        let (mut table, mut entries) = (CacheTable::default(), Vec::new());
+        for number in [0].into_iter().chain(0..10_000) {
+            let key = CacheKey { target: number.to_string(), ..CacheKey::default() };
+            let entry = table.find_or_insert(&key, &Authorizer::allow_all());
+            let (status, headers) = Default::default();
+            table.store(&key, &entry, StoredResponse { status, headers, body: body.clone() });
+            entries.push(entry);
+            assert!(table.slots.len() <= RESPONSE_CACHE_ENTRIES_MAX);
+            assert!(table.bytes <= RESPONSE_CACHE_BYTES_MAX);
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        assert_eq!(
+            [0, 2, 10_000].map(|at| entries[at].state().response.is_some()),
+            [true, false, true]
+        );
+        table.remove_matching(|_| true);
+        assert_eq!(table.bytes, 0);
+    }
+}
