@@ -14,8 +14,8 @@
 //! - Parameters are parsed once, into types (`request::call`). Only `error` maps errors to a status
 //!   and a message, and only `json` defines field names.
 //! - A read loads one View and serializes directly from it, copying only the response bytes.
-//! - A blocking query wakes only for its own topics. It returns when its result is both newer than
-//!   the client's index and different, or when its wait expires.
+//! - A blocking query wakes only for its own topics. It returns when its result or its source rows
+//!   have changed since the client's index, or when its wait expires.
 //! - On shutdown, blocking queries return the current data, as if their wait had expired.
 //! - Every handler checks the caller's permissions before it proposes a command, and omits list
 //!   items that the caller may not see (`request::guard`). `tests/authorisation.rs` fails for a

@@ -15,7 +15,7 @@ use crate::error::ApiError;
 use crate::json::node::{NodeJson, NodeServiceListJson, NodeServicesJson};
 use crate::json::registration::{self, DatacenterCommand};
 use crate::json::service::{CatalogServiceJson, ServiceJson};
-use crate::read::list::{BlockingQuery, TopicScope, respond_json};
+use crate::read::list::{BlockingQuery, ListRead, TopicScope, fingerprint, respond_json};
 use crate::read::near;
 use crate::read::scan::SharedCall;
 use crate::read::target::{node_from_path, service_from_path};
@@ -116,11 +116,16 @@ async fn list_services(api: Api, call: SharedCall) -> Result<Response, ApiError>
             let tables = view.table_revisions();
             if is_filtered { tables.services.max(tables.nodes) } else { tables.services }
         },
-        // The response has only service names and tags, so a blocking query must keep waiting if
-        // other service fields change.
         scope: TopicScope::Partial,
     };
-    respond_json(&api, &call, options, read_topics, |view| {
+    let source = |view: &View| {
+        let visible = view.services().filter(|entry| call.can_see_service(&entry.name));
+        let instances = visible.flat_map(|entry| entry.instances.values());
+        fingerprint(
+            instances.filter(|it| selection.matches(&it.node)).map(|it| it.service.modify_revision),
+        )
+    };
+    let render = |view: &View| {
         let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for entry in view.services().filter(|entry| call.can_see_service(&entry.name)) {
             for instance in entry.instances.values().filter(|i| selection.matches(&i.node)) {
@@ -131,8 +136,8 @@ async fn list_services(api: Api, call: SharedCall) -> Result<Response, ApiError>
             }
         }
         call.serialize_body(&services)
-    })
-    .await
+    };
+    ListRead::new(&api, &call, &read_topics, &render).with_source(&source).respond(options).await
 }
 
 /// Lists the instances of a service, regardless of their health.
@@ -148,7 +153,12 @@ async fn list_service_instances(api: Api, call: SharedCall) -> Result<Response, 
     // A check update also advances the service's index, but this response has no checks, so a
     // blocking query must keep waiting.
     let read_topics = target.to_query(Catalog::service_blocking_query_index, TopicScope::Partial);
-    respond_json(&api, &call, options, read_topics, |view| {
+    let source = |view: &View| {
+        let instances =
+            target.find_service(view, &call).into_iter().flat_map(|entry| entry.instances.values());
+        fingerprint(instances.map(|it| it.service.modify_revision))
+    };
+    let render = |view: &View| {
         let selected = selection.select_instances(&call, target.find_service(view, &call));
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
         let mut buffer = Vec::new();
@@ -156,8 +166,8 @@ async fn list_service_instances(api: Api, call: SharedCall) -> Result<Response, 
         let output =
             translated.iter().map(|instance| CatalogServiceJson::new(instance, datacenter));
         call.serialize_body(&filter.retain_matching(output)?)
-    })
-    .await
+    };
+    ListRead::new(&api, &call, &read_topics, &render).with_source(&source).respond(options).await
 }
 
 /// Returns an empty list, because lictor has no service mesh.

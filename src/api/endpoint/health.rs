@@ -1,6 +1,7 @@
 //! Handles `/v1/health/*`, which lists checks, and service instances together with their checks.
 
 use axum::response::Response;
+use lictor_base::model::check::Check;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Catalog, View};
 
@@ -9,7 +10,7 @@ use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
-use crate::read::list::{BlockingQuery, TopicScope, respond_json};
+use crate::read::list::{BlockingQuery, ListRead, TopicScope, fingerprint, respond_json};
 use crate::read::near;
 use crate::read::scan::SharedCall;
 use crate::read::target::{node_from_path, service_from_path};
@@ -85,15 +86,18 @@ async fn list_service_health(api: Api, call: SharedCall) -> Result<Response, Api
         Catalog::service_blocking_query_index,
         TopicScope::partial_if(selection.can_exclude_instances() || filter.can_exclude_items()),
     );
-    respond_json(&api, &call, options, read_topics, |view| {
+    let source = |view: &View| (read_topics.revision_of)(view).0;
+    let render = |view: &View| {
         let selected = selection.select_instances(&call, target.find_service(view, &call));
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
         let mut buffer = Vec::new();
         let translated = translate::translate_instance_addresses(&call, selected, &mut buffer);
         let items = translated.iter().map(|instance| InstanceJson::new(instance, datacenter));
         call.serialize_body(&filter.retain_matching(items)?)
-    })
-    .await
+    };
+    let read = ListRead::new(&api, &call, &read_topics, &render);
+    let read = if read_topics.scope == TopicScope::Full { read } else { read.with_source(&source) };
+    read.respond(options).await
 }
 
 /// Lists all checks that have the status given in the path.
@@ -103,25 +107,43 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
-        topics: selection.topics_to_watch(Topic::Checks),
+        topics: [selection.topics_to_watch(Topic::Checks), vec![Topic::Services]].concat(),
         revision_of: |view: &View| {
-            selection.revision_with_node_meta_filter(view.table_revisions().checks, view)
+            let tables = view.table_revisions();
+            selection.revision_with_node_meta_filter(tables.checks.max(tables.services), view)
         },
         scope: TopicScope::partial_if(
             state != ANY_STATE || selection.can_exclude_nodes() || filter.can_exclude_items(),
         ),
     };
-    respond_json(&api, &call, options, read_topics, |view| {
+    let is_selected = |check: &Check| {
+        (state == ANY_STATE || state == check.status_str()) && call.can_see_check(check)
+    };
+    // A gateway reads the instances of these checks, so it must also learn that one has moved.
+    let source =
+        |view: &View| {
+            let nodes = view.nodes().filter(|entry| selection.matches(&entry.node));
+            let versions = nodes.flat_map(|entry| {
+                entry.checks.values().filter(|check| is_selected(check)).map(|check| {
+                    let service = check.service.as_ref().and_then(|it| entry.services.get(&it.id));
+                    (check.modify_revision, service.map(|it| it.modify_revision))
+                })
+            });
+            let is_full = read_topics.scope == TopicScope::Full;
+            fingerprint(versions.chain(is_full.then(|| {
+                (view.table_revisions().checks.max(view.table_revisions().restored), None)
+            })))
+        };
+    let render = |view: &View| {
         let nodes = view.nodes().filter(|entry| selection.matches(&entry.node));
         let checks = nodes.flat_map(|entry| entry.checks.values());
-        let selected = checks.filter(|check| state == ANY_STATE || state == check.status_str());
-        let selected = selected.filter(|check| call.can_see_check(check));
+        let selected = checks.filter(|check| is_selected(check));
         let items = near::sort_by_rtt(&api, &call, selected, |check| &check.node);
         call.serialize_body(
             &filter.retain_matching(items.into_iter().map(|check| CheckJson::new(check)))?,
         )
-    })
-    .await
+    };
+    ListRead::new(&api, &call, &read_topics, &render).with_source(&source).respond(options).await
 }
 
 /// Returns an empty list, because lictor has no service mesh.

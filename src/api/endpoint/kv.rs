@@ -147,7 +147,8 @@ async fn list_keys(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Respon
     };
     let build_body =
         |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
-    let read = ListRead::new(api, call, &read_topics, &build_body);
+    let source = |view: &View| view.kv_prefix_revision(prefix).0;
+    let read = ListRead::new(api, call, &read_topics, &build_body).with_source(&source);
     let render =
         |view: &View, is_large| Ok(JsonBody::new(build_body(view)?, is_large && call.accepts_gzip));
     let (body, headers) = read_prefix(&read, call, prefix, options, render).await?;

@@ -1,14 +1,14 @@
-//! Serves the reads that list many rows. As blocking queries, they return only once their response
-//! has changed.
+//! Serves the reads that list many rows. As blocking queries, they return once their response, or a
+//! row that it is derived from, has changed.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash, Hasher as _};
 use std::time::Duration;
 
 use axum::response::Response;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -52,6 +52,8 @@ impl TopicScope {
 
 type RevisionFn<'a> = dyn Fn(&View) -> Revision + Sync + 'a;
 
+type FingerprintFn<'a> = dyn Fn(&View) -> u64 + Sync + 'a;
+
 type RenderFn<'a> = dyn Fn(&View) -> Result<Vec<u8>, ApiError> + Sync + 'a;
 
 /// Runs a possibly blocking read and responds with the JSON that `render_body` produces.
@@ -66,9 +68,16 @@ pub(crate) async fn respond_json(
     query: BlockingQuery<impl Fn(&View) -> Revision + Sync>,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError> + Sync,
 ) -> Result<Response, ApiError> {
-    let (body, meta) = ListRead::new(api, call, &query, &render_body).render(options).await?;
-    // Build the headers last: only rendering reveals whether ACLs filtered any results.
-    Ok(body.into_response(meta.headers_with_consistency(&call.0)))
+    ListRead::new(api, call, &query, &render_body).respond(options).await
+}
+
+/// Hashes the versions of rows, for [`ListRead::with_source`].
+pub(crate) fn fingerprint(versions: impl Iterator<Item = impl Hash>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for version in versions {
+        version.hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 /// Like [`respond_json`], for the endpoints at which Consul omits `X-Consul-Effective-Consistency`
@@ -92,6 +101,7 @@ pub(crate) struct ListRead<'a> {
     scope: TopicScope,
     revision_of: &'a RevisionFn<'a>,
     render_body: &'a RenderFn<'a>,
+    source: Option<&'a FingerprintFn<'a>>,
 }
 
 /// The state of a blocking query's data in one `View`. A waiting query holds no `View`, which would
@@ -102,6 +112,8 @@ struct Observation {
     catalog_revision: Revision,
     /// The hash of the response, if it was rendered.
     digest: Option<u64>,
+    /// The fingerprint of the source rows, if the response was rendered.
+    source: Option<u64>,
     cost: Duration,
 }
 
@@ -113,7 +125,21 @@ impl<'a> ListRead<'a> {
         render_body: &'a RenderFn<'a>,
     ) -> Self {
         let BlockingQuery { topics, revision_of, scope } = query;
-        Self { api, call, topics, scope: *scope, revision_of, render_body }
+        Self { api, call, topics, scope: *scope, revision_of, render_body, source: None }
+    }
+
+    /// Makes a blocking query also return when the fingerprint of its source rows changes, even if
+    /// its response does not. Gateways take that as the signal to read other routes.
+    ///
+    /// With [`TopicScope::Full`], the fingerprint must cover the whole response, and alone decides.
+    pub(crate) fn with_source(self, fingerprint: &'a FingerprintFn<'a>) -> Self {
+        Self { source: Some(fingerprint), ..self }
+    }
+
+    pub(crate) async fn respond(&self, options: ReadOptions) -> Result<Response, ApiError> {
+        let (body, meta) = self.render(options).await?;
+        // Build the headers last: only rendering reveals whether ACLs filtered any results.
+        Ok(body.into_response(meta.headers_with_consistency(&self.call.0)))
     }
 
     /// Waits as `options` require, then renders the body.
@@ -148,7 +174,9 @@ impl<'a> ListRead<'a> {
     async fn wait_for_newer(&self, index: Revision) -> Result<(), ApiError> {
         // Register before loading the View, so that no change between the two is missed.
         let mut waiter = self.api.services.reader.register_waiter(self.topics.to_vec());
-        let mut detector = ChangeDetector { index, scope: self.scope, digest: None };
+        let compares = self.scope != TopicScope::Full || self.source.is_some();
+        let mut detector = ChangeDetector { index, compares, digest: None };
+        let (mut source, mut deadline) = (None, None);
         loop {
             let mut seen = self.observe(ScanPurpose::Revision).await?;
             if detector.needs_digest(seen) {
@@ -160,7 +188,16 @@ impl<'a> ListRead<'a> {
             if self.scope == TopicScope::Summary {
                 tokio::time::sleep(seen.cost * SUMMARY_BACKOFF_FACTOR).await;
             }
-            waiter.changed().await;
+            if seen.source.is_some_and(|it| *source.get_or_insert(it) != it) {
+                deadline.get_or_insert(Instant::now() + UNCHANGED_RESPONSE_DELAY);
+            }
+            let Some(deadline) = deadline else {
+                waiter.changed().await;
+                continue;
+            };
+            if deadline <= Instant::now() || timeout_at(deadline, waiter.changed()).await.is_err() {
+                return Ok(());
+            }
         }
     }
 
@@ -172,12 +209,16 @@ impl<'a> ListRead<'a> {
         self.call
             .run_shared(self.api, topics, purpose, |view, _| {
                 let started = Instant::now();
-                let body = renders.then(|| (self.render_body)(view)).transpose()?;
+                let source = self.source.filter(|_| renders).map(|fingerprint| fingerprint(view));
+                let needs_body = renders && self.scope != TopicScope::Full;
+                let body = needs_body.then(|| (self.render_body)(view)).transpose()?;
                 Ok(Observation {
                     revision: revision_for_index_header(self.revision_of, view),
                     catalog_revision: view.revision(),
                     digest: body
-                        .map(|body| BuildHasherDefault::<DefaultHasher>::new().hash_one(body)),
+                        .map(|body| BuildHasherDefault::<DefaultHasher>::new().hash_one(body))
+                        .or(source),
+                    source,
                     cost: started.elapsed(),
                 })
             })
@@ -188,7 +229,8 @@ impl<'a> ListRead<'a> {
 /// Decides whether a blocking query's result has changed since the client's index.
 struct ChangeDetector {
     index: Revision,
-    scope: TopicScope,
+    /// Whether a newer revision may be irrelevant.
+    compares: bool,
     /// The hash of the response that the client has. Without it, any newer revision is a change.
     digest: Option<u64>,
 }
@@ -196,7 +238,7 @@ struct ChangeDetector {
 impl ChangeDetector {
     fn needs_digest(&self, seen: Observation) -> bool {
         match self.digest {
-            _ if self.scope == TopicScope::Full => false,
+            _ if !self.compares => false,
             Some(_) => self.index < seen.revision,
             // A server that has not reached the client's index, as after a restart, may not have
             // the client's response.
@@ -218,16 +260,19 @@ impl ChangeDetector {
 /// 5% of a core.
 const SUMMARY_BACKOFF_FACTOR: u32 = 20;
 
+/// Lets one wake-up with an unchanged response cover a burst of changes, such as a deploy.
+const UNCHANGED_RESPONSE_DELAY: Duration = Duration::from_millis(500);
+
 #[test]
 fn response_from_before_the_clients_index_does_not_hide_a_change() {
     // The client has the value of revision 2, which this server skips after a restart.
-    let mut detector =
-        ChangeDetector { index: Revision(2), scope: TopicScope::Partial, digest: None };
+    let mut detector = ChangeDetector { index: Revision(2), compares: true, digest: None };
     let results = [1, 3].map(Revision).map(|revision| {
         let seen = Observation {
             revision,
             catalog_revision: revision,
             digest: None,
+            source: None,
             cost: Duration::ZERO,
         };
         detector

@@ -1,13 +1,15 @@
-//! Tests that a blocking query keeps waiting through writes that advance its index but leave its
-//! response unchanged (`TopicScope::Partial`).
+//! Tests which writes end a blocking query, and that an unchanged response is not sent at once.
 
 use std::time::Duration;
 
-use futures_util::poll;
+use axum::body::to_bytes;
+use futures_util::future::join_all;
+use futures_util::{FutureExt as _, poll};
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::{render_response, test_api};
 
-/// Checks that a blocking query keeps waiting through `ignored_writes` and returns after
+/// Checks that a blocking query does not return at once after `ignored_writes`, but does after
 /// `waking_write`.
 async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
     let server = test_api(false, Some(1));
@@ -29,7 +31,7 @@ async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
     assert_eq!(server.request(waking_write).await.status(), 200, "{waking_write}");
     let started = tokio::time::Instant::now();
     let after = waiting.await;
-    assert!(started.elapsed() < Duration::from_secs(1), "{query} is not woken by {waking_write}");
+    assert!(started.elapsed().is_zero(), "{query} is not woken by {waking_write}");
     let later = after.headers()["x-consul-index"].to_str().unwrap().parse::<u64>().unwrap();
     assert!(index.parse::<u64>().unwrap() < later);
     let body = |text: &str| text.lines().last().unwrap().to_owned();
@@ -41,12 +43,12 @@ async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn passing_query_ignores_critical_output_changes() {
+async fn passing_query_returns_at_once_only_for_passing_instances() {
     check("/v1/health/service/web?passing", &[CRITICAL_AGAIN, WEB_4], PASSING).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn tag_and_meta_queries_ignore_other_instances() {
+async fn tag_and_meta_queries_return_at_once_only_for_their_instances() {
     check("/v1/health/service/web?tag=v1", &[CRITICAL_AGAIN], WEB_1_PORT).await;
     check("/v1/catalog/service/web?tag=v1", &[PASSING, WEB_4], WEB_1_PORT).await;
     check("/v1/health/service/web?node-meta=rack:r1", &[PASSING], WEB_1_PORT).await;
@@ -56,7 +58,7 @@ async fn tag_and_meta_queries_ignore_other_instances() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn filtered_query_ignores_excluded_items() {
+async fn filtered_query_returns_at_once_only_for_included_items() {
     check("/v1/health/service/web?filter=Service.Port==81", &[PASSING, WEB_4], WEB_1_PORT).await;
     check("/v1/catalog/nodes?filter=Node==n1", &[NODE_2], NODE_1).await;
     check("/v1/catalog/node/n2?filter=Port==83", &[PASSING, NODE_CHECK], WEB_4).await;
@@ -66,7 +68,7 @@ async fn filtered_query_ignores_excluded_items() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_outside_the_response_does_not_wake() {
+async fn change_outside_the_response_does_not_wake_at_once() {
     check("/v1/catalog/service/web", &[PASSING, NODE_CHECK], WEB_4).await;
     check("/v1/catalog/services", &[WEB_4, WEB_1_PORT, PASSING], DATABASE).await;
     check("/v1/catalog/node/n2", &[PASSING, NODE_CHECK], WEB_4).await;
@@ -75,6 +77,46 @@ async fn change_outside_the_response_does_not_wake() {
     check("/v1/health/checks/web", &[NODE_CHECK, WEB_1_PORT], PASSING).await;
     check("/v1/kv/a/?keys", &["PUT /v1/kv/a/b 2"], "PUT /v1/kv/a/c 1").await;
     check("/v1/kv/a/?keys&separator=/", &["PUT /v1/kv/a/d/f 1"], "PUT /v1/kv/a/c 1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_wake_the_routes_of_the_table() {
+    let (server, mut table) = (test_api(false, Some(1)), String::new());
+    for line in SETUP {
+        server.request(line).await;
+    }
+    let (head, rows) = include_str!("wakeups.txt").rsplit_once("\n\n").unwrap();
+    let mut rows: Vec<_> =
+        rows.lines().map(|row| (String::new(), row.split_once(' ').unwrap().1)).collect();
+    let get = async |target: String| {
+        let (head, body) = server.request(&format!("GET /v1/{target}")).await.into_parts();
+        (
+            head.headers["x-consul-index"].to_str().unwrap().to_owned(),
+            to_bytes(body, usize::MAX).await.unwrap(),
+        )
+    };
+    for line in head.lines().filter(|line| !line.starts_with('#')) {
+        let (letter, write) = line.split_once(' ').unwrap();
+        let watches = join_all(rows.iter_mut().map(async |(results, row)| {
+            let route = row.rsplit(' ').next().unwrap();
+            let (index, before) = get(route.to_owned()).await;
+            let separator = if route.contains('?') { '&' } else { '?' };
+            let woken =
+                timeout(Duration::from_secs(2), get(format!("{route}{separator}index={index}")));
+            *results += &match woken.await {
+                Err(_) => ".".to_owned(),
+                Ok((later, _)) if later == index => panic!("{route} keeps its index after {write}"),
+                Ok((_, after)) if after == before => letter.to_owned(),
+                Ok(_) => letter.to_uppercase(),
+            };
+        }));
+        let write = sleep(Duration::from_secs(1)).then(|()| server.request(write));
+        assert_eq!(tokio::join!(watches, write).1.status(), 200, "{line}");
+    }
+    for (results, row) in rows {
+        table.extend([&results, " ", row, "\n"]);
+    }
+    expect_test::expect_file!["wakeups.txt"].assert_eq(&format!("{head}\n\n{table}"));
 }
 
 #[tokio::test(start_paused = true)]
