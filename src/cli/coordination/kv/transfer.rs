@@ -4,16 +4,20 @@
 //! `value`.
 
 use std::ffi::OsStr;
+use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use lictor_base::model::limits::{KV_VALUE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::api::kv::KvPair;
 use crate::api::null_is_default;
 use crate::arguments::too_many_args_error;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cluster::snapshot::read_snapshot;
 use crate::coordination::kv::{key_url_path, parse_key_or_prefix};
 use crate::error::CliError;
 use crate::file;
@@ -22,6 +26,9 @@ use crate::output::Output;
 /// Flags of `lictor kv export`.
 #[derive(Args)]
 pub(crate) struct ExportFlags {
+    /// Reads the keys from a snapshot file, without an agent
+    #[arg(long, value_name = "FILE")]
+    snapshot: Option<PathBuf>,
     /// Prefix to export; all keys by default
     #[arg(value_name = "PREFIX")]
     operands: Vec<String>,
@@ -61,6 +68,15 @@ struct ExportedEntry {
 /// Prints all entries under a prefix as JSON.
 pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), CliError> {
     let prefix = parse_key_or_prefix(&flags.operands)?;
+    if let Some(path) = &flags.snapshot {
+        let catalog = read_snapshot(path, output)?.catalog;
+        let exported = catalog.kv_pairs_with_prefix(prefix.as_bytes()).map(|entry| ExportedEntry {
+            key: String::from_utf8_lossy(entry.key.as_bytes()).into_owned(),
+            flags: entry.flags,
+            value: STANDARD.encode(&entry.value),
+        });
+        return output.print_json_indented(&exported.collect::<Vec<_>>(), "\t");
+    }
     let client = AgentClient::new(&flags.client, output)?;
     let context = "Error querying agent";
     let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
@@ -111,8 +127,13 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         ));
     }
     let client = AgentClient::new(&flags.client, output)?;
+    if import_atomically(&client, &decoded)? {
+        return decoded
+            .iter()
+            .try_for_each(|(key, ..)| output.print_line(&format!("Imported: {key}")));
+    }
     for (key, entry_flags, value) in decoded {
-        let context = format!("Error! Failed writing data for key {key}");
+        let context = write_error_context(&key);
         let mut request = ApiRequest::put(&context, key_url_path(&key)?, value);
         if entry_flags != 0 {
             request = request.with_param("flags", Some(entry_flags.to_string()));
@@ -123,4 +144,46 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         output.print_line(&format!("Imported: {key}"))?;
     }
     Ok(())
+}
+
+/// Writes all entries in one transaction. Returns `false`, and writes nothing, if they do not fit
+/// or the agent accepts no transactions.
+fn import_atomically(
+    client: &AgentClient,
+    entries: &[(String, u64, Vec<u8>)],
+) -> Result<bool, CliError> {
+    // `/v1/kv` rewrites or refuses these keys, but a transaction would store them.
+    let is_unusual = |key: &str| {
+        key_url_path(key).ok().is_none_or(|path| path.contains("//"))
+            || key.contains(char::is_control)
+    };
+    let [(first, ..), _, ..] = entries else { return Ok(false) };
+    if TRANSACTION_OPERATIONS_MAX < entries.len() || entries.iter().any(|(key, ..)| is_unusual(key))
+    {
+        return Ok(false);
+    }
+    let operations = entries.iter().map(|(key, flags, value)| {
+        json!({"KV": {"Verb": "set", "Key": key, "Flags": flags, "Value": STANDARD.encode(value)}})
+    });
+    let (body, context) = (operations.collect::<Value>().to_string(), write_error_context(first));
+    if KV_VALUE_BYTES_MAX < body.len() {
+        return Ok(false);
+    }
+    match client.fetch(&ApiRequest::put(&context, "/v1/txn", body.into_bytes())) {
+        Err(CliError::HttpStatus { code: 409, body, .. }) => {
+            let response: Value = decode_json(&context, body.as_bytes())?;
+            let field = |name| response.pointer("/Errors/0")?.get(name);
+            let failed =
+                field("OpIndex").and_then(|it| entries.get(usize::try_from(it.as_u64()?).ok()?));
+            let context = failed.map_or(context, |(key, ..)| write_error_context(key));
+            let reason = field("What").and_then(Value::as_str).unwrap_or(&body);
+            Err(CliError::with_hint(format!("{context}: {reason}"), "no key was imported"))
+        }
+        Err(CliError::HttpStatus { code: 400 | 403..=405 | 413, .. }) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+fn write_error_context(key: &str) -> String {
+    format!("Error! Failed writing data for key {key}")
 }
