@@ -104,6 +104,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::endpoint::acl::VerifierCache;
+use crate::endpoint::deletions::DeletionLog;
 use crate::endpoint::snapshot::SnapshotLimiter;
 use crate::error::ApiError;
 use crate::read::pool::ReadPool;
@@ -414,6 +415,7 @@ struct ApiInner {
     read_pool: ReadPool<ScanKey>,
     /// Stays empty on a server.
     cache: ResponseCache,
+    deletions: DeletionLog,
 }
 
 impl Api {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::endpoint::acl::VerifierCache;
+use crate::endpoint::deletions::DeletionLog;
 use crate::endpoint::{
     acl, agent, catalog, consumers, coordinate, dns, event, external, failover, health, kv,
     maintenance, mesh, metrics, operator, query, session, snapshot, status, timeline, txn, ui,
@@ -19,6 +20,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         options,
         services,
         snapshot_limiter: snapshot::SnapshotLimiter::default(),
+        deletions: DeletionLog::default(),
         verifiers: VerifierCache::default(),
         read_pool: ReadPool::for_this_machine(),
     }));

@@ -14,6 +14,7 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 
 use crate::Api;
+use crate::endpoint::deletions::TreeDeletion;
 use crate::endpoint::session::parse_lock_session_id;
 use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
@@ -226,7 +227,13 @@ async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix_bytes()?;
     if call.params.has("recurse") {
         let prefix = KvPrefix::new(path);
-        return propose_kv_write(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await;
+        let deletion = TreeDeletion::prepare(&api, &call, &prefix);
+        let response =
+            propose_kv_write(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await?;
+        if let Some(deletion) = deletion {
+            deletion.log(&api, &call);
+        }
+        return Ok(response);
     }
     let key = parse_key(&path)?;
     let cas = parse_u64_param(&call, "cas")?.map(Revision);

@@ -15,6 +15,8 @@ pub(crate) mod health;
 
 pub(crate) mod kv;
 
+pub(crate) mod deletions;
+
 pub(crate) mod session;
 
 pub(crate) mod coordinate;

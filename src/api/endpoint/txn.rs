@@ -14,6 +14,7 @@ use lictor_state::cluster::ProposeError;
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
+use crate::endpoint::deletions::TreeDeletion;
 use crate::error::ApiError;
 use crate::json::transaction::{
     ParsedTxnOp, TxnErrorJson, TxnQueryMetaJson, TxnResponseJson, TxnResultJson, parse_txn_ops,
@@ -81,26 +82,42 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     if is_local {
         return dry_run_txn(&api, &call, options, &op_indexes, &operations).await;
     }
+    commit_txn(&api, &call, &op_indexes, operations).await
+}
+
+async fn commit_txn(
+    api: &Api,
+    call: &ApiCall,
+    op_indexes: &[usize],
+    operations: Vec<TxnOperation>,
+) -> Result<Response, ApiError> {
+    let prefixes = operations.iter().filter_map(|operation| match operation {
+        TxnOperation::KvDeleteTree(tree) => Some((tree.prefix.as_bytes(), &tree.prefix)),
+        _ => None,
+    });
+    // Skip nested prefixes, so that no key is counted twice.
+    let mut prefixes: Vec<_> = prefixes.collect();
+    prefixes.sort_unstable_by_key(|(bytes, _)| *bytes);
+    prefixes.dedup_by(|(inner, _), (outer, _)| inner.starts_with(outer));
+    let deletions: Vec<_> =
+        prefixes.iter().filter_map(|(_, it)| TreeDeletion::prepare(api, call, it)).collect();
     let command = Command::Transact(Transaction { operations });
     let reply = match api.services.proposer.propose_rate_limited(&call.principal, command).await {
         Err(ProposeError::Unauthorized(Denial::Operations(denied))) => {
-            return build_txn_response(
-                &api,
-                &call,
-                Err(denials_to_json(&op_indexes, &denied)),
-                None,
-            );
+            return build_txn_response(api, call, Err(denials_to_json(op_indexes, &denied)), None);
         }
         result => result?,
     };
     match reply {
-        Reply::Transacted(found) => build_txn_response(&api, &call, Ok(&found), None),
-        Reply::Aborted(failed) => build_txn_response(
-            &api,
-            &call,
-            Err(failures_to_json(&call, &op_indexes, &failed)),
-            None,
-        ),
+        Reply::Transacted(found) => {
+            for deletion in deletions {
+                deletion.log(api, call);
+            }
+            build_txn_response(api, call, Ok(&found), None)
+        }
+        Reply::Aborted(failed) => {
+            build_txn_response(api, call, Err(failures_to_json(call, op_indexes, &failed)), None)
+        }
         Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         Reply::Done(_) | Reply::CasMismatch | Reply::LockFailed(_) | Reply::Updated(_) => {
             Err(ApiError::Internal(format!("unexpected reply to a transaction: {reply:?}")))
