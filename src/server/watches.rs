@@ -13,6 +13,7 @@ use lictor_agent::WatchHandlerRunner;
 use lictor_api::HttpCaller;
 use lictor_api::router::HttpService;
 use lictor_base::model::config::watch::{WatchDefinition, WatchProgress};
+use lictor_base::model::http::{PREFIX_DENIED_HEADER, PREFIX_DENIED_MESSAGE};
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::report::problem_watch::{
     POLL_INTERVAL, POLL_TIMEOUT, build_failure_overview,
@@ -75,7 +76,9 @@ impl WatchRunner {
     /// itself have requested the reload that removed the watch.
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
-        while let Some(answer) = stop.run_until_cancelled(self.fetch_next(&watch, &progress)).await
+        let mut is_denied = false;
+        while let Some(answer) =
+            stop.run_until_cancelled(self.fetch_next(&watch, &progress, &mut is_denied)).await
         {
             let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
             match answer {
@@ -101,8 +104,9 @@ impl WatchRunner {
         &self,
         watch: &WatchDefinition,
         progress: &WatchProgress,
+        is_denied: &mut bool,
     ) -> Result<(u64, Value), String> {
-        let query = self.run_blocking_query(watch, progress.index);
+        let query = self.run_blocking_query(watch, progress.index, is_denied);
         if !watch.query.is_for_problems() {
             return query.await;
         }
@@ -118,6 +122,7 @@ impl WatchRunner {
         &self,
         watch: &WatchDefinition,
         index: u64,
+        is_denied: &mut bool,
     ) -> Result<(u64, Value), String> {
         let (query, encode) = (&watch.query, |text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let mut uri = format!("{}{}?index={index}", query.route, encode(&query.subject));
@@ -136,6 +141,11 @@ impl WatchRunner {
             to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let index =
             head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
+        let was_denied =
+            std::mem::replace(is_denied, head.headers.contains_key(PREFIX_DENIED_HEADER));
+        if *is_denied && !was_denied {
+            tracing::warn!(watch = watch.name, "{PREFIX_DENIED_MESSAGE}");
+        }
         match (head.status, index) {
             (StatusCode::OK, Some(index)) => {
                 Ok((index, serde_json::from_slice(&body).map_err(|error| error.to_string())?))

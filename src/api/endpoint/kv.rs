@@ -6,9 +6,11 @@ use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use lictor_base::model::http::PREFIX_DENIED_HEADER;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::number::Revision;
+use lictor_state::acl::NamedResource;
 use lictor_state::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
@@ -100,6 +102,9 @@ async fn read_prefix<T: Clone + Send + Sync + 'static>(
     let ((result, repeatable), index) = read.collect(options, collect).await?;
     let mut headers = call.index_and_leader_headers(&index);
     headers.extend(repeatable);
+    if !call.acl.can_read_all_with_prefix(NamedResource::Key, prefix) {
+        headers.insert(PREFIX_DENIED_HEADER, HeaderValue::from_static("true"));
+    }
     Ok((result, headers))
 }
 

@@ -1,5 +1,6 @@
 //! Warns the user when ACLs have hidden a part of a command's output.
 
+use lictor_base::model::http::PREFIX_DENIED_MESSAGE;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -15,6 +16,14 @@ impl AgentClient {
         } else if self.endpoint.token.is_none() && self.is_catalog_read_denied() {
             output.print_diagnostic("note: without a token, some nodes or services may be hidden");
         }
+    }
+
+    /// Returns whether it has printed the note.
+    pub(crate) fn warn_if_prefix_denied(&self, output: &mut Output) -> bool {
+        if self.is_prefix_denied.get() {
+            output.print_diagnostic(&format!("note: {PREFIX_DENIED_MESSAGE}"));
+        }
+        self.is_prefix_denied.get()
     }
 
     /// Returns whether ACLs deny this client read access to nodes or services. It queries the

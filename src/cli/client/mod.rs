@@ -5,7 +5,7 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::http::HINT_HEADER;
+use lictor_base::model::http::{HINT_HEADER, PREFIX_DENIED_HEADER};
 use lictor_base::model::limits;
 use lictor_base::model::marker::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::report::consumers::TOOL_HEADER;
@@ -141,6 +141,8 @@ pub(super) struct AgentClient {
     datacenter: Option<String>,
     /// Whether any response reported that ACLs filtered its results.
     is_filtered: Cell<bool>,
+    /// Whether the last response was for a key prefix that the token may not read entirely.
+    is_prefix_denied: Cell<bool>,
 }
 
 impl AgentClient {
@@ -194,7 +196,15 @@ impl AgentClient {
         )?;
         let datacenter = flags.datacenter.clone();
         let (stale, is_filtered) = (flags.stale, Cell::new(false));
-        Ok(Self { runtime, http, endpoint, stale, datacenter, is_filtered })
+        Ok(Self {
+            runtime,
+            http,
+            endpoint,
+            stale,
+            datacenter,
+            is_filtered,
+            is_prefix_denied: false.into(),
+        })
     }
 
     /// Sends a request and returns the response body. Any status other than 200 is an error.
@@ -366,6 +376,7 @@ impl AgentClient {
     }
 
     fn remember_if_acl_filtered(&self, response: &reqwest::Response) {
+        self.is_prefix_denied.set(response.headers().contains_key(PREFIX_DENIED_HEADER));
         if response.headers().get(FILTERED_HEADER).is_some_and(|filtered| filtered == "true") {
             self.is_filtered.set(true);
         }

@@ -83,7 +83,7 @@ async fn watch_loop(
         KV_ROUTE => key_url_path(&query.subject)?,
         route => format!("{route}{}", endpoint::percent_encode(&query.subject)),
     };
-    let (mut progress, mut failures) = (WatchProgress::default(), 0);
+    let (mut progress, mut failures, mut has_warned) = (WatchProgress::default(), 0, false);
     loop {
         let mut request =
             ApiRequest { query: query.params.clone(), ..ApiRequest::get(ERROR_CONTEXT, &path) };
@@ -122,6 +122,7 @@ async fn watch_loop(
             }
         };
         failures = 0;
+        has_warned = has_warned || client.warn_if_prefix_denied(output);
         let Some(data) = progress.advance_and_extract_changes(query, next, value) else { continue };
         if flags.child.is_empty() {
             return output.print_json_indented(&data, "    ");

@@ -178,10 +178,16 @@ impl Authorizer {
     /// nothing about the resources that exist.
     #[must_use]
     pub fn can_read_all(&self, kind: NamedResource) -> bool {
+        self.can_read_all_with_prefix(kind, b"")
+    }
+
+    /// Like [`Authorizer::can_read_all`], for the names that start with `prefix`.
+    #[must_use]
+    pub fn can_read_all_with_prefix(&self, kind: NamedResource, prefix: &[u8]) -> bool {
         match self.clone().without_missing_rule_log().0 {
             AuthorizerKind::AllowAll => true,
             AuthorizerKind::Rules(policy) => {
-                policy.allows_all_under_prefix(kind, b"", AccessLevel::Read)
+                policy.allows_all_under_prefix(kind, prefix, AccessLevel::Read)
             }
         }
     }

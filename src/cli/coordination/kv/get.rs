@@ -54,6 +54,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let body = client.fetch_if_exists(
             &request.with_param("keys", None).with_param("separator", separator),
         )?;
+        client.warn_if_prefix_denied(output);
         let keys: Vec<String> = match body {
             Some(body) => decode_json(ERROR_CONTEXT, &body)?,
             None => Vec::new(),
@@ -66,6 +67,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     let request = if flags.recurse { request.with_param("recurse", None) } else { request };
     let body = client.fetch_if_exists(&request)?;
+    client.warn_if_prefix_denied(output);
     let entries: Vec<KvPair> = match &body {
         Some(body) => decode_json(ERROR_CONTEXT, body)?,
         None if flags.recurse => Vec::new(),

@@ -84,6 +84,7 @@ pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Cli
         Some(body) => decode_json(context, &body)?,
         None => Vec::new(),
     };
+    client.warn_if_prefix_denied(output);
     let exported = entries.into_iter().map(|entry| ExportedEntry {
         key: entry.key,
         flags: entry.flags,
