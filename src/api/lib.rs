@@ -82,7 +82,7 @@ use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::cluster::member::Member;
-use lictor_base::model::config::dns::DnsSettings;
+use lictor_base::model::config::dns::{AnswerFormat, DnsSettings};
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
@@ -205,6 +205,10 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
 
     /// Returns the current `dns_config` settings.
     fn dns_settings(&self) -> DnsSettings;
+    /// Returns the settings that a client agent sends with its DNS queries.
+    fn forwarded_dns_format(&self) -> Option<Arc<AnswerFormat>> {
+        None
+    }
     /// Returns the recent changes to checks, services, nodes and members.
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog>;
     /// Returns the part of that history that this agent has without asking a server.

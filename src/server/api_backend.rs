@@ -16,7 +16,7 @@ use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::cluster::member::Member;
-use lictor_base::model::config::dns::DnsSettings;
+use lictor_base::model::config::dns::{AnswerFormat, DnsSettings};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::ConsumerRecords;
@@ -322,6 +322,10 @@ impl AgentBackend for RunningAgentHandle {
 
     fn dns_settings(&self) -> DnsSettings {
         self.dns.responder.config.load().settings.clone()
+    }
+
+    fn forwarded_dns_format(&self) -> Option<Arc<AnswerFormat>> {
+        self.dns.responder.forwarded_format()
     }
 
     fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {

@@ -17,7 +17,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use axum::response::Response;
 use lictor_base::model::cluster::coordinate::Coordinate;
-use lictor_base::model::config::dns::SelectionPolicy;
+use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
 use lictor_base::model::limits::HTTP_BODY_EXEMPT_BYTES;
 use lictor_base::model::marker::NO_SERVERS;
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -137,6 +137,8 @@ struct RelayedByHeader {
     dns_selection: Option<Arc<SelectionPolicy>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dns_only_passing: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dns_format: Option<Arc<AnswerFormat>>,
 }
 
 impl Default for RelayedByHeader {
@@ -155,6 +157,7 @@ impl Default for RelayedByHeader {
             has_token_changed: false,
             dns_rights: None,
             dns_selection: None,
+            dns_format: None,
             dns_only_passing: None,
         }
     }
@@ -186,8 +189,9 @@ impl RelayingAgent {
             default_secret: None,
             uses_default_secret: lends_secret,
             has_token_changed: header_value.has_token_changed,
-            dns_profile: dns_rights
-                .map(|permissions| Arc::new(DnsProfile { permissions, selection })),
+            dns_profile: dns_rights.map(|permissions| {
+                Arc::new(DnsProfile { permissions, selection, format: header_value.dns_format })
+            }),
             dns_only_passing: header_value.dns_only_passing.filter(|_| !is_abroad),
         }
     }
@@ -312,7 +316,9 @@ pub(crate) async fn forward_dns_api_request(
 pub(crate) fn add_local_dns_settings(api: &Api, agent: &mut RelayingAgent) {
     let settings = api.services.backend.dns_settings();
     let permissions = DnsPermissions::from_token_resolver(&*api.services.tokens);
-    agent.dns_profile = Some(Arc::new(DnsProfile { permissions, selection: settings.selection }));
+    let format = api.services.backend.forwarded_dns_format();
+    agent.dns_profile =
+        Some(Arc::new(DnsProfile { permissions, selection: settings.selection, format }));
     agent.dns_only_passing = Some(settings.only_passing);
 }
 
@@ -376,6 +382,7 @@ pub(crate) fn build_forwarded_request_head(
         dns_rights: agent.dns_profile.as_ref().map(|profile| profile.permissions.clone()),
         dns_selection: agent.dns_profile.as_ref().and_then(|it| it.selection_if_configured()),
         dns_only_passing: agent.dns_only_passing,
+        dns_format: agent.dns_profile.as_ref().and_then(|it| it.format.clone()),
     };
     let relayed_by = serde_json::to_vec(&relayed_by).unwrap_or_default();
     if let Ok(relayed_by) = HeaderValue::from_bytes(&relayed_by) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::config::dns::SelectionPolicy;
+use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_state::acl::DnsPermissions;
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
@@ -36,6 +36,8 @@ pub struct ResolveRequest {
     /// The forwarding agent's `prefer` and `fail_open` settings; `None` if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<Arc<SelectionPolicy>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<Arc<AnswerFormat>>,
     /// An ID for a signed DNS UPDATE, which stays the same when the agent retries this RPC call. It
     /// lets the server distinguish such a retry from a separate, identical UPDATE message.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use hickory_proto::rr::Name;
-use lictor_base::model::config::dns::DnsConfig;
+use lictor_base::model::config::dns::{AnswerFormat, DnsConfig};
 
 use crate::responder::record::{parse_host_name, prepend_label};
 use crate::responder::wire::name::WireName;
@@ -23,6 +24,7 @@ pub struct ResponderConfig {
     /// Maps an apex to its index in `dynamic_zones`.
     dynamic_index: ApexIndex,
     is_duplicate_cluster: bool,
+    pub answer_format: Arc<AnswerFormat>,
 }
 
 /// A domain that the catalog is served under, with precomputed names that are common in answers.
@@ -56,6 +58,7 @@ impl ResponderConfig {
             .filter(|apex| dynamic_index.insert_apex(apex));
         let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
         Self {
+            answer_format: Arc::new(config.to_answer_format()),
             config,
             domain,
             alt_domain,
@@ -69,6 +72,13 @@ impl ResponderConfig {
     #[must_use]
     pub fn with_duplicate_cluster(&self, is_duplicate_cluster: bool) -> Self {
         Self { is_duplicate_cluster, ..self.clone() }
+    }
+
+    /// Returns the configuration with which a server answers for a client agent.
+    #[must_use]
+    pub fn for_client_agent(&self, format: &AnswerFormat) -> Self {
+        let config = self.config.clone().with_answer_format(format.clone());
+        Self { is_duplicate_cluster: self.is_duplicate_cluster, ..Self::new(config) }
     }
 
     /// Returns whether an earlier cluster may have the names that this catalog lacks. Negative

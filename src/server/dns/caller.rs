@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lictor_base::model::config::dns::SelectionPolicy;
+use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
 use lictor_cluster::remote::{CrossDcQuery, ResolveRequest};
 use lictor_dns::responder::upstream::RemoteCaller;
 use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};
@@ -41,13 +41,13 @@ impl DnsCaller {
         request: ResolveRequest,
         tokens: &dyn TokenResolver,
     ) -> Self {
-        let ResolveRequest { client, wants_wan, visit, rights, selection, .. } = request;
+        let ResolveRequest { client, wants_wan, visit, rights, selection, format, .. } = request;
         let mut selection = selection.unwrap_or_default();
         if visit.is_some() {
             // A node with the same name in this datacenter is another machine.
             Arc::make_mut(&mut selection).node = None;
         }
-        let profile = rights.map(|permissions| DnsProfile { permissions, selection });
+        let profile = rights.map(|permissions| DnsProfile { permissions, selection, format });
         let Some(visit) = visit else { return Self::new(client, wants_wan, profile) };
         let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
         let remote = Some(RemoteCaller { wants_wan: visit.wants_wan, query });
@@ -68,24 +68,30 @@ impl DnsCaller {
         self.delegated.as_ref().map(|(profile, _)| &*profile.selection)
     }
 
+    pub(super) fn forwarding_agent_format(&self) -> Option<&Arc<AnswerFormat>> {
+        self.delegated.as_ref()?.0.format.as_ref()
+    }
+
     /// Returns whether the query was forwarded by another agent, which has already checked the
     /// client against its own access lists.
     pub(super) fn is_forwarded_by_other_agent(&self) -> bool {
         self.remote.is_some() || self.delegated.is_some()
     }
 
-    /// Returns the caller information to send with a forwarded query. `tokens` and `selection` are
+    /// Returns the caller information to send with a forwarded query. The arguments are
     /// this agent's.
     pub(super) fn to_forwarded(
         &self,
         tokens: &dyn TokenResolver,
         selection: &Arc<SelectionPolicy>,
+        format: Option<Arc<AnswerFormat>>,
     ) -> ForwardedCaller {
         let profile = match &self.delegated {
             Some((profile, _)) => profile.clone(),
             None => DnsProfile {
                 permissions: DnsPermissions::from_token_resolver(tokens),
                 selection: Arc::clone(selection),
+                format,
             },
         };
         ForwardedCaller { client: self.client, wants_wan: self.wants_wan, profile }
@@ -114,6 +120,7 @@ impl ForwardedCaller {
             visit,
             rights: Some(self.profile.permissions.clone()),
             selection: self.profile.selection_if_configured(),
+            format: self.profile.format.clone(),
             nonce: None,
         }
     }

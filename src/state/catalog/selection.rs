@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::config::dns::{Proximity, SelectionPolicy};
+use lictor_base::model::config::dns::{AnswerFormat, Proximity, SelectionPolicy};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::marker::TERMINATING_POD_OUTPUT;
 use lictor_base::model::name::ServiceName;
@@ -35,6 +35,8 @@ use crate::catalog::state::{Instance, ServiceEntry};
 pub struct DnsProfile {
     pub permissions: DnsPermissions,
     pub selection: Arc<SelectionPolicy>,
+    /// `None` for a server, and for a client agent before version 0.16.0.
+    pub format: Option<Arc<AnswerFormat>>,
 }
 
 impl DnsProfile {

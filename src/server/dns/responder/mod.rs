@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::config::dns::DnsConfig;
+use lictor_base::model::config::dns::{AnswerFormat, DnsConfig};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::consumers::{ConsumerLog, LookupProtocol, LookupRecorder};
 use lictor_base::model::time::Now;
@@ -169,20 +169,33 @@ impl DnsResponder {
         }
     }
 
-    /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions instead of
-    /// those of this agent's DNS token.
+    /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions, domains,
+    /// TTLs and answer limits.
     pub(in crate::dns) fn snapshot_for_caller(&self, caller: &DnsCaller) -> ResponderSnapshot {
-        match caller.forwarding_agent_authorizer() {
-            Some(acl) => {
-                ResponderSnapshot { acl: acl.clone(), is_token_resolved: true, ..self.snapshot() }
-            }
-            None => self.snapshot(),
+        let mut snapshot = self.snapshot();
+        if let Some(acl) = caller.forwarding_agent_authorizer() {
+            (snapshot.acl, snapshot.is_token_resolved) = (acl.clone(), true);
         }
+        if let Some(format) =
+            caller.forwarding_agent_format().filter(|it| **it != snapshot.config.answer_format)
+        {
+            snapshot.config = Guard::from_inner(Arc::new(snapshot.config.for_client_agent(format)));
+        }
+        snapshot
+    }
+
+    /// Returns the settings that a client agent sends with its queries, or `None` on a server.
+    pub(crate) fn forwarded_format(&self) -> Option<Arc<AnswerFormat>> {
+        self.fetcher.servers().map(|_| Arc::clone(&self.config.load().answer_format))
     }
 
     /// Describes `caller` to a server, with this agent's permissions unless it has its own.
     pub(in crate::dns) fn to_forwarded_caller(&self, caller: &DnsCaller) -> ForwardedCaller {
-        caller.to_forwarded(self.token.tokens(), &self.config.load().settings.selection)
+        caller.to_forwarded(
+            self.token.tokens(),
+            &self.config.load().settings.selection,
+            self.forwarded_format(),
+        )
     }
 
     pub(in crate::dns) fn age(&self) -> Duration {

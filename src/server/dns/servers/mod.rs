@@ -97,6 +97,7 @@ impl ServerResolver {
             visit: None,
             rights: None,
             selection: None,
+            format: None,
             nonce,
         };
         self.cache.forward_dns_query(&request, UPDATE_TIMEOUT).await.ok()

@@ -45,6 +45,47 @@ pub struct DnsConfig {
     pub settings: DnsSettings,
 }
 
+/// The settings that a client agent sends with a forwarded query, so that the server's answer
+/// matches the agent's own answers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnswerFormat {
+    domain: String,
+    alt_domain: Option<String>,
+    node_ttl: Ttl,
+    service_ttl: PerService<Ttl>,
+    negative_ttl: u32,
+    answers: PerService<u16>,
+    a_record_limit: u16,
+}
+
+impl DnsConfig {
+    #[must_use]
+    pub fn to_answer_format(&self) -> AnswerFormat {
+        let settings = &self.settings;
+        AnswerFormat {
+            domain: self.domain.clone(),
+            alt_domain: self.alt_domain.clone(),
+            node_ttl: settings.node_ttl,
+            service_ttl: settings.service_ttl.clone(),
+            negative_ttl: settings.soa.min_ttl,
+            answers: settings.answers.clone(),
+            a_record_limit: settings.a_record_limit,
+        }
+    }
+
+    #[must_use]
+    pub fn with_answer_format(mut self, format: AnswerFormat) -> Self {
+        // If possible, keep serving an own domain, because CNAMEs in dynamic zones may point to it.
+        let own = Some(self.domain).filter(|it| *it != format.domain).or(self.alt_domain);
+        (self.domain, self.alt_domain) = (format.domain, format.alt_domain.or(own));
+        let settings = &mut self.settings;
+        (settings.node_ttl, settings.service_ttl) = (format.node_ttl, format.service_ttl);
+        (settings.answers, settings.a_record_limit) = (format.answers, format.a_record_limit);
+        settings.soa.min_ttl = format.negative_ttl;
+        self
+    }
+}
+
 /// The `dns_config` settings that affect answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsSettings {
