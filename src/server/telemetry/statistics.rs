@@ -45,7 +45,7 @@ impl StatsCollector<'_> {
             ("catalog", self.catalog_section()),
             // An older CLI would count these as problems if they were in `notices`.
             ("config_notices", self.handle.config_notices.load().to_vec()),
-            ("consul", self.consul_section()),
+            ("consul", self.consul_section(&members)),
             ("raft", self.raft_section()),
             ("runtime", runtime_section()),
             ("serf_lan", self.gossip_section(&members, self.handle.agent.event_lamport_time())),
@@ -145,13 +145,16 @@ impl StatsCollector<'_> {
         section
     }
 
-    fn consul_section(&self) -> StatsSection {
+    fn consul_section(&self, members: &[Member]) -> StatsSection {
         let leader = self.cluster.leader_address();
         let has_acls = self.handle.tokens.is_acl_enabled();
+        let servers =
+            members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive).count();
         vec![
             ("acl", if has_acls { "enabled" } else { "disabled" }.to_owned()),
             ("bootstrap", self.handle.identity.is_bootstrap.to_string()),
             ("known_datacenters", self.datacenter_count().to_string()),
+            ("known_servers", servers.to_string()),
             ("leader", self.cluster.is_leader.to_string()),
             ("leader_addr", leader.map(|address| address.to_string()).unwrap_or_default()),
             ("server", self.handle.datacenters.is_some().to_string()),
