@@ -52,9 +52,17 @@ impl ArgumentError {
         }
     }
 
-    /// Returns a "did you mean" suggestion, if there is one.
+    /// Returns a suggestion or an explanation, if there is one.
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
+            Self::UnknownCommand { word: Some(word), .. }
+                if ["connect", "intention", "config"].contains(&word.as_str()) =>
+            {
+                Some(
+                    "this command belongs to Consul's service mesh, and lictor has no mesh"
+                        .to_owned(),
+                )
+            }
             Self::UnknownCommand { nearest, .. } | Self::UnknownSubcommand { nearest, .. } => {
                 nearest.as_ref().map(|name| format!("did you mean `{name}`?"))
             }

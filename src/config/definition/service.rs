@@ -338,6 +338,13 @@ fn read_service_mesh_config(
     name: &ServiceName,
 ) -> Option<Box<MeshConfig>> {
     let part = |key| value.get(key).map(to_json);
+    let sidecar = part("connect").and_then(|it| find_field(&it, "sidecarservice").cloned());
+    let proxy = part("proxy").or_else(|| find_field(sidecar.as_ref()?, "proxy").cloned());
+    if proxy.is_some_and(|it| find_field(&it, "upstreams").is_some()) {
+        let text =
+            "has upstreams, but lictor has no service mesh; let it connect to their DNS names";
+        diagnostics.warn(&value.location, format!("service `{name}` {text}"));
+    }
     crate::definition::mesh::parse_service_mesh_config(
         read::get_str(value, "kind"),
         part("proxy"),
@@ -349,6 +356,14 @@ fn read_service_mesh_config(
             .report(ConfigError::at(&value.location, text), format!("Invalid Proxy: {error}"));
         None
     })
+}
+
+/// Finds a field that is not empty, in any letter case, and with or without underscores. An HCL
+/// block is a list of objects.
+fn find_field<'a>(value: &'a serde_json::Value, name: &str) -> Option<&'a serde_json::Value> {
+    let mut fields = value.get(0).unwrap_or(value).as_object()?.iter();
+    let (_, found) = fields.find(|(key, _)| key.replace('_', "").eq_ignore_ascii_case(name))?;
+    (found.is_object() || found.get(0).is_some()).then_some(found)
 }
 
 fn read_weights(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Weights {
