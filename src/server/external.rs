@@ -72,6 +72,7 @@ impl ExternalAccess {
     }
 
     pub(crate) fn reload(&self, config: &Config) {
+        self.prober.reload_roots();
         self.kubernetes
             .send_if_modified(|it| std::mem::replace(it, config.kubernetes.clone()) != *it);
         self.checks

@@ -36,6 +36,11 @@ impl ExternalProber {
         })
     }
 
+    /// Makes the next check read the system's root certificates again.
+    pub fn reload_roots(&self) {
+        self.0.agent_tls.reload_from(&AgentTls::default());
+    }
+
     /// Returns `None` unless the definition has an HTTP, TCP or gRPC target, or if a host name lookup
     /// could not start.
     pub async fn run(
