@@ -18,11 +18,13 @@ use hyper_util::rt::TokioIo;
 use lictor_base::model::definition::ProbeTls;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{
-    CHECK_BODY_READ_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_REDIRECTS_MAX,
+    CHECK_BODIES_DISCARDED_MAX, CHECK_BODY_READ_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_REDIRECTS_MAX,
 };
 use lictor_base::model::time::GoDuration;
+use lictor_base::supervise::process::in_current_sim_process;
 use lictor_base::util::error_chain::root_cause_message;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::probe::ProbeResult;
 use crate::probe::connect::{ProbeConnector, ProbeStream};
@@ -51,7 +53,10 @@ pub(super) struct HttpProbe<'a> {
 pub(super) enum RedirectPolicy {
     Never,
     SameOrigin,
+    /// Credentials follow a redirect to the same host or a subdomain, as in Go.
     Anywhere,
+    /// Credentials stay at the origin. For external checks.
+    AnywhereWithoutCredentials,
 }
 
 /// Runs the check once. The HTTP status code alone determines the result, even if reading the body
@@ -65,9 +70,11 @@ pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> 
             let code = response.status();
             let mut tail = OutputTail::new(request.output_bytes_max);
             // If reading the body times out, the output contains the part received so far.
-            let reading =
-                poll_connection_during(&mut connection, read_body(response.into_body(), &mut tail));
-            let _ = timeout_at(deadline, reading).await;
+            let mut body = response.into_body();
+            let reading = poll_connection_during(&mut connection, read_body(&mut body, &mut tail));
+            if timeout_at(deadline, reading).await == Ok(true) {
+                discard_in_background(body, connection, deadline);
+            }
             let body = tail.to_string_lossy();
             let reason = code.canonical_reason().unwrap_or_default();
             let number = code.as_u16();
@@ -102,9 +109,8 @@ async fn fetch_following_redirects(
 ) -> Result<(Response<Incoming>, HttpConnection), String> {
     let mut request = ProbeRequest::new(probe, method)?;
     let mut builder = Builder::new();
-    // Send header names in title case (`Content-Type`) as Go's HTTP client does, because some
-    // servers compare them case-sensitively.
-    builder.title_case_headers(true);
+    // Some servers compare header names case-sensitively. `make_tolerant` needs the head in one write.
+    builder.title_case_headers(true).writev(false);
     // Only the status decides, so tolerate the imperfect headers that Go's client tolerates.
     builder
         .allow_obsolete_multiline_headers_in_responses(true)
@@ -116,7 +122,8 @@ async fn fetch_following_redirects(
         let tls = request.is_https().then_some(&probe.tls);
         let stream =
             connector.connect(&address, tls, &[]).await.map_err(|error| error.to_string())?;
-        let handshake = builder.handshake(TokioIo::new(make_tolerant(stream)));
+        let handshake = builder
+            .handshake(TokioIo::new(make_tolerant(stream, probe.header.keys().cloned().collect())));
         let (mut sender, connection) =
             handshake.await.map_err(|error| root_cause_message(&error))?;
         let mut connection = connection.fuse();
@@ -162,14 +169,32 @@ async fn poll_connection_during<T>(
     }
 }
 
-/// Reads the body into `tail`, and stops once `CHECK_BODY_READ_BYTES_MAX` bytes have been read.
-async fn read_body(mut body: Incoming, tail: &mut OutputTail) {
+/// Reads `CHECK_BODY_READ_BYTES_MAX` bytes of the body into `tail`. Returns whether more may follow.
+async fn read_body(body: &mut Incoming, tail: &mut OutputTail) -> bool {
     while tail.total() < CHECK_BODY_READ_BYTES_MAX {
-        let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await else {
-            return;
+        let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await else {
+            return false;
         };
         if let Some(chunk) = frame.data_ref() {
             tail.push(chunk);
         }
     }
+    true
+}
+
+/// Reads the rest of a long body, because the target would log a reset connection at each run.
+#[expect(clippy::disallowed_methods, reason = "the task outlives its check run until the deadline")]
+fn discard_in_background(mut body: Incoming, mut connection: HttpConnection, deadline: Instant) {
+    static PERMITS: Semaphore = Semaphore::const_new(CHECK_BODIES_DISCARDED_MAX);
+    let Ok(permit) = PERMITS.try_acquire() else { return };
+    tokio::spawn(in_current_sim_process(async move {
+        let discarding = async {
+            while read_body(&mut body, &mut OutputTail::new(1)).await {
+                // The pause keeps an endless body from occupying a core.
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let _ = timeout_at(deadline, poll_connection_during(&mut connection, discarding)).await;
+        drop(permit);
+    }));
 }

@@ -13,6 +13,8 @@ use crate::probe::url::{NormalizedUrl, decode_zoned_host};
 pub(super) struct ProbeRequest {
     method: Method,
     url: Url,
+    /// The host of the check's own URL.
+    first_host: String,
     headers: HeaderMap,
     body: String,
 }
@@ -37,7 +39,8 @@ impl ProbeRequest {
                 .entry(header::AUTHORIZATION)
                 .or_insert(parse_header_value(&format!("Basic {login}"))?);
         }
-        Ok(Self { method, url, headers, body: probe.body.to_owned() })
+        let first_host = url.host_str().unwrap_or_default().to_owned();
+        Ok(Self { method, url, first_host, headers, body: probe.body.to_owned() })
     }
 
     pub(super) fn is_https(&self) -> bool {
@@ -89,14 +92,14 @@ impl ProbeRequest {
         let is_allowed = |next: &Url| match policy {
             RedirectPolicy::Never => false,
             RedirectPolicy::SameOrigin => next.origin() == self.url.origin(),
-            RedirectPolicy::Anywhere => true,
+            RedirectPolicy::Anywhere | RedirectPolicy::AnywhereWithoutCredentials => true,
         };
         let Some(next) = next.filter(is_allowed) else { return false };
         if becomes_get {
             (self.method, self.body) = (Method::GET, String::new());
             self.remove_headers(&BODY_HEADERS);
         }
-        if next.origin() != self.url.origin() {
+        if !self.keeps_credentials(&next, policy) {
             self.remove_headers(&CREDENTIAL_HEADERS);
         }
         if next.host() != self.url.host() {
@@ -114,6 +117,14 @@ impl ProbeRequest {
             self.headers.insert(header::REFERER, referer);
         }
         true
+    }
+
+    fn keeps_credentials(&self, next: &Url, policy: RedirectPolicy) -> bool {
+        let labels = next.host_str().and_then(|host| host.strip_suffix(&self.first_host));
+        let is_within_host = labels.is_some_and(|it| it.is_empty() || it.ends_with('.'));
+        let is_downgrade = self.is_https() && next.scheme() != "https";
+        next.origin() == self.url.origin()
+            || (policy == RedirectPolicy::Anywhere && is_within_host && !is_downgrade)
     }
 
     fn remove_headers(&mut self, names: &[&str]) {
@@ -155,6 +166,28 @@ fn parse_header_value(text: &str) -> Result<HeaderValue, String> {
 const BODY_HEADERS: [&str; 4] =
     ["content-type", "content-length", "content-encoding", "transfer-encoding"];
 
-/// Headers that are removed when a redirect changes the scheme, host or port.
+/// Headers that are removed when a redirect leads to a less trusted target.
 const CREDENTIAL_HEADERS: [&str; 5] =
     ["authorization", "proxy-authorization", "www-authenticate", "cookie", "cookie2"];
+
+#[test]
+fn credentials_stay_within_the_host_and_its_subdomains() {
+    let (url, first_host) = ("https://a.web.test".parse().unwrap(), "web.test".to_owned());
+    let (method, headers, body) = Default::default();
+    let request = ProbeRequest { method, url, first_host, headers, body };
+    for (next, expected) in [
+        ("https://a.web.test/x", [true, true]),
+        ("https://web.test:8443", [true, false]),
+        ("https://B.web.test", [true, false]),
+        ("https://cobweb.test", [false, false]),
+        ("https://test", [false, false]),
+        ("http://a.web.test", [false, false]),
+    ] {
+        let policies = [RedirectPolicy::Anywhere, RedirectPolicy::AnywhereWithoutCredentials];
+        assert_eq!(
+            policies.map(|it| request.keeps_credentials(&next.parse().unwrap(), it)),
+            expected,
+            "{next}"
+        );
+    }
+}

@@ -171,6 +171,9 @@ impl ProbeClients {
                     redirects: match (disable_redirects, stays_at_origin) {
                         (true, _) => RedirectPolicy::Never,
                         (false, true) => RedirectPolicy::SameOrigin,
+                        (false, false) if connector.resolver.guard.is_some() => {
+                            RedirectPolicy::AnywhereWithoutCredentials
+                        }
                         (false, false) => RedirectPolicy::Anywhere,
                     },
                     timeout: time_limit,

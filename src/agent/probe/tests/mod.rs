@@ -245,6 +245,21 @@ async fn redirects_are_followed_up_to_limit() {
 }
 
 #[tokio::test]
+async fn long_body_is_discarded_without_a_reset() {
+    let (sender, mut results) = tokio::sync::mpsc::channel(1);
+    let address = spawn_server(move |mut stream, _| {
+        let sender = sender.clone();
+        async move {
+            let response = [b"HTTP/1.1 200 OK\r\n\r\n".to_vec(), vec![b'x'; 16 << 20]].concat();
+            sender.send(stream.write_all(&response).await).await.unwrap();
+        }
+    })
+    .await;
+    run_probe(http_probe(address, Duration::from_secs(600)), 10).await;
+    results.recv().await.unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn endless_body_is_read_up_to_limit() {
     let address = spawn_server(|mut stream, _| async move {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;

@@ -34,7 +34,7 @@ async fn redirects_rewrite_method_and_confine_credentials() {
         spawn_redirect_server().await.port().to_string(),
     );
     let header = BTreeMap::from(
-        [("Host", "web"), ("Cookie", "c")].map(|(name, value)| (name.into(), vec![value.into()])),
+        [("Host", "web"), ("COOKIE", "c")].map(|(name, value)| (name.into(), vec![value.into()])),
     );
     let mut transcript = Vec::new();
     for (method, path) in [
@@ -69,19 +69,19 @@ async fn redirects_rewrite_method_and_confine_credentials() {
     }
     expect![[r#"
         GET /end?a=b#c
-          200 OK Output: GET /end?a=b HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web
+          200 OK Output: GET /end?a=b HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web
         POST /301//end
-          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/301//end
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/301//end
         POST /307//end
-          200 OK Output: POST /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 0 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/307//end
+          200 OK Output: POST /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 0 | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/307//end
         PUT /302//end
-          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/302//end
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/302//end
         PUT /303//end
-          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/303//end
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/303//end
         PUT /308//end
-          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 5 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/308//end | hello
+          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 5 | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/308//end | hello
         GET /302/http://127.0.0.1:SECOND/end
-          200 OK Output: GET /end HTTP/1.1 | Host: web | Referer: http://127.0.0.1:FIRST/302/http://127.0.0.1:SECOND/end
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/302/http://127.0.0.1:SECOND/end
         GET /302/http://localhost:SECOND/end
           200 OK Output: GET /end HTTP/1.1 | Host: localhost:SECOND | Referer: http://127.0.0.1:FIRST/302/http://localhost:SECOND/end
         GET /302/ftp://localhost/

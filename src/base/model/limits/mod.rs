@@ -275,6 +275,9 @@ pub const LOOKUPS_RUNNING_MAX: usize = 1_024;
 /// check's output.
 pub const CHECK_BODY_READ_BYTES_MAX: usize = 64 * 1024;
 
+/// Maximum number of longer bodies whose rest is being discarded. Further connections are closed.
+pub const CHECK_BODIES_DISCARDED_MAX: usize = 32;
+
 /// Maximum number of response headers of an HTTP check.
 pub const CHECK_HEADERS_MAX: usize = 1_000;
 
