@@ -175,6 +175,8 @@ pub(super) struct HttpResponse {
     pub(super) status: u16,
     /// The value of `X-Consul-Index`, or 0.
     pub(super) index: u64,
+    /// The value of `Age`, which a cache hit has.
+    pub(super) age: Option<u64>,
     pub(super) body: Vec<u8>,
 }
 
@@ -212,6 +214,7 @@ impl AgentHandle {
     }
 
     /// Sends a request on a new connection. Returns `None` if the agent ends without a response.
+    /// Header lines may follow the method and the path in `request`.
     pub(super) async fn send_as(
         &self,
         token: &str,
@@ -220,8 +223,9 @@ impl AgentHandle {
     ) -> Option<HttpResponse> {
         // With HTTP/1.0 the response has no chunks, and ends with the connection.
         let length = body.len();
+        let (request, headers) = request.split_at(request.find('\r').unwrap_or(request.len()));
         let head = format!(
-            "{request} HTTP/1.0\r\nX-Consul-Token: {token}\r\nContent-Length: {length}\r\n\r\n"
+            "{request} HTTP/1.0{headers}\r\nX-Consul-Token: {token}\r\nContent-Length: {length}\r\n\r\n"
         );
         let exchange = async {
             let (mut stream, mut response) = (self.agent.connect_http(), Vec::new());
@@ -240,6 +244,7 @@ fn parse_response(response: &[u8]) -> Option<HttpResponse> {
     Some(HttpResponse {
         status: head.split(' ').nth(1)?.parse().unwrap(),
         index: index.map_or(0, |index| index.parse().unwrap()),
+        age: head.lines().find_map(|line| line.strip_prefix("age: ")?.parse().ok()),
         body: response[end + 4..].to_vec(),
     })
 }

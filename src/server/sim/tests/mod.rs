@@ -17,6 +17,8 @@ mod sessions;
 
 mod outage;
 
+mod response_cache;
+
 mod blocked_leader;
 
 mod timing;

@@ -16,6 +16,32 @@ use crate::sim::process::AgentHandle;
 use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN, Protection, put_until_accepted};
 
 #[tokio::test(start_paused = true)]
+async fn forwarded_names_follow_the_client_agents_settings_also_in_an_outage() {
+    let config =
+        r#"domain = "corp.test" dns_config { a_record_limit = 1 service_ttl { "*" = "7s" } }"#;
+    let cluster = TestCluster::start_with_client_config(1, Protection::None, config).await;
+    let client = cluster.agent(1);
+    register(&client, instance("web", 1)).await;
+    register(&client, instance("web", 2)).await;
+    client.send("POST /v1/query", &json!({"Name": "q", "Service": {"Service": "web"}})).await;
+    let ask = async |name, kind| {
+        let reply = client.run_in_process(client.agent.query_dns(name, kind)).await.flatten();
+        hickory_proto::op::Message::from_vec(&reply.unwrap()).unwrap().answers
+    };
+    for ttl in [7, 0] {
+        assert_eq!(
+            ask("q.query.corp.test", "A").await.iter().map(|it| it.ttl).collect::<Vec<_>>(),
+            [ttl]
+        );
+        assert_eq!(
+            ask("1.2.0.192.in-addr.arpa", "PTR").await[0].data.to_string(),
+            "web.service.corp.test."
+        );
+        cluster.cut_off(&[1]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn agents_without_a_leader_follow_their_own_instances() {
     for protection in [Protection::None, Protection::Acl] {
@@ -241,6 +267,14 @@ pub(super) struct TestCluster {
 
 impl TestCluster {
     pub(super) async fn start(count: u8, protection: Protection) -> Self {
+        Self::start_with_client_config(count, protection, "").await
+    }
+
+    pub(super) async fn start_with_client_config(
+        count: u8,
+        protection: Protection,
+        config: &str,
+    ) -> Self {
         let servers = SimServers::new(1, count);
         let mut site = servers.site();
         site.protection = protection;
@@ -249,6 +283,9 @@ impl TestCluster {
             servers.start(number).await;
         }
         let leader = servers.server(servers.wait_for_leader().await).unwrap();
+        let mut client_site = servers.site();
+        client_site.common_config += config;
+        servers.set_site(client_site);
         let agents = SimAgents::new(&servers, 4, 1);
         let names: Vec<_> = agents.numbers().map(|number| format!("a{number}")).collect();
         site.create_tokens(&leader, &names).await;
