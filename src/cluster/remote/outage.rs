@@ -9,7 +9,7 @@ use std::time::Duration;
 use lictor_state::catalog::apply::OutageBaseline;
 use tokio::time::Instant;
 
-/// Retains an [`OutageBaseline`] from the loss of contact until [`GRACE`] after its return.
+/// Retains an [`OutageBaseline`] from the loss of contact until at most [`GRACE`] after its return.
 #[derive(Default)]
 pub(super) struct OutageTracker {
     outage: Option<Outage>,
@@ -46,9 +46,12 @@ impl OutageTracker {
     pub(super) fn record_contact(&mut self) {
         let outage_min = self.failure_timeout.saturating_sub(DETECTION_TIME).max(OUTAGE_MIN);
         if let Some(outage) = &mut self.outage
-            && outage.lost_at.take().is_some_and(|lost_at| outage_min <= lost_at.elapsed())
+            && let Some(length) = outage.lost_at.take().map(|lost_at| lost_at.elapsed())
+            && outage_min <= length
         {
-            outage.grace_end = Instant::now() + GRACE;
+            // A short outage may only have been the search for a live server. If the network did
+            // fail, the other agents have not backed off yet, and return quickly.
+            outage.grace_end = outage.grace_end.max(Instant::now() + GRACE.min(length * 3 / 2));
             outage.grace_periods += 1;
         }
     }
@@ -112,6 +115,14 @@ mod tests {
             let baseline = interrupt(tracker, 1, Duration::from_millis(outage_ms)).await;
             assert_eq!(baseline.is_some(), has_grace, "{timeout_s} s, {outage_ms} ms");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_outage_has_a_short_grace_period() {
+        let tracker = &mut OutageTracker::default();
+        assert_eq!(interrupt(tracker, 1, OUTAGE_MIN).await, Some(1));
+        advance(Duration::from_secs(3)).await;
+        assert!(tracker.baseline().is_none());
     }
 
     #[tokio::test(start_paused = true)]
