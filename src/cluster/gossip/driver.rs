@@ -1,6 +1,7 @@
 //! Drives the [`Membership`] state machine: feeds it datagrams and timeouts, and executes the
 //! actions that it returns.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::gossip::coordinates::{CoordinateTracker, PoolCoordinates};
 use crate::gossip::fallback::FallbackStreams;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::inbound::FrameResponse;
+use crate::gossip::join::DeferredJoin;
 use crate::gossip::keyring::Keyring;
 use crate::gossip::log::GossipLogger;
 use crate::gossip::member_file::MemberFileWriter;
@@ -106,7 +108,7 @@ pub(in crate::gossip) struct StateExchanges {
     permits: Arc<Semaphore>,
     /// Join requests that wait while this agent checks whether another live agent has its name or
     /// node ID.
-    pub(in crate::gossip) deferred_joins: Vec<(SocketAddr, JoinReplySender)>,
+    pub(in crate::gossip) deferred_joins: Vec<DeferredJoin>,
 }
 
 struct FinishedExchange {
@@ -250,7 +252,9 @@ impl PoolDriver {
     fn execute_membership_actions(&mut self) {
         // Publish the member list to local readers before sending any messages, so that other
         // agents never learn of a change before this agent's own API shows it.
-        if let Some(members) = self.membership.members_if_changed() {
+        if let Some(members) = self.membership.members_if_changed()
+            && members != **self.members.borrow()
+        {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {
                 tracker.forget_former_members(&members);
@@ -318,6 +322,12 @@ impl PoolDriver {
         if let Err(ExchangeError::Frame(FrameError::Version(WireFormatError::WrongKey))) = &result {
             self.foreign_agent.send_replace(Some(to.ip().to_canonical()));
         }
+        let fetched = match (&origin, &result) {
+            (ExchangeOrigin::Join { is_last: false, .. }, Ok((_, records))) => {
+                records.iter().map(|it| (it.identity.name.clone(), it.clone())).collect()
+            }
+            _ => BTreeMap::new(),
+        };
         let result = match result {
             Ok((sender, records)) => match self.membership.merge_records(records, now) {
                 Ok(()) => Ok(sender.name),
@@ -338,7 +348,13 @@ impl PoolDriver {
             }
             ExchangeOrigin::Join { reply, is_last } => {
                 let result = match result {
-                    Ok(_) if !is_last => return self.exchanges.deferred_joins.push((to, reply)),
+                    Ok(_) if !is_last => {
+                        return self.exchanges.deferred_joins.push(DeferredJoin {
+                            to,
+                            reply,
+                            fetched,
+                        });
+                    }
                     Ok(name) => Ok(name),
                     Err(ExchangeError::Refused(reason)) => {
                         Err(GossipError::Refused { address: to, reason })
@@ -360,7 +376,7 @@ impl PoolDriver {
     fn handle_request(&mut self, request: PoolRequest) {
         let now = self.clock.now();
         match request {
-            PoolRequest::Join { address, reply } => self.start_join_exchange(address, reply, false),
+            PoolRequest::Join { address, reply } => self.start_join_exchange(address, reply, None),
             PoolRequest::SetTags(tags) => self.membership.set_tags(tags, now),
             PoolRequest::ForceLeave { name, is_pruned, reply } => {
                 let _ = reply.send(self.membership.force_leave(&name, is_pruned, now));

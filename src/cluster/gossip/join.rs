@@ -1,25 +1,41 @@
 //! Joins this agent to a pool, unless another agent has its name or node ID.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+use lictor_base::model::name::NodeName;
 
 use crate::gossip::GossipError;
 use crate::gossip::driver::{ExchangeOrigin, JoinReplySender, PoolDriver};
 use crate::gossip::membership::Claimant;
-use crate::gossip::wire::MemberFilter;
+use crate::gossip::wire::{MemberFilter, MemberRecord};
+
+/// A join between its two exchanges.
+pub(in crate::gossip) struct DeferredJoin {
+    pub(in crate::gossip) to: SocketAddr,
+    pub(in crate::gossip) reply: JoinReplySender,
+    /// The member list of the agent at `to`.
+    pub(in crate::gossip) fetched: BTreeMap<NodeName, MemberRecord>,
+}
 
 impl PoolDriver {
     /// Starts a member list exchange to join the agent at `to`. An agent that has not joined any
     /// pool yet only fetches the list, to check for a name or node ID conflict, and announces
-    /// itself in a second exchange.
+    /// itself in a second exchange, which omits the records that it has `fetched`.
     pub(in crate::gossip) fn start_join_exchange(
         &mut self,
         to: SocketAddr,
         reply: JoinReplySender,
-        is_resumed: bool,
+        fetched: Option<BTreeMap<NodeName, MemberRecord>>,
     ) {
-        let records = self.membership.records_for_join_request();
-        let is_last = is_resumed || !records.is_empty();
-        let message = self.build_state_message(MemberFilter::All, records);
+        let (mut records, mut filter) =
+            (self.membership.records_for_join_request(), MemberFilter::All);
+        let is_last = fetched.is_some() || !records.is_empty();
+        if let Some(fetched) = fetched {
+            records.retain(|record| fetched.get(&record.identity.name) != Some(record));
+            filter = MemberFilter::Changes(self.membership.member_list_checksum());
+        }
+        let message = self.build_state_message(filter, records);
         self.exchanges.start(to, message, ExchangeOrigin::Join { reply, is_last }, &self.keyring);
     }
 
@@ -31,12 +47,14 @@ impl PoolDriver {
         {
             return;
         }
-        for (to, reply) in std::mem::take(&mut self.exchanges.deferred_joins) {
+        for DeferredJoin { to, reply, fetched } in
+            std::mem::take(&mut self.exchanges.deferred_joins)
+        {
             match self.membership.conflicting_agent() {
                 Some(Claimant { name, address }) => {
                     let _ = reply.send(Err(GossipError::IdentityConflict { name, address }));
                 }
-                None => self.start_join_exchange(to, reply, true),
+                None => self.start_join_exchange(to, reply, Some(fetched)),
             }
         }
     }

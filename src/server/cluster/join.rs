@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::supervise::process::new_rng;
 use lictor_base::util::backoff::Backoff;
 use lictor_config::{JoinSettings, SeedAddress};
 use tokio::sync::mpsc;
@@ -130,8 +131,20 @@ impl PoolJoiner {
             } else {
                 tracing::debug!(reason, "cannot join {entries} yet");
             }
-            sleep(delays.next_delay()).await;
+            sleep(delays.next_delay() + self.crowd_delay()).await;
         }
+    }
+
+    /// Returns a random delay that keeps the join attempts of a whole pool at a constant rate. Each
+    /// attempt sends the member list, and gossip spreads the success of any one of them.
+    fn crowd_delay(&self) -> Duration {
+        let members = self.pool.members();
+        let alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
+        let spread: Duration = alive.skip(SMALL_POOL_MAX).map(|_| DELAY_PER_MEMBER).sum();
+        if spread.is_zero() || members.first().is_some_and(Member::is_server) {
+            return Duration::ZERO;
+        }
+        spread.mul_f64(new_rng().f64())
     }
 
     /// Retries joining until the pool contains another server.
@@ -139,7 +152,10 @@ impl PoolJoiner {
         let entries = self.settings.retry_join_entries().join(", ");
         let mut delays = backoff_delays(self.settings.retry_interval);
         while !self.pool.has_other_servers() {
-            if let Err(reason) = self.try_join(discovery).await {
+            sleep(self.crowd_delay()).await;
+            if !self.pool.has_other_servers()
+                && let Err(reason) = self.try_join(discovery).await
+            {
                 tracing::debug!(reason, "no other server is at {entries} yet");
             }
             sleep(delays.next_delay()).await;
@@ -239,6 +255,11 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 /// Maximum delay between join attempts. It is short, because the agent cannot work until it has
 /// joined.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
+
+/// Each live member beyond this number adds up to `DELAY_PER_MEMBER` before a join is repeated.
+const SMALL_POOL_MAX: usize = 16;
+
+const DELAY_PER_MEMBER: Duration = Duration::from_millis(500);
 
 /// Failed joins cause no warning for this long, because they are expected while servers start
 /// together.

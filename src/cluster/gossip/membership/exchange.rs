@@ -80,7 +80,7 @@ impl Membership {
 
     /// Returns an order-independent checksum of the member list. Agents with identical lists
     /// compute the same value.
-    fn member_list_checksum(&self) -> u32 {
+    pub(in crate::gossip) fn member_list_checksum(&self) -> u32 {
         let local = MemberFingerprint {
             identity: self.swim.identity(),
             status: self.local_status(),
@@ -213,6 +213,7 @@ impl Membership {
             );
             broadcasts.extend(tags.map(|tags| MemberBroadcast::tags_update(&name, tags)));
         }
+        self.outbox.needs_full_refresh |= !updates.is_empty();
         let applied = self.swim.apply_many(updates.into_iter(), !is_joining, &mut self.outbox);
         for item in broadcasts {
             if is_joining && item.name != self.swim.identity().name {
@@ -221,7 +222,6 @@ impl Membership {
                 self.handle_broadcast(item);
             }
         }
-        self.outbox.needs_full_refresh = true;
         self.handle_swim_notifications(None);
         self.notify_members_declared_dead(&disputed);
         for record in gone {
