@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::remote::cache::{CatalogCache, OwnTokens};
 use crate::remote::message::{SubscribeRequest, decode_message};
-use crate::remote::outage::OutageTracker;
 
 /// The progress of a switch to a new cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +52,7 @@ impl CatalogCache {
         state.switch = ClusterSwitch::Registering;
         state.contact.record_disconnect();
         // The revisions of the old cluster do not show which failures are new.
-        state.outage = OutageTracker::default();
+        state.outage.forget();
         state.excerpts.mark_all_entries_outdated();
         // Ignore the return value. It would only request a rewrite of the cache file, and
         // `needs_rewrite` was already set above.

@@ -43,6 +43,10 @@ impl OutageTracker {
         }
     }
 
+    pub(super) fn forget(&mut self) {
+        self.outage = None;
+    }
+
     pub(super) fn record_contact(&mut self) {
         let outage_min = self.failure_timeout.saturating_sub(DETECTION_TIME).max(OUTAGE_MIN);
         if let Some(outage) = &mut self.outage
@@ -51,7 +55,8 @@ impl OutageTracker {
         {
             // A short outage may only have been the search for a live server. If the network did
             // fail, the other agents have not backed off yet, and return quickly.
-            outage.grace_end = outage.grace_end.max(Instant::now() + GRACE.min(length * 3 / 2));
+            outage.grace_end =
+                outage.grace_end.max(Instant::now() + (length * 3 / 2).clamp(GRACE_MIN, GRACE));
             outage.grace_periods += 1;
         }
     }
@@ -66,11 +71,13 @@ impl OutageTracker {
 /// The time that the leader gets to find the nodes of a repaired network alive.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// A start or a switch to another server takes less time, and must not delay real failures.
-const OUTAGE_MIN: Duration = Duration::from_secs(2);
+const GRACE_MIN: Duration = Duration::from_secs(3);
 
-/// An outage begins at least this long before the agent notices that its server is silent.
-const DETECTION_TIME: Duration = Duration::from_secs(1);
+/// A start or a switch to another server takes less time, and must not delay real failures.
+const OUTAGE_MIN: Duration = Duration::from_millis(1_300);
+
+/// An outage begins up to this long before the agent notices that its server is silent.
+const DETECTION_TIME: Duration = Duration::from_secs(2);
 
 /// Keeps a flapping link from hiding a real failure indefinitely.
 const GRACE_PERIODS_MAX: u32 = 3;
@@ -106,7 +113,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn grace_needs_an_outage_that_can_fail_a_node() {
         for (timeout_s, outage_ms, has_grace) in
-            [(3, 1_500, false), (3, 2_000, true), (10, 8_000, false), (10, 9_000, true)]
+            [(3, 1_200, false), (3, 1_500, true), (10, 7_000, false), (10, 8_000, true)]
         {
             let tracker = &mut OutageTracker {
                 outage: None,
