@@ -259,11 +259,12 @@ impl RecursorSelector {
         has_changed
     }
 
-    /// Copies the results of earlier probes, so that a reload does not interrupt a problem.
+    /// Copies earlier probe results and failures, so that a reload neither interrupts a problem nor
+    /// sends queries to a dead recursor.
     pub(in crate::forward) fn inherit_probe_results(&mut self, previous: &Self) {
         for old in &previous.recursors {
             self.update_recursor(old.address, |new| {
-                (new.path, new.health) = (old.path, old.health);
+                *new = RecursorState { format: INITIAL_FORMAT, ..old.clone() };
             });
         }
     }
