@@ -107,7 +107,8 @@ impl CachedRead {
         self.start_refreshing(entry);
         fetched.unwrap_or_else(|failure| {
             // A watcher that got its own version again would repeat its query without a pause.
-            let is_new = blocking.is_none_or(|it| it.index < entry.state().index());
+            let is_new = blocking
+                .is_none_or(|it| self.kind != ReadKind::Key && it.index < entry.state().index());
             self.repeat_if(entry, |age| is_new && self.allows_age_in_outage(age)).unwrap_or(failure)
         })
     }
@@ -116,7 +117,9 @@ impl CachedRead {
     fn try_hit(&self, entry: &Entry) -> Option<Response> {
         let refresh = entry.state().refresh;
         let is_usable = match (self.kind, refresh) {
-            (ReadKind::Refreshed, Refresh::Current) => true,
+            (ReadKind::Refreshed, Refresh::Current) => {
+                self.control.age_max.is_none_or(|age| OUTAGE_DETECTION_TIME <= age)
+            }
             (ReadKind::Refreshed, Refresh::Failing) => self.outage_duration().is_some(),
             (ReadKind::Expiring, _) => self.control.age_max.is_some(),
             (ReadKind::Refreshed, Refresh::Stopped) | (ReadKind::Key, _) => false,
@@ -244,3 +247,6 @@ pub(crate) const REPEATABLE_HEADER: &str = "x-lictor-repeatable";
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 const AGE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A lost leader can go unnoticed here for this long, so only a server can enforce a lower `max-age`.
+const OUTAGE_DETECTION_TIME: Duration = Duration::from_secs(12);

@@ -62,8 +62,7 @@ impl CachedRead {
         let blocking =
             BlockingOptions::parse(&params.split_off(&["index", "wait", "token"]), &api.options)
                 .ok()?;
-        let is_requested =
-            if kind == ReadKind::Key { blocking.is_none() } else { params.has("cached") };
+        let is_requested = kind == ReadKind::Key || params.has("cached");
         let fits_header =
             principal.secret().is_none_or(|it| it.bytes().all(|byte| byte.is_ascii_graphic()));
         if !is_requested
@@ -97,7 +96,7 @@ impl CachedRead {
         };
         Some(Self {
             api: api.clone(),
-            blocking: blocking.filter(|_| kind == ReadKind::Refreshed),
+            blocking: blocking.filter(|_| kind != ReadKind::Expiring),
             needs_leader: kind == ReadKind::Key && !params.has("stale") && stale_max.is_none(),
             consumed: name.map(|name| LookupName { name, is_query }),
             has_token_changed: false,
@@ -141,11 +140,13 @@ impl CachedRead {
 
     fn build_request(&self, blocking: Option<&BlockingOptions>) -> Request<()> {
         let ((mut head, ()), target) = (Request::new(()).into_parts(), &self.key.target);
-        let uri = match blocking {
+        let mut uri = match blocking {
             Some(it) => format!("{target}&index={}&wait={}ns", it.index.0, it.wait.as_nanos()),
-            None if self.kind == ReadKind::Key => format!("{target}&{REPEATABLE_PARAM}"),
             None => target.clone(),
         };
+        if self.kind == ReadKind::Key {
+            uri.extend(["&", REPEATABLE_PARAM]);
+        }
         // Cannot fail: the path was part of a URI, the parameters are encoded, and both are short.
         head.uri = uri.parse().unwrap_or_default();
         let headers = [

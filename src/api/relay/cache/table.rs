@@ -221,7 +221,11 @@ impl EntryState {
     /// which this agent has had no leader.
     pub(super) fn age(&self, outage: Option<Duration>) -> Duration {
         let age = self.known_age.saturating_add(self.known_at.elapsed());
-        if self.refresh == Refresh::Current { age.min(outage.unwrap_or_default()) } else { age }
+        match self.refresh {
+            Refresh::Current => age.min(outage.unwrap_or_default()),
+            Refresh::Failing => age.max(outage.unwrap_or_default()),
+            Refresh::Stopped => age,
+        }
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use axum::body::{Body, HttpBody as _};
-use axum::http::{Method, Request};
+use axum::body::{Body, HttpBody as _, to_bytes};
+use axum::http::{Method, Request, header};
 use axum::response::Response;
+use lictor_base::model::marker::NO_LEADER;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::operation::TxnOperation;
 
@@ -28,7 +29,7 @@ pub(crate) fn can_change_cached_keys(api: &Api, route: &str, method: &Method) ->
 pub(crate) async fn relay_key_write(
     api: Api,
     relay: Arc<dyn Relay>,
-    request: Request<()>,
+    mut request: Request<()>,
     mut body: Body,
     rate: RateClass,
 ) -> Result<Response, ApiError> {
@@ -49,10 +50,22 @@ pub(crate) async fn relay_key_write(
         None
     };
     let mut write = PendingWrite { api, paths: paths.unwrap_or_else(|| vec![(Vec::new(), true)]) };
-    let result = relay_request(relay, request, body, rate).await;
-    let has_failed = match &result {
-        Ok(response) => response.status().is_client_error(),
-        Err(error) => !matches!(error, ApiError::Relay(RelayError::ConnectionLost)),
+    // The response must be readable here.
+    request.headers_mut().remove(header::ACCEPT_ENCODING);
+    let (has_failed, result) = match relay_request(relay, request, body, rate).await {
+        Ok(response)
+            if response.body().size_hint().exact().is_some_and(|it| it <= REFUSAL_BYTES_MAX) =>
+        {
+            let (head, body) = response.into_parts();
+            let text = to_bytes(body, usize::MAX).await.map_err(|_| RelayError::ConnectionLost)?;
+            let is_refusal = ["false", NO_LEADER].map(str::as_bytes).contains(&text.trim_ascii());
+            (
+                is_refusal || head.status.is_client_error(),
+                Ok(Response::from_parts(head, text.into())),
+            )
+        }
+        Ok(response) => (response.status().is_client_error(), Ok(response)),
+        Err(error) => (!matches!(error, ApiError::Relay(RelayError::ConnectionLost)), Err(error)),
     };
     if has_failed {
         write.paths.clear();
@@ -93,3 +106,5 @@ fn written_path(operation: &TxnOperation) -> Option<WrittenPath> {
 }
 
 const TXN_ROUTE: &str = "/v1/txn";
+
+const REFUSAL_BYTES_MAX: u64 = 32;

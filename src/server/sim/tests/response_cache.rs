@@ -87,10 +87,15 @@ async fn outage_repeats_only_the_reads_that_allow_it() {
             json!(operations.map(|(verb, key)| json!({"KV": {"Verb": verb, "Key": key}}))),
         )
         .await;
+        send(&client, "PUT kv/app/c/a?cas=0", json!(3)).await;
+        send(&cluster.server(), "PUT kv/app/c/a", json!(2)).await;
+        get(&client, "kv/app/c/a?raw&index=1").await;
         for number in 1..=dead_servers {
             cluster.servers.kill(number);
         }
         wait(20).await;
+        assert_eq!(client.put("/v1/kv/app/c/a", &json!(3)).await, None);
+        assert_eq!(get(&client, "kv/app/c/a?raw").await.body, b"2");
         for (path, status) in reads {
             let (started, response) = (Instant::now(), get(&client, path).await);
             assert_eq!(response.status, status, "{path} without {dead_servers} servers");
