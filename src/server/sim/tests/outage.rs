@@ -35,7 +35,7 @@ async fn forwarded_names_follow_the_client_agents_settings_also_in_an_outage() {
         );
         assert_eq!(
             ask("1.2.0.192.in-addr.arpa", "PTR").await[0].data.to_string(),
-            "web.service.corp.test."
+            "web.service.dc1.corp.test."
         );
         cluster.cut_off(&[1]).await;
     }
