@@ -54,7 +54,7 @@ settings! {
         /// agents to join, or [providers](clusters.md#cloud-auto-join) of them, retrying until
         /// one responds; also used whenever no other server is left
         "retry_join": Texts, "none", Restart;
-        /// maximum delay between `retry_join` attempts, capped at 4 s, and between provider queries
+        /// maximum delay between `retry_join` attempts, capped at 4 s [in small pools](sizing.md#network), and between provider queries
         "retry_interval": Duration, "`30s`", Restart;
         /// exit if the agent has not joined after this many `retry_interval` periods
         "retry_max": Integer, "0: no limit", Restart;
