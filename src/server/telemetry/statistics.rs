@@ -150,15 +150,19 @@ impl StatsCollector<'_> {
         let has_acls = self.handle.tokens.is_acl_enabled();
         let servers =
             members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive).count();
-        vec![
+        let mut section = vec![
             ("acl", if has_acls { "enabled" } else { "disabled" }.to_owned()),
             ("bootstrap", self.handle.identity.is_bootstrap.to_string()),
             ("known_datacenters", self.datacenter_count().to_string()),
-            ("known_servers", servers.to_string()),
             ("leader", self.cluster.is_leader.to_string()),
             ("leader_addr", leader.map(|address| address.to_string()).unwrap_or_default()),
             ("server", self.handle.datacenters.is_some().to_string()),
-        ]
+        ];
+        // As in Consul, only a client agent has this line.
+        section.extend(
+            self.handle.datacenters.is_none().then(|| ("known_servers", servers.to_string())),
+        );
+        section
     }
 
     fn datacenter_count(&self) -> usize {
