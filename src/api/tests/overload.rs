@@ -88,7 +88,7 @@ async fn shared_result_is_current_and_respects_permissions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_blocking_query_returns_only_for_a_different_response() {
+async fn large_blocking_query_returns_at_once_only_for_a_different_response() {
     let server = test_api(false, Some(1));
     fill(&server).await;
     let line = format!("GET /v1/catalog/services?index={}", server.reader.load().revision().0);
@@ -96,7 +96,7 @@ async fn large_blocking_query_returns_only_for_a_different_response() {
     assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
     for (service, returns) in [("web", false), ("db", true)] {
         register(&server, 999, service).await;
-        assert_eq!(timeout(Duration::from_secs(1), &mut waiting).await.is_ok(), returns);
+        assert_eq!(timeout(Duration::from_millis(400), &mut waiting).await.is_ok(), returns);
     }
 }
 
