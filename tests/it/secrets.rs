@@ -107,3 +107,22 @@ fn assert_sanitized(name: &str, text: &str) {
         );
     }
 }
+
+#[test]
+fn recursive_deletes_are_logged_with_the_accessor_instead_of_the_secret() {
+    let config = r#"acl { enabled = true tokens { initial_management = "HUNTER" } }"#;
+    let agent = TestAgent::dev().args(["-log-level", "info", "-hcl", config]).start();
+    let token = agent.http_ok("GET", "/v1/acl/token/self?token=HUNTER", "");
+    let token: serde_json::Value = serde_json::from_str(&token).unwrap();
+    for (method, path, body) in [
+        ("DELETE", "/v1/kv/shop/?recurse&token=HUNTER", ""),
+        ("PUT", "/v1/txn?token=HUNTER", r#"[{"KV": {"Verb": "delete-tree", "Key": "shop/"}}]"#),
+    ] {
+        agent.http_ok("PUT", "/v1/kv/shop/a", "");
+        agent.http_ok("PUT", "/v1/kv/shop/b", "");
+        agent.http_ok(method, path, body);
+        let line = agent.wait_for_line("deleted all keys with a prefix");
+        let parts = ["shop/", "keys=2", token["AccessorID"].as_str().unwrap(), "HUNTER"];
+        assert_eq!(parts.map(|part| line.contains(part)), [true, true, true, false], "{line}");
+    }
+}

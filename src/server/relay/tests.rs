@@ -136,6 +136,8 @@ async fn relayed_responses_match_direct_ones() {
         "GET /v1/agent/services",
     ] {
         let expected = render_response(direct.request(line).await).await;
+        // The first `?cached` read misses the client agent's own cache.
+        let expected = expected.replace("\nage: 0", "").replace("x-cache: HIT", "x-cache: MISS");
         assert_eq!(harness.request(line).await, expected, "{line}");
     }
 }

@@ -73,13 +73,13 @@ async fn redirects_rewrite_method_and_confine_credentials() {
         POST /301//end
           200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/301//end
         POST /307//end
-          200 OK Output: POST /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 0 | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/307//end
+          200 OK Output: POST /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Content-Length: 0 | Host: web | Referer: http://127.0.0.1:FIRST/307//end
         PUT /302//end
           200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/302//end
         PUT /303//end
           200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/303//end
         PUT /308//end
-          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 5 | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/308//end | hello
+          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Content-Length: 5 | Host: web | Referer: http://127.0.0.1:FIRST/308//end | hello
         GET /302/http://127.0.0.1:SECOND/end
           200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | COOKIE: c | Host: web | Referer: http://127.0.0.1:FIRST/302/http://127.0.0.1:SECOND/end
         GET /302/http://localhost:SECOND/end

@@ -247,6 +247,13 @@ fn http_limits() -> Vec<(&'static str, String)> {
         ("write timeout", format_time(max::HTTP_WRITE_TIMEOUT)),
         ("linger timeout", format_time(max::HTTP_LINGER_TIMEOUT)),
         ("input discarded while lingering", format_bytes(to_usize(max::HTTP_LINGER_BYTES_MAX))),
+        (
+            "[cached responses](http-api.md#cached-reads) at a client agent",
+            format_count(max::RESPONSE_CACHE_ENTRIES_MAX),
+        ),
+        ("total size of either kind", format_bytes(max::RESPONSE_CACHE_BYTES_MAX)),
+        ("size of one cached response", format_bytes(max::CACHED_RESPONSE_BYTES_MAX)),
+        ("cached responses that are kept current", format_count(max::CACHE_REFRESHES_MAX)),
         ("request bodies in memory", format_bytes(max::HTTP_BODIES_BUFFERED_BYTES_MAX)),
         (
             "unread responses per client address",
