@@ -95,7 +95,7 @@ impl Lifecycle {
         // Such a failover must still take as long as `failures_before_critical` regular runs.
         let extra = interval.saturating_mul(if guards_primary { retries } else { 0 });
         let short = interval.min(FIRST_RUN_MAX).saturating_add(extra);
-        let (long, none) = (FIRST_RUN_MAX.saturating_add(extra), Duration::ZERO);
+        let (long, none) = (FIRST_RUN_MAX.max(short), Duration::ZERO);
         let is_trusted =
             *status != Critical && definition.initial_status.is_some_and(|it| it != Critical);
         // A container's labels cannot change, so its new check always belongs to a new process.
