@@ -10,6 +10,7 @@ use foldhash::fast::RandomState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::FORWARD_TIME_MAX;
+use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -87,6 +88,16 @@ impl Upstreams {
         } else {
             QueryFormat { case: QnameCase::Lowercase, ..format }
         }
+    }
+
+    /// Returns the cache for the next list of recursors.
+    pub(in crate::forward) fn expired_cache_for(
+        &self,
+        next: &[SocketAddr],
+        now: Now,
+    ) -> Arc<ForwardCache> {
+        let current = lock(&self.selector).statuses(now);
+        Arc::new(self.cache.to_expired(current.iter().all(|(it, _)| next.contains(it)), now))
     }
 
     /// Copies what probes have found out about the recursors that `previous` also has.

@@ -29,6 +29,8 @@ pub(in crate::forward) struct ForwardCache {
     entries: Arc<QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>>,
     /// The answers of other generations count as expired.
     generation: u64,
+    /// The answers of earlier generations may come from a recursor that has been removed.
+    trusted_since: u64,
     /// The last time, in milliseconds, at which a failing recursor started to answer again. Query
     /// failures that were cached before then are ignored, so those queries are retried at once.
     recovered_ms: AtomicU64,
@@ -95,14 +97,20 @@ impl ForwardCache {
         let hasher = DefaultHashBuilder::default();
         let entries =
             QuickCache::with_options(options, EntryWeigher, hasher, DefaultLifecycle::default());
-        Self { entries: Arc::new(entries), generation: 0, recovered_ms: AtomicU64::new(0) }
+        Self {
+            entries: Arc::new(entries),
+            generation: 0,
+            trusted_since: 0,
+            recovered_ms: AtomicU64::new(0),
+        }
     }
 
     /// Returns a cache with the same answers, all expired. That includes those that running fetches
     /// still insert through `self`.
-    pub(in crate::forward) fn to_expired(&self, now: Now) -> Self {
+    pub(in crate::forward) fn to_expired(&self, keeps_recursors: bool, now: Now) -> Self {
         let (entries, generation) = (Arc::clone(&self.entries), self.generation + 1);
-        Self { entries, generation, recovered_ms: AtomicU64::new(now.0) }
+        let trusted_since = if keeps_recursors { self.trusted_since } else { generation };
+        Self { entries, generation, trusted_since, recovered_ms: AtomicU64::new(now.0) }
     }
 
     pub(in crate::forward) fn lookup(&self, query: &UpstreamQuery, now: Now) -> CacheLookup {
@@ -137,6 +145,7 @@ impl ForwardCache {
     ) -> bool {
         let Some(CacheEntry::Answer(cached)) = self.entries.peek(query) else { return false };
         !is_negative_answer(&cached.answer)
+            && self.trusted_since <= cached.generation
             && cached.fallback != Some(fallback)
             && cached.is_fresh_or_servable_stale(now)
     }

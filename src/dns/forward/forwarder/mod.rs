@@ -164,7 +164,7 @@ impl Forwarder {
         let previous = shared.upstreams.load_full();
         let hosts = hosts::resolve_recursor_host_names(&config.recursors, &previous.hosts).await;
         let addresses = shared.recursor_addresses(config, &hosts)?;
-        let cache = Arc::new(previous.cache.to_expired(shared.clock.now()));
+        let cache = previous.expired_cache_for(&addresses.addresses, shared.clock.now());
         let next = Upstreams::new(config.clone(), hosts, addresses, cache);
         shared.upstreams.store(Arc::new(next.with_probe_results_of(&previous)));
         shared.update_problem();
@@ -345,7 +345,7 @@ impl ForwarderInner {
         let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
         let mut cache = Arc::clone(&upstreams.cache);
         if addresses.system != upstreams.system {
-            cache = Arc::new(cache.to_expired(self.clock.now()));
+            cache = upstreams.expired_cache_for(&addresses.addresses, self.clock.now());
             tracing::info!(recursors = ?addresses.addresses, "the system's name servers changed");
         } else if hosts == upstreams.hosts {
             return;

@@ -289,3 +289,18 @@ async fn fallback_is_not_overruled_by_its_own_expired_answers() {
         advance_clock(&forwarder, Duration::from_secs(6));
     }
 }
+
+#[tokio::test]
+async fn fallback_is_not_overruled_by_a_removed_recursor() {
+    let recursors = start_recursors(&[
+        (&[&[Answer]], &[]),
+        (&[&[Code(ResponseCode::ServFail)]], &[]),
+        (&[&[NxDomain]], &[]),
+    ])
+    .await;
+    let forwarder = forwarder(&config(&recursors[..1], LONG_TIMEOUT), test_options());
+    forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
+    forwarder.reconfigure(&config(&recursors[1..], LONG_TIMEOUT)).await.unwrap();
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
+    assert_eq!(format_fetched(&fetched), "NXDomain, example. 1 SOA");
+}
