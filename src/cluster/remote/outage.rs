@@ -119,6 +119,8 @@ mod tests {
                 outage: None,
                 failure_timeout: Duration::from_secs(timeout_s),
             };
+            // A switch of clusters must keep the timeout.
+            tracker.forget();
             let baseline = interrupt(tracker, 1, Duration::from_millis(outage_ms)).await;
             assert_eq!(baseline.is_some(), has_grace, "{timeout_s} s, {outage_ms} ms");
         }

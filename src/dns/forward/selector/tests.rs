@@ -136,3 +136,13 @@ fn statuses_report_each_recursor() {
     let later = Now(0).after(Duration::from_secs(2));
     assert_eq!(status(later), [RecursorStatus::Good, RecursorStatus::Loops, RecursorStatus::Good]);
 }
+
+#[test]
+fn reload_keeps_the_failures_of_a_recursor() {
+    let addresses = [1, 2].map(|host| SocketAddr::from(([127, 0, 0, host], 53)));
+    let [mut old, mut new] =
+        [(); 2].map(|()| RecursorSelector::new(&addresses, RecursorStrategy::Sequential));
+    old.record_failure(addresses[0], Now(0));
+    new.inherit_probe_results(&old);
+    assert_eq!(addresses.map(|it| new.has_failures(it)), [true, false]);
+}
