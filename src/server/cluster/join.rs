@@ -131,7 +131,8 @@ impl PoolJoiner {
             } else {
                 tracing::debug!(reason, "cannot join {entries} yet");
             }
-            sleep(delays.next_delay() + self.crowd_delay()).await;
+            let retry_at = Instant::now() + delays.next_delay() + self.crowd_delay();
+            tokio::time::sleep_until(deadline.map_or(retry_at, |it| it.min(retry_at))).await;
         }
     }
 
