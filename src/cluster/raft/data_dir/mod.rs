@@ -78,13 +78,16 @@ impl DataDir {
     }
 
     /// Moves a corrupt on-disk catalog to `state.damaged`, replacing any earlier directory of that
-    /// name.
+    /// name. Returns its location, for the log.
     ///
     /// # Errors
     /// Returns [`RaftNodeError::Io`] on I/O failure.
-    pub(in crate::raft) fn quarantine_corrupt_catalog(&self) -> Result<(), RaftNodeError> {
+    pub(in crate::raft) fn quarantine_corrupt_catalog(
+        &self,
+    ) -> Result<&'static str, RaftNodeError> {
         let (path, quarantine) = (self.catalog_database_path(), self.path.join("state.damaged"));
-        Ok(dir_swap::move_dir_aside(&path, &quarantine)?)
+        dir_swap::move_dir_aside(&path, &quarantine)?;
+        Ok(if quarantine.exists() { "`state.damaged`" } else { "the overlay's lower layer" })
     }
 
     /// Opens or creates the Raft log, and verifies that it reaches the last durable position that

@@ -122,11 +122,11 @@ pub(in crate::raft) fn open_storage(
     let (mirror, state) = match mirror {
         // The log has never been purged, so the corrupt catalog can be rebuilt from it.
         Err(error) if purged.is_none() && error.is_corruption() => {
+            let kept = data_dir.quarantine_corrupt_catalog()?;
             tracing::warn!(
                 reason = format_error_sources(&error),
-                "the state is damaged and will be rebuilt from the log; the old one is in `state.damaged`"
+                "the state is damaged and will be rebuilt from the log; the old one is in {kept}"
             );
-            data_dir.quarantine_corrupt_catalog()?;
             CatalogMirror::open(&path)?
         }
         opened => opened?,

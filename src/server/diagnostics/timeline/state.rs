@@ -65,7 +65,11 @@ impl RecorderState {
         if let Some(Err(error)) = path.map(|path| read_records(path, visit)) {
             state.read_error = Some(error.to_string());
         } else if let Some(path) = path.filter(|_| is_damaged && latest == Now(0)) {
-            let aside = path.with_extension("damaged");
+            let (mut aside, mut copies) = (path.with_extension("damaged"), 1);
+            while aside.exists() {
+                copies += 1;
+                aside = path.with_extension(format!("damaged.{copies}"));
+            }
             tracing::warn!(to = %aside.display(), "moving the history of services, which has no readable line");
             state.read_error = fs_err::rename(path, aside).err().map(|error| error.to_string());
         } else if is_damaged || !gaps.is_empty() {
