@@ -155,8 +155,7 @@ async fn list_keys(api: &Api, call: &SharedCall, prefix: &[u8]) -> Result<Respon
         |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
     let source = |view: &View| view.kv_prefix_revision(prefix).0;
     let read = ListRead::new(api, call, &read_topics, &build_body).with_source(&source);
-    let render =
-        |view: &View, is_large| Ok(JsonBody::new(build_body(view)?, is_large && call.accepts_gzip));
+    let render = |view: &View, is_large| read.render_view(view, is_large);
     let (body, headers) = read_prefix(&read, call, prefix, options, render).await?;
     // A prefix without matches is a 404, but listing an empty store is not.
     if body.is_empty_list && !prefix.is_empty() {

@@ -147,12 +147,12 @@ impl<'a> ListRead<'a> {
         &self,
         options: ReadOptions,
     ) -> Result<(JsonBody, QueryMeta), ApiError> {
-        self.collect(options, |view, is_large| {
-            let json = (self.render_body)(view)?;
-            // Compress here, so that the requests that share the body also share that work.
-            Ok(JsonBody::new(json, is_large && self.call.accepts_gzip))
-        })
-        .await
+        self.collect(options, |view, is_large| self.render_view(view, is_large)).await
+    }
+
+    /// Compresses a large body, so that the requests that share it also share that work.
+    pub(crate) fn render_view(&self, view: &View, is_large: bool) -> Result<JsonBody, ApiError> {
+        Ok(JsonBody::new((self.render_body)(view)?, is_large && self.call.accepts_gzip))
     }
 
     /// Waits as `options` require, then calls `read` as [`SharedCall::run_shared`] does.

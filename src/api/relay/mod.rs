@@ -64,6 +64,8 @@ pub enum RelayBody {
     Buffered(Bytes),
     /// A body that is forwarded as it arrives.
     Streaming(Body),
+    /// For a caller that must see each failure.
+    EmptyWithoutRetries,
 }
 
 /// Resolves once the server's response head arrives.

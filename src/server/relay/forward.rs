@@ -76,6 +76,7 @@ impl<D: Dialer> ServerRelayInner<D> {
         let (body, copy) = match content {
             RelayBody::Buffered(bytes) => (bytes.clone().into(), Some(bytes)),
             RelayBody::Streaming(body) => (body, None),
+            RelayBody::EmptyWithoutRetries => (Body::empty(), None),
         };
         let is_read =
             READ_METHODS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);

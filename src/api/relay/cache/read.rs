@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, Request, header};
 use axum::response::{IntoResponse as _, Response};
+use lictor_base::model::config::watch::KV_ROUTE;
 use lictor_base::model::limits::CACHED_URL_BYTES_MAX;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::principal::{Principal, TokenSecret};
@@ -169,9 +170,9 @@ impl CachedRead {
 
 /// Returns how a route is cached and, for the key/value store, the decoded key or prefix.
 fn classify(api: &Api, route: &str, suffix: &str, head: &Parts) -> Option<(ReadKind, Vec<u8>)> {
+    api.services.relay.as_ref()?;
     let (rules, query) = (api.services.rules.load(), head.uri.query().unwrap_or_default());
-    if api.services.relay.is_none()
-        || head.method != Method::GET
+    if head.method != Method::GET
         || !rules.allows_cached
         || CACHED_URL_BYTES_MAX < suffix.len() + query.len()
     {
@@ -189,8 +190,6 @@ fn classify(api: &Api, route: &str, suffix: &str, head: &Parts) -> Option<(ReadK
         _ => REFRESHED_ROUTES.contains(&route).then(|| (ReadKind::Refreshed, Vec::new())),
     }
 }
-
-pub(super) const KV_ROUTE: &str = "/v1/kv/";
 
 const QUERY_ROUTE: &str = "/v1/query/";
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::http::StatusCode;
 use lictor_base::model::limits::{CACHE_REFRESH_IDLE_TIME, CACHE_REFRESHES_MAX};
 use lictor_base::supervise::process::{in_current_sim_process, new_rng};
+use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use tokio::time::{Instant, sleep};
 
@@ -58,8 +58,8 @@ impl CachedRead {
 
     /// Returns `true` when the entry has become unused, and `false` when it must be removed.
     async fn follow_changes(&mut self, entry: &Arc<Entry>) -> bool {
-        let (consumed, mut delay, mut wait) =
-            (self.consumed.take(), RETRY_DELAY_MIN, CONFIRMATION_WAIT);
+        let (consumed, mut wait) = (self.consumed.take(), CONFIRMATION_WAIT);
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         while entry.is_watched()
             || lock(self.table()).was_used_within(&self.key, CACHE_REFRESH_IDLE_TIME)
         {
@@ -72,18 +72,19 @@ impl CachedRead {
                     entry.set_refresh(Refresh::Current, self.outage_duration());
                     lock(self.table()).store(&self.key, entry, response);
                     let is_confirmed = wait == CONFIRMATION_WAIT || index < entry.state().index();
-                    (delay, wait) = (RETRY_DELAY_MIN, REFRESH_WAIT);
+                    backoff.reset();
+                    wait = REFRESH_WAIT;
                     if !is_confirmed {
                         // The server may be shutting down.
                         wait = CONFIRMATION_WAIT;
-                        sleep(delay).await;
+                        sleep(RETRY_DELAY_MIN).await;
                     }
                 }
                 Ok(_) => return false,
                 Err(_) => {
                     entry.set_refresh(Refresh::Failing, self.outage_duration());
-                    self.back_off(delay.mul_f64(0.5 + new_rng().f64())).await;
-                    (delay, wait) = ((delay * 2).min(RETRY_DELAY_MAX), CONFIRMATION_WAIT);
+                    self.back_off(backoff.next_delay().mul_f64(0.5 + new_rng().f64())).await;
+                    wait = CONFIRMATION_WAIT;
                 }
             }
         }
@@ -95,8 +96,7 @@ impl CachedRead {
         &self,
         options: &BlockingOptions,
     ) -> Result<Option<StoredResponse>, RelayError> {
-        // The relay never repeats a request with a streaming body, so this task sees each failure.
-        let response = self.relay(Some(options), RelayBody::Streaming(Body::empty())).await?;
+        let response = self.relay(Some(options), RelayBody::EmptyWithoutRetries).await?;
         match response.status() {
             StatusCode::OK => Ok(StoredResponse::read(response).await?.ok()),
             StatusCode::TOO_MANY_REQUESTS => Err(RelayError::Busy),
