@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::response::Response;
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason};
 use lictor_base::model::limits::{MAINTENANCE_REASON_BYTES_MAX, RERUN_WAIT_MAX};
 use lictor_base::model::maintenance::{
@@ -77,7 +78,11 @@ fn missing_target() -> ApiError {
 
 async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
-    let reason = call.params.first_value("reason").unwrap_or_default().to_owned();
+    let mut reason = call.params.first_value("reason").unwrap_or_default().to_owned();
+    if CheckCause::from_cluster_notes(&reason) != CheckCause::Maintenance {
+        // The reason becomes the check's notes, where it must not read as a failover.
+        reason = format!("\"{reason}\"");
+    }
     if MAINTENANCE_REASON_BYTES_MAX < reason.len() {
         return Err(ApiError::Invalid(format!(
             "The reason exceeds {MAINTENANCE_REASON_BYTES_MAX} bytes"

@@ -284,8 +284,7 @@ fn dns_states_by_node<'a>(
                 states.entry(instance.node.name.folded()).or_default(),
                 instance.service.id.as_str(),
             );
-            let is_in_dns = verdict.is_available() && instance.has_usable_address();
-            state.excluded.extend((!is_in_dns).then_some(id));
+            state.excluded.extend((!verdict.is_available()).then_some(id));
             state.standby.extend((verdict == Verdict::Standby).then_some(id));
         }
     }

@@ -4,9 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lictor_base::model::check::{
-    Check, ExternalCheckDefinition, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
-};
+use lictor_base::model::cause::CheckCause;
+use lictor_base::model::check::{Check, ExternalCheckDefinition, is_maintenance_id};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use serde::Serialize;
@@ -45,6 +44,8 @@ pub(crate) struct CheckJson<'a> {
     definition: CheckDefinitionJson<'a>,
     create_index: Revision,
     modify_index: Revision,
+    #[serde(skip_serializing_if = "CheckCause::is_plain")]
+    cause: CheckCause,
 }
 
 impl<'a> CheckJson<'a> {
@@ -67,6 +68,7 @@ impl<'a> CheckJson<'a> {
             definition: CheckDefinitionJson::new(check.definition.as_deref()),
             create_index: check.create_revision,
             modify_index: check.modify_revision,
+            cause: check.cause(),
         }
     }
 
@@ -75,7 +77,6 @@ impl<'a> CheckJson<'a> {
     pub(crate) fn from_local(check: &'a LocalCheck, local: &'a LocalView, node: &'a str) -> Self {
         let definition = &*check.definition;
         let id = definition.id.as_str();
-        let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
         let service = definition.service_id.as_ref().and_then(|id| local.services.get(id));
         let service = service.map(|service| &*service.definition);
         let settings = definition.probe.check_settings().unwrap_or_default();
@@ -89,7 +90,8 @@ impl<'a> CheckJson<'a> {
             service_id: definition.service_id.as_ref().map_or("", |id| id.as_str()),
             service_name: service.map_or("", |service| service.name.as_str()),
             service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
-            r#type: if is_maintenance { "maintenance" } else { definition.probe.kind() },
+            cause: CheckCause::None,
+            r#type: if is_maintenance_id(id) { "maintenance" } else { definition.probe.kind() },
             interval: Cow::Owned(String::from(&*settings.interval)),
             timeout: Cow::Owned(String::from(&*settings.timeout)),
             exposed_port: None,

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::severity::{
@@ -107,12 +108,12 @@ impl<'a> OverviewJson<'a> {
         let failing = entry.most_severe_node_check(now);
         // Like an instance, a node counts as critical while a check awaits its first result.
         let status = match failing {
-            Some(check) if check.is_before_first_run() => HealthSeverity::Critical,
-            Some(check) => check.severity,
+            Some(check) if check.cause == CheckCause::Starting => HealthSeverity::Critical,
+            Some(check) => check.cause.severity(),
             None => HealthSeverity::Passing,
         };
         self.node_statuses.add(status, 1);
-        let has_failed = failing.is_some_and(|it| it.severity == HealthSeverity::Critical);
+        let has_failed = failing.is_some_and(|it| it.cause.severity() == HealthSeverity::Critical);
         match if has_failed { NodeState::Failed } else { NodeState::from_entry(entry).0 } {
             NodeState::Failed => self.node_states.failed += 1,
             NodeState::Maintenance => self.node_states.maintenance += 1,
@@ -161,13 +162,13 @@ impl<'a> OverviewJson<'a> {
             failing.extend(most_severe_check(checks).map(|check| (instance, check)));
         }
         for (_, check) in &failing {
-            self.instance_statuses.add(severity_of_check(check), 1);
+            self.instance_statuses.add(check.cause().severity(), 1);
         }
         // The other instances that do not pass have crashed.
         self.instance_statuses.critical += total - passing - failing.len();
         self.services.failing += 1;
         if let Some((instance, check)) =
-            failing.iter().min_by_key(|(_, check)| severity_of_check(check))
+            failing.iter().min_by_key(|(_, check)| check.cause().severity())
         {
             self.urgent.push(OverviewFailureJson {
                 service: health.name,
@@ -207,7 +208,7 @@ impl<'a> OverviewJson<'a> {
 
 impl<'a> OverviewFailureJson<'a> {
     fn new(check: &'a Check, rank: (ProblemKind, usize)) -> Self {
-        let status = severity_of_check(check);
+        let status = check.cause().severity();
         Self {
             service: "",
             instances: 0,
@@ -218,7 +219,7 @@ impl<'a> OverviewFailureJson<'a> {
             status,
             rank,
             since: (check.status_since != Now(0)).then(|| check.status_since.to_string()),
-            output: redacted_first_line(if status == HealthSeverity::Maintenance {
+            output: redacted_first_line(if check.is_maintenance() {
                 &check.notes
             } else {
                 &check.output
@@ -230,12 +231,8 @@ impl<'a> OverviewFailureJson<'a> {
 /// Returns the most severe check, or `None` if all are passing.
 fn most_severe_check<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
     checks
-        .min_by_key(|check| severity_of_check(check))
-        .filter(|check| severity_of_check(check) != HealthSeverity::Passing)
-}
-
-fn severity_of_check(check: &Check) -> HealthSeverity {
-    HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str(), &check.output)
+        .min_by_key(|check| check.cause().severity())
+        .filter(|check| check.cause().severity() != HealthSeverity::Passing)
 }
 
 const URGENT_MAX: usize = 100;

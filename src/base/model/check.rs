@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::health::{HealthSeverity, HealthStatus};
+use crate::model::cause::{CheckCause, CheckTexts};
+use crate::model::health::HealthStatus;
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::marker::{
     AWAITING_AGENT_PREFIX, CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME, FAILED_RERUN_INFIX,
-    NO_MAINTENANCE_REASON, TERMINATING_POD_OUTPUT, UNREADY_POD_OUTPUT,
+    NO_MAINTENANCE_REASON,
 };
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
@@ -65,7 +66,22 @@ pub struct Check {
 impl Check {
     #[must_use]
     pub fn texts(&self) -> CheckTexts<'_> {
-        CheckTexts { name: &self.name, notes: &self.notes, output: &self.output }
+        let Self { id, name, notes, output, .. } = self;
+        CheckTexts { id: id.as_str(), name, notes, output, is_probed: !self.kind.is_empty() }
+    }
+
+    #[must_use]
+    pub fn cause(&self) -> CheckCause {
+        self.texts().cause(self.status.into())
+    }
+
+    /// Unlike [`Self::cause`], this distinguishes a start from a failure.
+    #[must_use]
+    pub fn cause_at(&self, now: Now) -> CheckCause {
+        match self.cause() {
+            CheckCause::Failed if self.is_in_first_run(now) => CheckCause::Starting,
+            cause => cause,
+        }
     }
 
     /// Returns whether the check is passing or warning, or has been since it was registered.
@@ -95,7 +111,7 @@ impl Check {
     /// Returns whether this is the check of a new pod that has never been ready.
     #[must_use]
     pub fn is_of_starting_pod(&self, now: Now) -> bool {
-        self.output == UNREADY_POD_OUTPUT
+        self.cause() == CheckCause::Unready
             && !self.has_passed()
             && now.since(self.status_since) < POD_START_MAX
     }
@@ -132,8 +148,7 @@ impl Check {
     /// Returns whether this check marks its node or service as in maintenance.
     #[must_use]
     pub fn is_maintenance(&self) -> bool {
-        let id = self.id.as_str();
-        id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+        is_maintenance_id(self.id.as_str())
     }
 
     /// Returns whether this check shows a maintenance that the cluster stores. Agents leave it alone.
@@ -308,6 +323,11 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// ID prefix of the check that marks a service as in maintenance.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
+#[must_use]
+pub fn is_maintenance_id(id: &str) -> bool {
+    id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+}
+
 /// Returns the case-folded IDs of the maintenance checks that apply to a node or to its `service`.
 pub fn maintenance_check_ids(service: Option<&ServiceId>) -> impl Iterator<Item = String> {
     let own = service.map(|id| format!("{SERVICE_MAINTENANCE_PREFIX}{}", id.folded()));
@@ -328,26 +348,6 @@ pub fn is_reserved_check_id(id: &CheckId, service: &ServiceId) -> bool {
 #[must_use]
 pub fn maintenance_reason(notes: &str) -> Option<&str> {
     Some(notes).filter(|notes| !notes.ends_with(NO_MAINTENANCE_REASON))
-}
-
-/// The texts that can explain why a check does not pass.
-#[derive(Clone, Copy)]
-pub struct CheckTexts<'a> {
-    pub name: &'a str,
-    pub notes: &'a str,
-    pub output: &'a str,
-}
-
-impl<'a> CheckTexts<'a> {
-    /// Returns the first non-blank line of the output, or of the notes during maintenance. Falls back
-    /// to the name.
-    #[must_use]
-    pub fn summarize(self, severity: HealthSeverity) -> &'a str {
-        let has_reason =
-            severity == HealthSeverity::Maintenance && self.output != TERMINATING_POD_OUTPUT;
-        let text = if has_reason { self.notes } else { self.output };
-        text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or(self.name)
-    }
 }
 
 /// Returns the first non-blank line of a check's output, with credentials redacted and truncated

@@ -4,9 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
-use crate::model::marker::TERMINATING_POD_OUTPUT;
-
 /// The status of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -53,11 +50,43 @@ impl fmt::Display for HealthStatus {
     }
 }
 
-/// Sort order for displaying health, most urgent first. Unlike [`HealthStatus`], it distinguishes
-/// maintenance from failure.
+/// The DNS settings under which an instance is in answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
+pub enum Eligibility {
+    Passing,
+    Warning,
+    /// The instance has failed, but failing open includes it.
+    Failing,
+    #[serde(other)]
+    Never,
+}
+
+impl Eligibility {
+    #[must_use]
+    pub fn is_in_dns(self, only_passing: bool, is_failing_open: bool) -> bool {
+        match self {
+            Self::Passing => true,
+            Self::Warning => is_failing_open || !only_passing,
+            Self::Failing => is_failing_open,
+            Self::Never => false,
+        }
+    }
+}
+
+/// Returns whether a service with this value of `fail_open` includes its `failing` instances.
+#[must_use]
+pub fn is_failing_open(percent_max: Option<u8>, healthy: usize, failing: usize) -> bool {
+    0 < failing
+        && percent_max.is_some_and(|max| healthy * 100 <= usize::from(max) * (healthy + failing))
+}
+
+/// Sort order for displaying health, most urgent first. Unlike [`HealthStatus`], it distinguishes
+/// maintenance from failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum HealthSeverity {
+    #[default]
     Critical,
     Warning,
     Maintenance,
@@ -65,16 +94,6 @@ pub enum HealthSeverity {
 }
 
 impl HealthSeverity {
-    /// Returns `Maintenance` if the check with this `id` is a maintenance check and its severity,
-    /// `self`, is not passing. Otherwise returns `self`.
-    #[must_use]
-    pub fn adjust_for_maintenance(self, id: &str, output: &str) -> Self {
-        let is_maintenance = id == NODE_MAINTENANCE
-            || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
-            || output == TERMINATING_POD_OUTPUT;
-        if is_maintenance && self != Self::Passing { Self::Maintenance } else { self }
-    }
-
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

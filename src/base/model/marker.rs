@@ -26,11 +26,19 @@ pub const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";
 /// Follows the ID in those notes once the awaited check has run.
 pub const FAILED_RERUN_INFIX: &str = ", which has failed so far";
 
-/// The reason of a maintenance record that version 0.10.0 stored for a failover.
+/// The notes of a replaced primary. Version 0.10.0 stored them as the reason of a maintenance.
 pub const HOLD_REASON: &str = "it failed and a standby took over (failback = false)";
 
-/// Ends the notes of a maintenance check that only a failover requires.
+/// The notes of an instance that is held because of its priority.
+pub const OUTRANKED_REASON: &str = "a standby has taken over from its priority (failback = false)";
+
+/// Starts the notes of a standby that may not take over yet.
+pub const AWAITED_PRIMARY_PREFIX: &str = "the primary may return until ";
+
+/// Ends those notes. Versions up to 0.15.0 recognize a failover by it.
 pub const FAILOVER_NOTES_SUFFIX: &str = "(failback = false)";
+
+pub const KUBERNETES_CHECK_NAME: &str = "Kubernetes";
 
 /// Precedes the resource version in the notes of a Kubernetes instance's check.
 pub const KUBERNETES_VERSION_PREFIX: &str = "Written at resource version ";
@@ -97,6 +105,12 @@ mod tests {
         assert_eq!(FAILED_RERUN_INFIX, ", which has failed so far");
         assert_eq!(FAILOVER_NOTES_SUFFIX, "(failback = false)");
         assert_eq!(HOLD_REASON, "it failed and a standby took over (failback = false)");
+        assert_eq!(
+            OUTRANKED_REASON,
+            "a standby has taken over from its priority (failback = false)"
+        );
+        assert_eq!(AWAITED_PRIMARY_PREFIX, "the primary may return until ");
+        assert_eq!(KUBERNETES_CHECK_NAME, "Kubernetes");
         assert_eq!(KUBERNETES_VERSION_PREFIX, "Written at resource version ");
         assert_eq!(ACL_REPLICA_INFIX, " [replicated from the primary datacenter at index ");
         assert_eq!(NOT_CHECKED_PREFIX, "not checked: ");

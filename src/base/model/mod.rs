@@ -40,6 +40,7 @@ pub mod mesh;
 
 pub mod service;
 
+pub mod cause;
 pub mod check;
 
 pub mod imported_node;

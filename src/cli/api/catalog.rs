@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lictor_base::model::check::CheckTexts;
+use lictor_base::model::cause::{CheckCause, CheckTexts};
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::caveat::Caveat;
 use serde::{Deserialize, Serialize};
@@ -84,7 +84,7 @@ pub(crate) struct AgentService {
 
 /// A health check. `S` is the type of the `status` field; use `Option<String>` to decode checks
 /// whose status may be unknown or missing.
-#[derive(Clone, Deserialize, Serialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct HealthCheck<S = HealthSeverity> {
     pub(crate) node: String,
@@ -101,14 +101,19 @@ pub(crate) struct HealthCheck<S = HealthSeverity> {
     /// The ID of the checked service. Empty for a node-level check.
     #[serde(rename = "ServiceID", default)]
     pub(crate) service_id: String,
-    /// Set from [`NodeInfo::starting_checks`].
-    #[serde(skip)]
-    pub(crate) is_starting: bool,
+    #[serde(rename = "Type", default, skip_serializing)]
+    pub(crate) kind: String,
+    #[serde(default, skip_serializing_if = "CheckCause::is_plain")]
+    pub(crate) cause: CheckCause,
 }
 
 impl HealthCheck {
+    pub(crate) fn texts(&self) -> CheckTexts<'_> {
+        let Self { id, name, notes, output, .. } = self;
+        CheckTexts { id, name, notes, output, is_probed: !self.kind.is_empty() }
+    }
+
     pub(crate) fn one_line_summary(&self) -> &str {
-        CheckTexts { name: &self.name, notes: &self.notes, output: &self.output }
-            .summarize(self.status)
+        self.texts().summarize()
     }
 }

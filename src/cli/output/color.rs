@@ -20,15 +20,18 @@ impl Palette {
         if self == Self::Plain {
             return word.to_owned();
         }
-        let code = match word {
-            "down" | "failed" | "critical" | "no leader" | "duplicate" | "error" | "Error" => {
-                "1;31"
-            }
-            "degraded" | "flapping" | "at risk" | "leaving" | "warning" | "Warning" => "1;33",
-            "alive" | "passing" | "healthy" => "32",
-            "maintenance" | "left" | "hint" | "note" => "36",
-            _ => return word.to_owned(),
-        };
+        let code =
+            match word {
+                "down" | "failed" | "critical" | "no leader" | "duplicate" | "error" | "Error" => {
+                    "1;31"
+                }
+                "degraded" | "flapping" | "at risk" | "leaving" | "held" | "warning"
+                | "Warning" => "1;33",
+                "alive" | "passing" | "healthy" => "32",
+                "maintenance" | "starting" | "waiting" | "terminating" | "left" | "hint"
+                | "note" => "36",
+                _ => return word.to_owned(),
+            };
         format!("\u{1b}[{code}m{word}\u{1b}[0m")
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::marker::KUBERNETES_VERSION_PREFIX;
+use lictor_base::model::marker::{KUBERNETES_CHECK_NAME, KUBERNETES_VERSION_PREFIX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{CheckRegistration, Registration};
@@ -104,7 +104,7 @@ pub(super) fn build_check(
     output: String,
 ) -> Option<CheckRegistration> {
     Some(CheckRegistration {
-        name: "Kubernetes".to_owned(),
+        name: KUBERNETES_CHECK_NAME.to_owned(),
         output,
         ..CheckRegistration::new(CheckId::new(id).ok()?, status)
     })

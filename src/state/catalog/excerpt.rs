@@ -162,7 +162,7 @@ fn node_with_services_and_checks(entry: &Arc<NodeEntry>) -> NodeExcerpt {
 }
 
 /// Strips a check's output, notes, definition and settings. They make up most of its size, and only
-/// users and the node's own agent read them.
+/// users and the node's own agent read them. A text that marks the check's cause remains.
 fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
     if check.output.is_empty()
         && check.notes.is_empty()
@@ -171,8 +171,7 @@ fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
     {
         return Arc::clone(check);
     }
-    let mut check = (**check).clone();
-    (check.output, check.notes, check.definition) = (String::new(), String::new(), None);
-    check.settings = None;
-    Arc::new(check)
+    let (output, notes, definition, settings) = Default::default();
+    let stripped = Check { output, notes, definition, settings, ..Check::clone(check) };
+    if stripped.cause() == check.cause() { Arc::new(stripped) } else { Arc::clone(check) }
 }

@@ -9,7 +9,9 @@ use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstanc
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME};
 use lictor_base::model::maintenance::{Failback, Maintenance, MaintenanceTarget};
-use lictor_base::model::marker::{FAILOVER_NOTES_SUFFIX, HOLD_REASON};
+use lictor_base::model::marker::{
+    AWAITED_PRIMARY_PREFIX, FAILOVER_NOTES_SUFFIX, HOLD_REASON, OUTRANKED_REASON,
+};
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Priority;
 use lictor_base::model::service::Service;
@@ -281,10 +283,10 @@ impl Catalog {
         Some(if record.replaced.contains_key(&key) {
             HOLD_REASON.to_owned()
         } else if record.held_since(&key, service).is_some() {
-            format!("a standby has taken over from its priority {FAILOVER_NOTES_SUFFIX}")
+            OUTRANKED_REASON.to_owned()
         } else {
             format!(
-                "the primary may return until {} {FAILOVER_NOTES_SUFFIX}",
+                "{AWAITED_PRIMARY_PREFIX}{} {FAILOVER_NOTES_SUFFIX}",
                 record.waits_until(service)?
             )
         })

@@ -5,7 +5,8 @@
 //!
 //! 1. The DNS token may read the instance.
 //! 2. The instance has the requested tag and named port.
-//! 3. The instance is healthy, or the service fails open.
+//! 3. The instance has a usable address, and is healthy or the service fails open. The history
+//!    records its [`Eligibility`], and applies this rule when it is read.
 //! 4. No remaining instance has a lower priority number.
 //! 5. No remaining instance is nearer to the agent.
 //!
@@ -22,8 +23,7 @@ use std::sync::Arc;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::config::dns::{AnswerFormat, Proximity, SelectionPolicy};
-use lictor_base::model::health::HealthStatus;
-use lictor_base::model::marker::TERMINATING_POD_OUTPUT;
+use lictor_base::model::health::{Eligibility, HealthSeverity, HealthStatus, is_failing_open};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Priority;
 
@@ -76,6 +76,8 @@ pub enum Verdict {
     Critical,
     /// A check has the status warning, and `only_passing` is set.
     Warning,
+    /// DNS cannot serve the instance's address.
+    BadAddress,
     /// Another instance has a lower priority number.
     Standby,
     /// Another instance with the same priority is nearer to the agent.
@@ -151,20 +153,18 @@ impl<'a> Selection<'a> {
         let percent_max = criteria.policy.fail_open.lookup(service.folded());
         let mut selection = Self { criteria, scope, failing_open: None, best: Rank::default() };
         let (mut healthy, mut failing) = (Group::default(), Group::default());
-        for instance in instances {
-            match criteria.exclusion(instance) {
-                None => healthy.add(selection.rank(instance)),
-                Some(verdict) if percent_max.is_some() && verdict.can_fail_open(instance) => {
-                    failing.add(selection.rank(instance));
+        for instance in instances.filter(|it| criteria.mismatch(it).is_none()) {
+            match instance.eligibility() {
+                Eligibility::Never => {}
+                it if it.is_in_dns(criteria.only_passing, false) => {
+                    healthy.add(selection.rank(instance));
                 }
-                Some(_) => {}
+                _ => failing.add(selection.rank(instance)),
             }
         }
         let counts =
             FailOpenCounts { healthy: healthy.count, instances: healthy.count + failing.count };
-        let is_failing_open = 0 < failing.count
-            && percent_max
-                .is_some_and(|max| counts.healthy * 100 <= usize::from(max) * counts.instances);
+        let is_failing_open = is_failing_open(percent_max, healthy.count, failing.count);
         selection.failing_open = is_failing_open.then_some(counts);
         let ranks = [healthy.best, failing.best.filter(|_| is_failing_open)];
         selection.best = ranks.into_iter().flatten().min().unwrap_or_default();
@@ -174,10 +174,12 @@ impl<'a> Selection<'a> {
     /// Applies all rules to one of the service's instances.
     #[must_use]
     pub fn verdict(&self, instance: &Instance) -> Verdict {
-        if let Some(verdict) = self.criteria.exclusion(instance)
-            && !(self.failing_open.is_some() && verdict.can_fail_open(instance))
-        {
+        let criteria = &self.criteria;
+        if let Some(verdict) = criteria.mismatch(instance) {
             return verdict;
+        }
+        if !instance.eligibility().is_in_dns(criteria.only_passing, self.failing_open.is_some()) {
+            return criteria.health().exclusion(instance).unwrap_or(Verdict::BadAddress);
         }
         let rank = self.rank(instance);
         if self.best.priority < rank.priority {
@@ -215,16 +217,17 @@ impl InstanceCriteria<'_> {
     /// Returns `None` if the instance passes them.
     #[must_use]
     pub fn exclusion(&self, instance: &Instance) -> Option<Verdict> {
+        self.mismatch(instance).or_else(|| self.health().exclusion(instance))
+    }
+
+    fn mismatch(&self, instance: &Instance) -> Option<Verdict> {
         if !instance.is_visible_to(self.acl) {
             return Some(Verdict::Hidden);
         }
         if self.tag.is_some_and(|tag| !instance.has_tag(tag)) {
             return Some(Verdict::OtherTag);
         }
-        if self.port_name.is_some_and(|name| instance.service.ports.find(name).is_none()) {
-            return Some(Verdict::OtherPort);
-        }
-        self.health().exclusion(instance)
+        instance.service.ports.find(self.port_name?).is_none().then_some(Verdict::OtherPort)
     }
 
     #[must_use]
@@ -238,7 +241,8 @@ impl InstanceCriteria<'_> {
     pub fn makes_name_resolve(&self, instance: &Instance) -> bool {
         self.exclusion(instance).is_none_or(|verdict| {
             self.policy.fail_open.lookup(instance.service.name.folded()).is_some()
-                && verdict.can_fail_open(instance)
+                && matches!(verdict, Verdict::Critical | Verdict::Warning)
+                && instance.eligibility() != Eligibility::Never
         })
     }
 }
@@ -272,10 +276,6 @@ impl Verdict {
     #[must_use]
     pub fn is_available(self) -> bool {
         matches!(self, Self::Standby | Self::Distant | Self::Preferred)
-    }
-
-    fn can_fail_open(self, instance: &Instance) -> bool {
-        matches!(self, Self::Critical | Self::Warning) && instance.fail_open_bar().is_none()
     }
 }
 
@@ -321,13 +321,21 @@ impl Instance {
         acl.can_read_instance(&self.node.name, &self.service.name)
     }
 
+    #[must_use]
+    pub fn eligibility(&self) -> Eligibility {
+        match self.status() {
+            _ if !self.has_usable_address() => Eligibility::Never,
+            HealthStatus::Passing => Eligibility::Passing,
+            HealthStatus::Warning => Eligibility::Warning,
+            HealthStatus::Critical if self.fail_open_bar().is_none() => Eligibility::Failing,
+            HealthStatus::Critical => Eligibility::Never,
+        }
+    }
+
     /// Returns why failing open cannot include this instance, or `None` if it can.
     #[must_use]
     pub fn fail_open_bar(&self) -> Option<FailOpenBar> {
-        if self
-            .checks()
-            .any(|check| check.is_maintenance() || check.output == TERMINATING_POD_OUTPUT)
-        {
+        if self.checks().any(|check| check.cause().severity() == HealthSeverity::Maintenance) {
             return Some(FailOpenBar::Maintenance);
         }
         self.checks().any(|check| !check.has_passed()).then_some(FailOpenBar::NeverPassed)

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::Check;
 use lictor_base::model::config::dns::SelectionPolicy;
-use lictor_base::model::health::{HealthSeverity, HealthStatus};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::report::severity::{FailingCheck, Problem, ServiceHealth};
+use lictor_base::model::report::severity::{
+    BAD_ADDRESS_OUTPUT, FailingCheck, Problem, ServiceHealth,
+};
 use lictor_base::model::time::Now;
 
 use crate::acl::Authorizer;
@@ -98,19 +101,13 @@ impl LostInstances {
         for LostInstance { node, vanished_from, id, cause, since, .. } in
             self.0.get(folded_name).into_iter().flatten()
         {
-            let check = FailingCheck {
-                node: vanished_from.as_ref().unwrap_or(node).as_str(),
-                id: "",
-                is_node_check: false,
-                severity: HealthSeverity::Critical,
-                output: cause,
-                since: *since,
-            };
+            let node = vanished_from.as_ref().unwrap_or(node).as_str();
+            let check = FailingCheck::without_check(node, cause, *since);
             health.add_instance(id, false, std::iter::once(check));
         }
     }
 
-    /// Completes the problem of a service that has vanished.
+    /// Sets `vanished_from` if the problem's service has lost its last instance.
     pub fn mark_if_vanished(&self, problem: &mut Problem) {
         let lost = self.0.get(&problem.service.to_lowercase()).and_then(|it| it.first());
         problem.vanished_from = lost.and_then(|it| Some(it.vanished_from.as_ref()?.to_string()));
@@ -153,15 +150,15 @@ impl<'p> HealthEvaluator<'p> {
         let phase = ServicePhase::of(service.instances.values(), self.history);
         for instance in instances {
             let is_usable = instance.has_usable_address();
-            let is_in_dns = is_usable && selection.verdict(instance).is_available();
+            let is_in_dns = selection.verdict(instance).is_available();
             let is_starting = is_usable && instance.is_starting(self.now, phase);
+            let node = instance.node.name.as_str();
             let checks = instance
                 .checks()
-                .filter_map(|check| to_failing_check(check, self.now))
-                .map(|check| if is_starting { check.before_first_run() } else { check })
+                .filter_map(|check| to_failing_check(check, is_starting, self.now))
                 .chain(
                     (!is_usable)
-                        .then(|| FailingCheck::for_bad_address(instance.node.name.as_str())),
+                        .then(|| FailingCheck::without_check(node, BAD_ADDRESS_OUTPUT, Now(0))),
                 );
             health.add_instance(instance.service.id.as_str(), is_in_dns, checks);
         }
@@ -219,26 +216,21 @@ impl NodeEntry {
     /// failure.
     #[must_use]
     pub fn most_severe_node_check(&self, now: Now) -> Option<FailingCheck<'_>> {
-        let failing = self.node_checks.iter().filter_map(|check| to_failing_check(check, now));
+        let failing =
+            self.node_checks.iter().filter_map(|check| to_failing_check(check, false, now));
         failing.min_by_key(FailingCheck::precedence)
     }
 }
 
 /// Whether a service check is starting depends on its service; see [`Instance::is_starting`].
-fn to_failing_check(check: &Check, now: Now) -> Option<FailingCheck<'_>> {
-    if check.status == HealthStatus::Passing {
-        return None;
-    }
-    let severity =
-        HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str(), &check.output);
-    let failing = FailingCheck {
-        node: check.node.as_str(),
-        id: check.id.as_str(),
-        is_node_check: check.service.is_none(),
-        severity,
-        output: check.texts().summarize(severity),
-        since: check.status_since,
+fn to_failing_check(check: &Check, is_starting: bool, now: Now) -> Option<FailingCheck<'_>> {
+    let cause = match check.service {
+        _ if check.status == HealthStatus::Passing => return None,
+        _ if is_starting => CheckCause::Starting,
+        Some(_) => check.cause(),
+        None => check.cause_at(now),
     };
-    let is_starting = failing.is_node_check && check.is_in_first_run(now);
-    Some(if is_starting { failing.before_first_run() } else { failing })
+    let (node, id, output) = (check.node.as_str(), check.id.as_str(), check.texts().summarize());
+    let (is_node_check, since) = (check.service.is_none(), check.status_since);
+    Some(FailingCheck { node, id, is_node_check, cause, output, since })
 }

@@ -232,12 +232,10 @@ impl Instance {
         HealthStatus::worst(self.checks().map(|check| check.status))
     }
 
-    /// Returns the first check whose status equals [`Instance::status`], or `None` if there are no
-    /// checks.
+    /// Returns the check that best explains the instance's health, or `None` if it has no checks.
     #[must_use]
     pub fn worst_check(&self) -> Option<&Arc<Check>> {
-        let status = self.status();
-        self.checks().find(|check| check.status == status)
+        self.checks().min_by_key(|check| check.cause())
     }
 
     /// Returns the service's address, falling back to the node's address.

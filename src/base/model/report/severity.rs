@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::cause::CheckCause;
 use crate::model::check::redacted_first_line;
 use crate::model::health::HealthSeverity;
-use crate::model::marker::FAILOVER_NOTES_SUFFIX;
 use crate::model::report::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
 use crate::model::time::Now;
 
@@ -119,6 +119,8 @@ pub struct Problem {
     pub service_id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub check: String,
+    #[serde(skip_serializing_if = "CheckCause::is_plain")]
+    pub cause: CheckCause,
     /// The first line of the check's output or of the maintenance reason, or the cause of an agent's
     /// own problem.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -175,7 +177,7 @@ pub struct FailingCheck<'a> {
     pub node: &'a str,
     pub id: &'a str,
     pub is_node_check: bool,
-    pub severity: HealthSeverity,
+    pub cause: CheckCause,
     /// The check's output, or the maintenance reason.
     pub output: &'a str,
     /// When the check entered its status; `Now(0)` if that is unknown.
@@ -207,12 +209,13 @@ pub struct ServiceHealth<'a> {
     lost: usize,
     /// The number of instances that a failover keeps out of DNS, which count as in maintenance.
     held: usize,
+    has_hold: bool,
     /// The node of each instance that was lost with its node.
     failed_nodes: Vec<&'a str>,
     /// The most severe cause, preferring those that no node problem reports.
-    cause: Option<Cause<'a>>,
+    cause: Option<Culprit<'a>>,
     /// The most severe of all causes, which explains an outage.
-    outage_cause: Option<Cause<'a>>,
+    outage_cause: Option<Culprit<'a>>,
 }
 
 /// The number of instances in each state. Maintenance takes precedence over failing checks.
@@ -227,7 +230,7 @@ pub struct InstanceStates {
 
 /// The instance and the check that best explain the state of a service.
 #[derive(Clone, Copy, Debug)]
-struct Cause<'a> {
+struct Culprit<'a> {
     /// Whether the problem of the instance's node already reports the check.
     is_folded: bool,
     instance: &'a str,
@@ -252,21 +255,22 @@ impl<'a> ServiceHealth<'a> {
             self.states.passing += 1;
             return;
         };
-        let is_critical = check.severity == HealthSeverity::Critical;
-        let is_excluded_warning = check.severity == HealthSeverity::Warning && !is_in_dns;
-        self.states.add(check.severity, 1);
-        self.held += usize::from(check.output.ends_with(FAILOVER_NOTES_SUFFIX));
+        let is_critical = check.cause.severity() == HealthSeverity::Critical;
+        let is_excluded_warning = check.cause.severity() == HealthSeverity::Warning && !is_in_dns;
+        self.states.add(check.cause.severity(), 1);
+        self.held += usize::from(check.cause.is_failover());
+        self.has_hold |= check.cause.is_hold();
         self.lost += usize::from(is_critical || is_excluded_warning);
         if is_critical && check.is_node_check {
             self.failed_nodes.push(check.node);
         }
         let is_folded = check.is_node_check && !is_excluded_warning;
-        let cause = Cause { is_folded, instance: id, check };
-        let key = |it: &Cause<'_>| (it.is_folded, it.check.severity);
+        let cause = Culprit { is_folded, instance: id, check };
+        let key = |it: &Culprit<'_>| (it.is_folded, it.check.cause.severity());
         if self.cause.is_none_or(|best| key(&cause) < key(&best)) {
             self.cause = Some(cause);
         }
-        let key = |it: &Cause<'_>| (it.check.severity, it.is_folded);
+        let key = |it: &Culprit<'_>| (it.check.cause.severity(), it.is_folded);
         if self.outage_cause.is_none_or(|best| key(&cause) < key(&best)) {
             self.outage_cause = Some(cause);
         }
@@ -289,7 +293,7 @@ impl<'a> ServiceHealth<'a> {
             ServiceState::Down
         } else if 0 < self.lost || self.is_failing_open {
             ServiceState::Degraded
-        } else if 0 < self.states.warning {
+        } else if 0 < self.states.warning || self.has_hold {
             ServiceState::Warning
         } else if 0 < self.states.maintenance {
             ServiceState::Maintenance
@@ -319,7 +323,7 @@ impl<'a> ServiceHealth<'a> {
             (self.rank().0, self.outage_cause?)
         } else {
             let cause = self.cause.filter(|cause| !cause.is_folded)?;
-            let kind = match cause.check.severity {
+            let kind = match cause.check.cause.severity() {
                 _ if self.failed_nodes.len() < self.lost => ProblemKind::Degraded,
                 HealthSeverity::Maintenance => ProblemKind::Maintenance,
                 HealthSeverity::Critical | HealthSeverity::Warning | HealthSeverity::Passing => {
@@ -372,46 +376,26 @@ impl ServiceState {
 }
 
 impl<'a> FailingCheck<'a> {
-    /// Returns the failure of an instance whose address DNS cannot serve.
+    /// Returns the failure of an instance that has crashed or has a bad address.
     #[must_use]
-    pub fn for_bad_address(node: &'a str) -> Self {
-        let (severity, output) = (HealthSeverity::Critical, BAD_ADDRESS_OUTPUT);
-        Self { node, id: "", is_node_check: false, severity, output, since: Now(0) }
-    }
-
-    /// Ranks a check that has not run yet like maintenance, which raises no alarm.
-    #[must_use]
-    pub fn before_first_run(self) -> Self {
-        Self { severity: HealthSeverity::Maintenance, output: STARTING_OUTPUT, ..self }
-    }
-
-    #[must_use]
-    pub fn is_before_first_run(&self) -> bool {
-        self.severity == HealthSeverity::Maintenance && self.output == STARTING_OUTPUT
+    pub fn without_check(node: &'a str, output: &'a str, since: Now) -> Self {
+        Self { node, id: "", is_node_check: false, cause: CheckCause::Failed, output, since }
     }
 
     /// Returns the kind of problem that this node check causes.
     #[must_use]
     pub fn node_problem_kind(&self) -> ProblemKind {
-        match self.severity {
+        match self.cause.severity() {
             HealthSeverity::Critical => ProblemKind::FailedNode,
             HealthSeverity::Warning | HealthSeverity::Passing => ProblemKind::Warning,
             HealthSeverity::Maintenance => ProblemKind::Maintenance,
         }
     }
 
-    /// Orders the checks of an instance. Maintenance explains any failure, and a failed node
-    /// explains the failures of its services. A check that has not run yet explains nothing.
+    /// Orders the checks of an instance. A failed node explains the failures of its services.
     #[must_use]
-    pub fn precedence(&self) -> (bool, bool, HealthSeverity, bool) {
-        let is_critical = self.severity == HealthSeverity::Critical;
-        let is_maintenance = self.severity == HealthSeverity::Maintenance;
-        (
-            self.is_before_first_run(),
-            !is_maintenance,
-            self.severity,
-            self.is_node_check != is_critical,
-        )
+    pub fn precedence(&self) -> (CheckCause, bool) {
+        (self.cause, self.is_node_check != (self.cause == CheckCause::Failed))
     }
 }
 
@@ -444,7 +428,13 @@ impl Problem {
             kind,
             node: check.node.to_owned(),
             check: check.id.to_owned(),
-            output: redacted_first_line(check.output),
+            cause: check.cause,
+            output: match check.cause {
+                CheckCause::Starting => STARTING_OUTPUT.to_owned(),
+                // The text of an agent's problem is already bounded, and may end with a command.
+                _ if check.id.is_empty() => check.output.to_owned(),
+                _ => redacted_first_line(check.output),
+            },
             since: (check.since != Now(0)).then(|| check.since.to_string()),
             ..Self::default()
         }

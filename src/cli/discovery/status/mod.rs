@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::report::severity::{ProblemKind, ServiceState};
+use lictor_base::model::report::severity::ProblemKind;
 use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;
@@ -209,9 +209,8 @@ fn print_service(
     let result = if report.problems.iter().any(|it| it.kind == ProblemKind::DuplicateCluster) {
         // A duplicate cluster does not know the service's other instances.
         CheckResult::critical("cluster duplicate".to_owned())
-    } else if service.state == ServiceState::Maintenance && service.awaits_first_instance() {
-        let (name, count) = (&service.service, service.instances.len());
-        CheckResult::critical(format!("{name} starting: 0 of {count} instances in DNS"))
+    } else if service.instances.iter().all(|it| !it.in_dns) && service.has_unplanned_exclusion() {
+        CheckResult::critical(render_headline(service, Palette::Plain))
     } else {
         CheckResult::from_service_state(service.state, render_headline(service, Palette::Plain))
     };

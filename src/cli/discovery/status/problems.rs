@@ -36,7 +36,7 @@ pub(super) fn render_problems(
         rows.push(vec![
             truncate(&subject(problem), (width / 3).max(NAME_WIDTH_MIN)),
             count.map(|(in_dns, total)| format!("{in_dns} of {total}")).unwrap_or_default(),
-            label(problem.kind).to_owned(),
+            label(problem).to_owned(),
             reason(problem),
         ]);
         if !problem.next_step.is_empty() {
@@ -83,8 +83,7 @@ impl CheckResult {
             None => 0,
         };
         let named = problems.iter().take(SUMMARY_PROBLEMS_MAX);
-        let mut parts: Vec<_> =
-            named.map(|it| format!("{} {}", subject(it), label(it.kind))).collect();
+        let mut parts: Vec<_> = named.map(|it| format!("{} {}", subject(it), label(it))).collect();
         if parts.len() < *problem_count {
             parts.push(format!("{} more", problem_count - parts.len()));
         }
@@ -125,8 +124,8 @@ fn subject(problem: &Problem) -> String {
     }
 }
 
-fn label(kind: ProblemKind) -> &'static str {
-    match kind {
+fn label(problem: &Problem) -> &'static str {
+    match problem.kind {
         ProblemKind::NoLeader => "no leader",
         ProblemKind::DuplicateCluster => "duplicate",
         ProblemKind::NoTolerance => "at risk",
@@ -136,7 +135,8 @@ fn label(kind: ProblemKind) -> &'static str {
         ProblemKind::Degraded => "degraded",
         ProblemKind::Flapping => "flapping",
         ProblemKind::Warning => "warning",
-        ProblemKind::Maintenance => "maintenance",
+        ProblemKind::Maintenance if problem.cause.is_plain() => "maintenance",
+        ProblemKind::Maintenance => problem.cause.label(),
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::report::severity::InstanceStates;
+use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, InstanceStates};
 
 use crate::api::catalog::HealthCheck;
 use crate::discovery::status::problems::render_problems;
@@ -135,13 +135,14 @@ fn service_rows(service: &ServiceStatusReport) -> Vec<Vec<String>> {
 }
 
 fn format_failure_reason(instance: &InstanceStatusReport) -> String {
-    let InstanceStatusReport { id, node, status, checks, .. } = instance;
-    let status = status.as_str();
-    match checks.first() {
+    let InstanceStatusReport { id, node, .. } = instance;
+    let (check, status) = instance.explain();
+    match check {
         Some(check) if !check.service_id.is_empty() => {
             format!("{id} on {node} {status}: {}", check.one_line_summary())
         }
-        _ => format!("{id} on {node} {status}, because of its node"),
+        None => format!("{id} on {node} critical: {BAD_ADDRESS_OUTPUT}"),
+        Some(_) => format!("{id} on {node} {status}, because of its node"),
     }
 }
 
@@ -159,7 +160,8 @@ fn render_table_within_width(
     render_rows(&rows)
 }
 
-/// Truncates the last column to the space that the other columns leave within `width`.
+/// Truncates the last column to the space that the other columns leave within `width`. A cell
+/// that quotes a command stays whole.
 pub(super) fn fit_last_column(rows: &mut [Vec<String>], width: usize) {
     let last = rows.first().map_or(0, Vec::len).saturating_sub(1);
     let widest = |column: usize| {
@@ -169,7 +171,9 @@ pub(super) fn fit_last_column(rows: &mut [Vec<String>], width: usize) {
     // Two spaces follow each column.
     let used: usize = (0..last).map(|column| widest(column) + 2).sum();
     for cell in rows.iter_mut().filter_map(|row| row.get_mut(last)) {
-        *cell = truncate(cell, width.saturating_sub(used).max(REASON_WIDTH_MIN));
+        if !cell.split('`').skip(1).step_by(2).any(|quoted| quoted.contains(' ')) {
+            *cell = truncate(cell, width.saturating_sub(used).max(REASON_WIDTH_MIN));
+        }
     }
 }
 

@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
-use lictor_base::model::marker::ENDING_MAINTENANCE_NAME;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
 use lictor_base::model::report::severity::{
-    AWAITED_AGENT_WARNING, ClusterFacts, FailingCheck, Problem, ServiceHealth, ServiceState,
-    rank_problems,
+    AWAITED_AGENT_WARNING, BAD_ADDRESS_OUTPUT, ClusterFacts, FailingCheck, Problem, ServiceHealth,
+    ServiceState, rank_problems,
 };
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ pub(super) struct ServiceStatusReport {
     pub(super) state: ServiceState,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct InstanceStatusReport {
     #[serde(rename = "ID")]
@@ -137,32 +137,33 @@ impl InstanceStatusReport {
     fn from_lost(node: &str, LostInstance { id, output, vanished_from, .. }: LostInstance) -> Self {
         let (status, vanished) = (HealthSeverity::Critical, vanished_from.is_some());
         let node = vanished_from.unwrap_or_else(|| node.to_owned());
-        let [check_id, name, notes, address, external_source, container_name] = Default::default();
-        let check = HealthCheck {
-            node: node.clone(),
-            id: check_id,
-            name,
-            status,
-            notes,
-            output,
-            service_id: id.clone(),
-            is_starting: false,
-        };
+        let mut check =
+            HealthCheck { status, output, cause: CheckCause::Failed, ..HealthCheck::default() };
+        (check.node, check.service_id) = (node.clone(), id.clone());
         Self {
             id,
             node,
-            address,
-            port: 0,
             status,
             checks: vec![check],
-            in_dns: false,
-            standby: false,
             crashed: !vanished,
             vanished,
-            caveat: None,
-            external_source,
-            container_name,
+            ..Self::default()
         }
+    }
+
+    /// Returns the check that explains the instance's state, and the word for that state.
+    pub(super) fn explain(&self) -> (Option<&HealthCheck>, &'static str) {
+        let check = self.checks.iter().min_by_key(|it| {
+            (
+                it.status != HealthSeverity::Maintenance,
+                !it.cause.is_hold(),
+                it.cause == CheckCause::Starting,
+            )
+        });
+        let label = |it: &HealthCheck| {
+            if it.cause.is_plain() { it.status.as_str() } else { it.cause.label() }
+        };
+        (check, check.map_or("passing", label))
     }
 }
 
@@ -206,8 +207,13 @@ impl StatusData {
         for AgentService { id, service, address, port, meta, .. } in services.unwrap_or_default() {
             let mut meta = meta.unwrap_or_default();
             let instance_checks = failing.remove(&id).unwrap_or_default();
-            let (checks, status) =
+            let (mut checks, status) =
                 sort_by_severity([instance_checks, node_checks.clone()].concat());
+            if caveats.get(&id).is_some_and(|it| it.kind == CaveatKind::Starting) {
+                for check in &mut checks {
+                    check.cause = CheckCause::Starting;
+                }
+            }
             let is_unusable = caveats.get(&id).is_some_and(|it| it.kind == CaveatKind::BadAddress);
             let status = if is_unusable { HealthSeverity::Critical } else { status };
             let is_failing_open = fails_open(&self.failing_open, &service);
@@ -316,29 +322,21 @@ impl StatusReport {
 }
 
 impl ServiceStatusReport {
-    /// Returns whether the name does not resolve, and an instance is still starting.
-    pub(super) fn awaits_first_instance(&self) -> bool {
-        let is_starting = |instance: &InstanceStatusReport| {
-            instance.has_caveat(CaveatKind::Starting)
-                || instance
-                    .checks
-                    .iter()
-                    .any(|it| it.is_starting || it.name == ENDING_MAINTENANCE_NAME)
-        };
-        self.instances.iter().all(|it| !it.in_dns) && self.instances.iter().any(is_starting)
+    /// Returns whether an instance is starting, or a failover excludes one.
+    pub(super) fn has_unplanned_exclusion(&self) -> bool {
+        let mut causes = self.instances.iter().flat_map(|it| &it.checks).map(|it| it.cause);
+        causes.any(|it| {
+            it.is_failover() || matches!(it, CheckCause::Starting | CheckCause::Returning)
+        })
     }
 
     fn evaluate(&self, failing_open: &[FailOpenReport]) -> ServiceHealth<'_> {
         let mut health = ServiceHealth::new(&self.service, fails_open(failing_open, &self.service));
         for instance in &self.instances {
-            let [is_starting, is_unusable] =
-                [CaveatKind::Starting, CaveatKind::BadAddress].map(|it| instance.has_caveat(it));
-            let checks = instance
-                .checks
-                .iter()
-                .map(to_failing_check)
-                .map(|check| if is_starting { check.before_first_run() } else { check })
-                .chain(is_unusable.then(|| FailingCheck::for_bad_address(&instance.node)));
+            let bad_address =
+                FailingCheck::without_check(&instance.node, BAD_ADDRESS_OUTPUT, Now(0));
+            let bad_address = instance.has_caveat(CaveatKind::BadAddress).then_some(bad_address);
+            let checks = instance.checks.iter().map(to_failing_check).chain(bad_address);
             health.add_instance(&instance.id, instance.in_dns, checks);
         }
         health
@@ -362,15 +360,14 @@ fn is_in_dns_by_health(checks: &[HealthCheck], is_failing_open: bool) -> bool {
 }
 
 fn to_failing_check(check: &HealthCheck) -> FailingCheck<'_> {
-    let failing = FailingCheck {
+    FailingCheck {
         node: &check.node,
         id: &check.id,
         is_node_check: check.service_id.is_empty(),
-        severity: check.status,
+        cause: check.cause,
         output: check.one_line_summary(),
         since: Now(0),
-    };
-    if check.is_starting { failing.before_first_run() } else { failing }
+    }
 }
 
 /// Groups a node's failing checks by service ID. Node-level checks use the empty ID.
@@ -380,8 +377,9 @@ fn group_failing_checks(
 ) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
     for mut check in checks.into_iter().filter(|check| check.status != HealthSeverity::Passing) {
-        check.status = check.status.adjust_for_maintenance(&check.id, &check.output);
-        check.is_starting = starting.contains(&check.id);
+        let cause = check.texts().cause(check.status);
+        check.status = cause.severity();
+        check.cause = if starting.contains(&check.id) { CheckCause::Starting } else { cause };
         failing.entry(check.service_id.clone()).or_default().push(check);
     }
     failing

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::caveat::CaveatKind;
+use lictor_base::model::report::severity::ServiceState;
 
 use crate::api::catalog::HealthCheck;
 use crate::arguments::suggest_similar_name;
@@ -27,8 +29,17 @@ pub(super) fn unknown_service_error<'a>(
 /// Returns a line such as `web degraded: 1 of 2 instances in DNS`.
 pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -> String {
     let in_dns = service.instances.iter().filter(|instance| instance.in_dns).count();
-    let (state, total) = (palette.paint(service.state.as_str()), service.instances.len());
+    let states = || service.instances.iter().map(|it| it.explain().1);
+    let state = match service.state {
+        ServiceState::Maintenance => states().find(|it| *it != "passing"),
+        _ => None,
+    };
+    let (state, total) =
+        (palette.paint(state.unwrap_or(service.state.as_str())), service.instances.len());
     let mut counts = BTreeMap::<_, usize>::new();
+    for held in states().filter(|it| *it == CheckCause::Held.label()) {
+        *counts.entry(held).or_default() += 1;
+    }
     for caveat in service.instances.iter().filter_map(|it| it.caveat.as_ref()) {
         let srv_only = (caveat.kind == CaveatKind::SrvOnly).then_some("only in SRV answers");
         if let Some(kind) = caveat.kind.unknown_health().or(srv_only) {
@@ -58,17 +69,17 @@ pub(super) fn render_instances(
 }
 
 fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
-    let InstanceStatusReport { id, node, address, port, checks, .. } = instance;
+    let InstanceStatusReport { id, node, address, port, .. } = instance;
     let address = match port {
         0 => address.clone(),
         _ if address.parse::<Ipv6Addr>().is_ok() => format!("[{address}]:{port}"),
         _ => format!("{address}:{port}"),
     };
-    let maintenance = checks.iter().find(|check| check.status == HealthSeverity::Maintenance);
-    let check = maintenance.or(checks.first());
+    let (check, state) = instance.explain();
+    let excluded = format!("no: {state}");
     let status = check.map_or(HealthSeverity::Passing, |check| check.status);
     let is_node_check = check.is_some_and(|check| check.service_id.is_empty());
-    let caveat = instance.caveat.as_ref().filter(|_| maintenance.is_none());
+    let caveat = instance.caveat.as_ref().filter(|_| status != HealthSeverity::Maintenance);
     let in_dns = match (instance.in_dns, status) {
         (true, HealthSeverity::Critical) => "yes: fails open",
         (true, _) if instance.standby => "standby: SRV only",
@@ -78,7 +89,7 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         (true, _) => "yes",
         (false, _) if instance.crashed => "no: crashed",
         (false, _) if instance.vanished => "no: deregistered",
-        (false, HealthSeverity::Maintenance) => "no: maintenance",
+        (false, HealthSeverity::Maintenance) => &excluded,
         (false, _) if instance.has_caveat(CaveatKind::BadAddress) => "no: bad address",
         (false, _) if instance.has_caveat(CaveatKind::Starting) => "no: starting",
         (false, HealthSeverity::Warning) => "no: only_passing",
@@ -87,7 +98,7 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
     };
     let output = check.map_or("", HealthCheck::one_line_summary);
     let output = caveat.map_or(output, |it| &it.text);
-    let health = caveat.and_then(|it| it.kind.unknown_health()).unwrap_or(status.as_str());
+    let health = caveat.and_then(|it| it.kind.unknown_health()).unwrap_or(state);
     row(&[id, node, &address, health, in_dns, &format_source(instance), output])
 }
 

@@ -137,6 +137,7 @@ impl VerdictExplainer<'_> {
                 let (check, key) = (self.describe_worst_check(instance), self.only_passing_key);
                 (InstanceVerdict::Warning, format!("{check}, and `{key}` is set"))
             }
+            Verdict::BadAddress => (InstanceVerdict::Unspellable, BAD_ADDRESS_REASON.to_owned()),
             Verdict::Standby => {
                 (InstanceVerdict::Standby, describe_standby(instance, self.best.priority))
             }
@@ -165,8 +166,7 @@ impl VerdictExplainer<'_> {
 
     /// Describes the check that determines the health of an instance.
     fn describe_worst_check(&self, instance: &Instance) -> String {
-        let status = self.health.status(instance);
-        describe_check(self.health.checks(instance).find(|check| check.status == status))
+        describe_check(self.health.checks(instance).min_by_key(|check| check.cause()))
     }
 }
 
@@ -343,8 +343,7 @@ pub(super) fn collect_records_per_instance<'k>(
                     dropped = dropped.or(Some((InstanceVerdict::OtherType, reason)));
                 }
                 InstanceOutcome::Unrepresentable => {
-                    let reason = "its address cannot be represented in DNS".to_owned();
-                    dropped = Some((InstanceVerdict::Unspellable, reason));
+                    dropped = Some((InstanceVerdict::Unspellable, BAD_ADDRESS_REASON.to_owned()));
                 }
             }
         }
@@ -407,7 +406,8 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
     if check.is_maintenance() {
         let subject = if check.service.is_some() { "it" } else { "its node" };
         let reason = quote(maintenance_reason(&check.notes).unwrap_or_default());
-        return format!("{subject} is in maintenance{since}{reason}");
+        let state = if check.cause().is_plain() { "in maintenance" } else { check.cause().label() };
+        return format!("{subject} is {state}{since}{reason}");
     }
     let scope = if check.service.is_some() { "service" } else { "node" };
     let (id, status, output) = (shorten_for_display(id), check.status, quote(&check.output));
@@ -424,3 +424,5 @@ fn describe_instance(instance: &Instance) -> String {
 
 /// Maximum number of characters shown of a tag or id. It exceeds the length of a DNS label.
 const DISPLAY_CHARS_MAX: usize = 64;
+
+const BAD_ADDRESS_REASON: &str = "its address cannot be represented in DNS";

@@ -41,13 +41,7 @@ pub(super) fn resolve_service<'k>(
             Verdict::OtherPort => other_port += 1,
             Verdict::Critical => critical += 1,
             Verdict::Warning => warning += 1,
-            Verdict::Mesh
-            | Verdict::OtherNodeMeta
-            | Verdict::OtherServiceMeta
-            | Verdict::OtherTag
-            | Verdict::Standby
-            | Verdict::Distant
-            | Verdict::Preferred => {}
+            _ => {}
         }
     }
     let any_tag = InstanceCriteria { tag: None, ..criteria };

@@ -4,7 +4,6 @@ use std::mem::discriminant;
 
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::health::{HealthSeverity, HealthStatus};
-use lictor_base::model::marker::{FAILOVER_NOTES_SUFFIX, TERMINATING_POD_OUTPUT};
 use lictor_base::model::report::history::{Attribution, ChangeSource};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
@@ -25,7 +24,7 @@ impl<'a> InstanceState<'a> {
     pub(super) fn of(instance: &'a Instance) -> Self {
         let critical = || instance.checks().filter(|it| it.status == HealthStatus::Critical);
         if let Some(check) = critical()
-            .find(|it| (it.is_maintenance() && !is_hold(it)) || it.output == TERMINATING_POD_OUTPUT)
+            .find(|it| it.cause().severity() == HealthSeverity::Maintenance && !is_hold(it))
         {
             Self::Maintenance(check)
         } else if instance.has_usable_address() {
@@ -44,8 +43,7 @@ impl<'a> InstanceState<'a> {
                 ("withheld".to_owned(), &check.notes)
             }
             Self::Maintenance(check) => {
-                let reason =
-                    maintenance_reason(check.texts().summarize(HealthSeverity::Maintenance));
+                let reason = maintenance_reason(check.texts().summarize());
                 ("maintenance".to_owned(), reason.unwrap_or_default())
             }
             Self::Failed(check) if is_hold(check) => ("held".to_owned(), &check.notes),
@@ -163,7 +161,7 @@ fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, St
 }
 
 fn is_hold(check: &Check) -> bool {
-    check.is_cluster_maintenance() && check.notes.ends_with(FAILOVER_NOTES_SUFFIX)
+    check.cause().is_failover()
 }
 
 /// Lists the changes of address, port and priority, with both values.

@@ -18,7 +18,7 @@ use lictor_state::catalog::state::ServiceEntry;
 use smallvec::SmallVec;
 
 use crate::responder::addresses::DualStackAddress;
-use crate::responder::answer::effective_address::EffectiveAddress;
+use crate::responder::answer::effective_address::{EffectiveAddress, NetworkScope};
 use crate::responder::answer::hosts::HostInstance;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder, dns_sd, glue};
 use crate::responder::reason::ExtendedErrorKind;
@@ -99,6 +99,8 @@ impl AnswerContext<'_> {
         self.matches_instance_label(instance)
             && match selection.verdict(instance) {
                 Verdict::Preferred => true,
+                // The instance may have a usable WAN address.
+                Verdict::BadAddress => self.network_scope_for_client() == NetworkScope::Wan,
                 verdict => verdict.is_available() && self.lists_all_priorities(),
             }
     }
